@@ -31,12 +31,13 @@ class ListedPeer(msgspec.Struct, frozen=True):
 
 
 class ListedMember(msgspec.Struct, frozen=True):
-    """A member of any group."""
+    """A member of any group. relayed_by: the direct link to it is broken, and this member relays the traffic."""
 
     id: int
     peer_address: str = ""
     client_address: str | None = None
     connected: bool = False
+    relayed_by: int | None = None
 
 
 class ListedSlots(msgspec.Struct, frozen=True):
@@ -47,7 +48,10 @@ class ListedSlots(msgspec.Struct, frozen=True):
 
 
 class ListedGroup(msgspec.Struct, frozen=True):
-    """An entry of RAFT.GROUP LIST. databases: those that the group has whole."""
+    """An entry of RAFT.GROUP LIST. databases: those that the group has whole.
+
+    acl_behind: none of its members has confirmed the newest ACL change.
+    """
 
     number: int = msgspec.field(name="group")
     cluster_id: str = ""
@@ -55,6 +59,7 @@ class ListedGroup(msgspec.Struct, frozen=True):
     databases: tuple[int, ...] = ()
     slots: tuple[ListedSlots, ...] = ()
     members: tuple[ListedMember, ...] = ()
+    acl_behind: bool = False
 
     @property
     def client_addresses(self) -> list[str]:

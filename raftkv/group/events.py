@@ -150,6 +150,17 @@ class ChosenForBackups(msgspec.Struct, frozen=True, gc=False):
     """This member writes the archive from now on (`parts/backups.py`)."""
 
 
+class MoveChanged(msgspec.Struct, frozen=True, gc=False):
+    """A move of so many `slots` between two groups has begun or ended. `reason`: why it has stopped early, or empty."""
+
+    database: int
+    source: int
+    target: int
+    slots: int
+    has_ended: bool = False
+    reason: str = ""
+
+
 Event = (
     RoleChanged
     | MembersChanged
@@ -164,4 +175,5 @@ Event = (
     | ConsistencyVerdict
     | StateDifference
     | ChosenForBackups
+    | MoveChanged
 )

@@ -34,6 +34,7 @@ from raftkv.group.events import (
     ConsistencyVerdict,
     Event,
     MembersChanged,
+    MoveChanged,
     RoleChanged,
     StateDifference,
     WrongClock,
@@ -492,6 +493,15 @@ class Incarnation:
             hint = "the clock of this member is wrong: set it right (with NTP)"
         self._plan.log.warning("clock_wrong", hint=hint, **msgspec.structs.asdict(wrong))
 
+    def _log_move(self, move: MoveChanged) -> None:
+        log, db, source, target = self._plan.log, move.database, move.source, move.target
+        if not move.has_ended:
+            log.info("move_started", db=db, source=source, target=target, slots=move.slots)
+        elif move.reason:
+            log.warning("move_stopped", db=db, source=source, target=target, reason=move.reason)
+        else:
+            log.info("move_finished", db=db, source=source, target=target, slots=move.slots)
+
     def close(self, reason: str) -> None:
         """Finish the work with the disk, and close what this incarnation has opened. The machine gets the `reason`."""
         try:
@@ -563,6 +573,8 @@ class Incarnation:
             self._log_verdict(event)
         elif isinstance(event, WrongClock):
             self._log_wrong_clock(event)
+        elif isinstance(event, MoveChanged):
+            self._log_move(event)
         elif isinstance(event, ChosenForBackups) and self._backups is not None:
             self._backups.wake()
         self.frontend.on_event(event)

@@ -24,6 +24,7 @@ from raftkv.machine.interface import Batch, Context, changes_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.entries import Change, groups_command
+from raftkv.sharding.moves.events import move_events
 from raftkv.sharding.moves.mover import Moves
 from raftkv.sharding.outcomes import Outcomes
 from raftkv.sharding.routing import Routing
@@ -120,6 +121,28 @@ class Groups(Part):
         """Whether one of several groups has been without a leader for so long that commands do not wait for one."""
         return self.routing is not None and self.routing.is_down(number)
 
+    def behind_on_users(self, index: int = 0) -> list[int]:
+        """The groups that have not confirmed the change of users in entry `index` of group 1, by default the newest."""
+        users = self._users
+        return self._behind(users.known | {self.group.node.id: users.index}, index or users.index)
+
+    def behind_on_shared(self, index: int) -> list[int]:
+        """The same for a `shared_index`."""
+        return self._behind(self._users.shared_known, index)
+
+    def _behind(self, known: Mapping[int, int], index: int) -> list[int]:
+        """One member that has applied a change proves that its group has committed it."""
+        if (table := self.table) is None or not index:
+            return []
+        confirmed = {table.group_of_member(member) for member, applied in known.items() if applied >= index}
+        return [number for number in table.present if number != FIRST_GROUP and number not in confirmed]
+
+    @property
+    def shared_index(self) -> int:
+        """The newest `GroupTable.shared_index` that this member has heard of."""
+        first = None if self.routing is None else self.routing.remote.get(FIRST_GROUP)
+        return max(first.newest_shared_index if first else 0, self.table.shared_index if self.table else 0)
+
     def summaries(self) -> list[GroupSummary]:
         """One for each group, this one included. Empty while there is no `table`."""
         table, routing, found = self.table, self.routing, []
@@ -186,6 +209,9 @@ class Groups(Part):
             self._queue.send_back(self.routing.ownership)
         if seen is None or table.groups != seen.groups:
             self.group.events.append(MembersChanged())
+        is_replay = self.group.state.applied <= self.group.stored_index
+        if seen is not None and not is_replay:
+            self.group.events.extend(move_events(seen, table))
 
     def _begin(self) -> None:
         group = self.group

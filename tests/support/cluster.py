@@ -27,7 +27,7 @@ from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import Frontend
-from raftkv.group.events import ConsistencyVerdict, Event, StateDifference, WrongClock
+from raftkv.group.events import ConsistencyVerdict, Event, MoveChanged, StateDifference, WrongClock
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Traffic
@@ -45,7 +45,7 @@ from tests.support.redis_server import encode_command, read_reply
 
 M = TypeVar("M", bound=PeerMessage)
 
-KEPT_EVENTS = (ConsistencyVerdict, StateDifference, WrongClock)
+KEPT_EVENTS = (ConsistencyVerdict, MoveChanged, StateDifference, WrongClock)
 """The events that are for the incarnation, which this cluster does not have."""
 
 CLUSTER_ID = "00c0ffee00c0ffee"
@@ -75,6 +75,9 @@ class FakeLinks:
 
     def get(self, peer: int) -> Any:
         return None if peer in self._cluster.cut_off else SimpleNamespace(heard_ms=self._cluster.now_ms)
+
+    def relay_of(self, peer: int) -> int | None:
+        return None
 
     def add_user(self, user: LinkUser) -> None:
         self.users.append(user)

@@ -91,6 +91,7 @@ def group_list(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 
 
 def _described(frontend: Frontend) -> Reply:
+    behind = frontend.replica.groups.behind_on_users()
     return [
         {
             b"group": group.number,
@@ -107,9 +108,11 @@ def _described(frontend: Frontend) -> Reply:
                     b"peer_address": address,
                     b"client_address": frontend.client_address_of(member),
                     b"connected": int(member == frontend.settings.node.id or frontend.links.get(member) is not None),
+                    b"relayed_by": frontend.links.relay_of(member),
                 }
                 for member, address in group.addresses.items()
             ],
+            b"acl_behind": int(group.number in behind),
         }
         for group in summaries(frontend)
     ]

@@ -60,6 +60,8 @@ class Link(Transport):
         "instance",
         "outgoing",
         "peer_id",
+        "protocol",
+        "relay",
     )
 
     def __init__(
@@ -70,6 +72,10 @@ class Link(Transport):
         self.peer_id = peer_id
         self.instance = instance
         self.foreign_group = foreign_group
+        self.protocol = PROTOCOL_VERSION
+        self.relay = 0
+        """The member that relays this link (`relay.py`). 0: it is direct."""
+
         self._on_message = links.on_foreign_message if foreign_group else links.on_message
         self.heard_ms = now_ms()
         self.gone = trio.Event()
@@ -211,6 +217,11 @@ class Links:
     def get(self, peer_id: int) -> Link | None:
         return self._links.get(peer_id)
 
+    def relay_of(self, peer_id: int) -> int | None:
+        """Return the member that relays the link to `peer_id`. None: the link is direct, or there is none."""
+        link = self._links.get(peer_id)
+        return link.relay if link is not None and link.relay else None
+
     def __iter__(self) -> Iterator[Link]:
         return iter(self._links.values())
 
@@ -223,17 +234,21 @@ class Links:
         machine_version: int = 1,
         protocol: int = PROTOCOL_VERSION,
         foreign_group: int = 0,
+        relay: int = 0,
     ) -> Link:
         """Take over a connection after its handshake. An older link to the same member is closed first."""
         old = self._links.get(peer_id)
         if old is not None:
             old.close("replaced by a newer connection")
         link = Link(self, sock, peer_id, instance, foreign_group)
+        link.protocol, link.relay = protocol, relay
         self._links[peer_id] = link
         self.client_addresses[peer_id] = client_address
         self.event_loop.add(link.fd, link, EVENTS)
         self.event_loop.call_soon(link)  # with TLS, its first messages may have come with the handshake
         self._log.info("peer_connected", peer=peer_id)
+        if relay:
+            self._log.warning("link_relayed", peer=peer_id, relay=relay)
         if foreign_group:
             self._on_foreign_up(peer_id, foreign_group, machine_version)
         else:
