@@ -14,15 +14,20 @@ from typing import Any
 
 import trio
 
+from raftkv.client.asyncio_bridge import bridged, on_any_loop
 from raftkv.client.attempts import PendingCommand
 from raftkv.client.connection import Connection, background_tasks, open_connection
 from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_address, hello
 from raftkv.client.session import NUMBERS_MAX, OnceSession
 from raftkv.client.status import read_status
 from raftkv.client.tls import make_context
-from raftkv.errors import CommandError, NoLeaderFound, NotDone, ProtocolError, RaftkvError
+from raftkv.client.trio_thread import current_trio_thread
+from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, ProtocolError, RaftkvError
+from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
 from raftkv.net.dialling import time_limit
 from raftkv.wire.arguments import Argument
+
+THREAD_NAME = "raftkv-client"
 
 CONNECT_S_MAX = 2.0
 """For connecting and logging in, without the look-up of the name. Then the next member is tried."""
@@ -55,7 +60,7 @@ class ClientOptions:
 
 
 class Client:
-    """An asynchronous client for a raftkv cluster. Create it with `connect`, which describes the options.
+    """A client for trio and asyncio programs. Create it with `connect`, which describes the options.
 
     Tasks can share a client. Replies are Python values: bytes, int, float, bool, None, list (also for sets) or dict. An
     error nested in a list is returned as an exception object.
@@ -85,6 +90,7 @@ class Client:
 
     def __init__(self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions) -> None:
         self._addresses = [complete_address(address) for address in addresses]
+        self._thread = current_trio_thread()
         self._nursery = nursery
         self._options = options
         self._is_closed = False
@@ -113,8 +119,8 @@ class Client:
     async def call(self, *args: Argument) -> Any:
         """Execute one command, and return its reply: ``await client.call("SET", "greeting", "hello")``.
 
-        Arguments are str, bytes, int or float. For a timeout, use ``with trio.fail_after(1): ...``. A cancelled write
-        may still be executed.
+        Arguments are str, bytes, int or float. For a timeout, use `trio.fail_after` or `asyncio.timeout`. A cancelled
+        write may still be executed.
 
         Raises CommandError, NotDone, OutcomeUnknown (see `Client`), and TypeError or ValueError for wrong arguments.
         """
@@ -122,6 +128,14 @@ class Client:
         if isinstance(outcome, RaftkvError):
             raise outcome
         return outcome
+
+    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a command of a `Machine` or an extension with types: ``await client.invoke(Counter.incr, "visits")``.
+
+        The result has the command's return type, and type checkers verify the arguments. Raises the same as `call`.
+        """
+        typed = TypedCall(command, args, kwargs)
+        return typed.result(await self.call(*typed.argv))
 
     async def call_many(self, commands: Sequence[Command]) -> list[Any]:
         """Execute a pipeline: ``await client.call_many([("INCR", "a"), ("INCR", "b")])``.
@@ -132,9 +146,16 @@ class Client:
         pending = [PendingCommand(args) for args in commands]
         count = NUMBERS_MAX if self._options.exactly_once else max(len(pending), 1)
         for start in range(0, len(pending), count):
-            await self._execute(pending[start : start + count])
+            part = pending[start : start + count]
+            try:
+                await self._execute(part)
+            except (NotDone, OutcomeUnknown) as error:  # the client's thread has ended
+                for command in part:
+                    if not command.is_settled:
+                        command.give_up(error)
         return [command.outcome for command in pending]
 
+    @bridged
     async def _execute(self, commands: list[PendingCommand]) -> None:
         """Repeat attempts until all outcomes are settled."""
         pause_ms = PAUSE_MS_MIN
@@ -196,7 +217,7 @@ class Client:
         refuse this client."""
         async with self._connecting:
             if self._is_closed:
-                raise NotDone("the client is closed")
+                raise closed_error()
             self._pool = [connection for connection in self._pool if not connection.is_closed]
             if len(self._pool) < self._options.pool_size:
                 await self._add_connection()
@@ -231,6 +252,9 @@ class Client:
                 silence_ms_max=self._options.silence_ms_max,
                 calls_max=self._options.requests_max,
             )
+            if self._is_closed:
+                connection.close("the client is closed")
+                raise closed_error()
             self._nursery.start_soon(connection.run)
             try:
                 await self._log_in(connection)
@@ -301,11 +325,18 @@ class Client:
         async with self._opening_session:
             if self._session is None or self._session.has_ended:
                 self._session = await OnceSession.open(await self._connection())
+                if self._is_closed:
+                    raise closed_error()
                 self._nursery.start_soon(self._session.keep_open, self._connection)
             return self._session
 
     async def close(self) -> None:
         """Close the client early. Leaving the `async with` block also closes it."""
+        with suppress(NotDone):  # the client's thread has ended
+            await self._close()
+
+    @bridged
+    async def _close(self) -> None:
         if self._session is not None and not self._session.has_ended:
             with trio.move_on_after(CLOSE_S_MAX) as scope:
                 scope.shield = True  # here, and not in a scope within: that one would ignore this time limit
@@ -314,6 +345,10 @@ class Client:
         self._is_closed = True
         for connection in self._pool:
             connection.close("the client is closed")
+
+
+def closed_error() -> NotDone:
+    return NotDone("the client is closed")
 
 
 @asynccontextmanager
@@ -330,7 +365,7 @@ async def connect(
     silence_ms_max: int = 30_000,
     exactly_once: bool = False,
 ) -> AsyncIterator[Client]:
-    """Open a client for the duration of an `async with` block::
+    """Open a client for the duration of an `async with` block, under trio or asyncio::
 
         async with raftkv.connect(["10.0.0.1:7001", "10.0.0.2:7001"], exactly_once=True) as client:
             await client.call("INCR", "visits")
@@ -366,6 +401,12 @@ async def connect(
         silence_ms_max,
         exactly_once,
     )
+    async with on_any_loop(_open_client(addresses, options), THREAD_NAME, closed_error) as client:
+        yield client
+
+
+@asynccontextmanager
+async def _open_client(addresses: Sequence[str], options: ClientOptions) -> AsyncIterator[Client]:
     async with background_tasks() as nursery:
         client = Client(addresses, nursery, options)
         try:

@@ -1,4 +1,4 @@
-"""`raftkv.open_server` runs one member in the caller's own trio program, with the functions of ExRaft as methods.
+"""`raftkv.open_server` runs one member in a trio or asyncio program, with the functions of ExRaft as methods.
 
     async with raftkv.open_server("redis", data="embedded") as server:
         await server.write("SET", "greeting", "hello")
@@ -12,6 +12,8 @@ limits, garbage collector and log configuration belong to the program. Log lines
 
 Call the methods from tasks of the same trio run. From a worker thread, use ``trio.from_thread.run(server.write, b"SET",
 ...)``. Use trio's timeouts: ``with trio.fail_after(1): ...``. A write that was cancelled may still be executed.
+
+Under asyncio, all of this happens in a thread of the member's own (`client/asyncio_bridge.py`).
 
 To run several members on one machine, get their addresses from `local_members` first.
 """
@@ -30,6 +32,7 @@ from typing import Any, Literal
 import trio
 
 from raftkv import config
+from raftkv.client.asyncio_bridge import on_any_loop
 from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
@@ -37,7 +40,7 @@ from raftkv.net.listeners import Listeners
 from raftkv.runtime import clock as clock
 from raftkv.runtime.logs import library_log
 from raftkv.server.file_modes import exposed_files
-from raftkv.server.handle import EmbeddedServer
+from raftkv.server.handle import EmbeddedServer, stopped_error
 from raftkv.server.machine_loading import make_machine, ready
 from raftkv.server.planning import first_plan
 from raftkv.server.supervisor import Supervisor
@@ -45,6 +48,7 @@ from raftkv.settings import Settings, split_address
 from raftkv.web.loading import health_checks
 
 SOURCE = "open_server"
+THREAD_NAME = "raftkv-member"
 
 MachineLike = str | StateMachine | Callable[[], StateMachine]
 
@@ -61,7 +65,7 @@ async def open_server(
     settings: Settings | Mapping[str, Any] | None = None,
     restart: Literal["on-failure", "never"] | None = None,
 ) -> AsyncIterator[EmbeddedServer]:
-    """Run a member for the duration of an `async with` block.
+    """Run a member for the duration of an `async with` block, under trio or asyncio.
 
     machine: a `StateMachine` class or factory, or a name that `machine.class` accepts, such as "redis". An instance
         also works, but the member then cannot restart.
@@ -91,7 +95,8 @@ async def open_server(
     }
     make, chosen = _machine(machine, _settings(settings, {name: v for name, v in given.items() if v is not None}))
     log = library_log(chosen.node.id)
-    async with run_server(chosen, make, log=log, make_event_loop=SharedEventLoop) as server:
+    member = run_server(chosen, make, log=log, make_event_loop=SharedEventLoop)
+    async with on_any_loop(member, THREAD_NAME, stopped_error) as server:
         yield server
 
 

@@ -8,11 +8,14 @@ ServerStopped, and nothing was done.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Literal, overload
 
 import trio
 
+from raftkv.client.asyncio_bridge import bridged
 from raftkv.client.status import as_text
+from raftkv.client.trio_thread import current_trio_thread
 from raftkv.commands.command import Kind
 from raftkv.errors import (
     LastServer,
@@ -26,6 +29,7 @@ from raftkv.errors import (
 )
 from raftkv.frontend.calls import Calls, Outcome, Value
 from raftkv.frontend.handlers.raft import status_of
+from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
 from raftkv.net.listeners import Listeners
 from raftkv.raft.state import Role
 from raftkv.server.incarnation import Incarnation
@@ -47,6 +51,7 @@ class EmbeddedServer:
         self.peer_port = ports.peer_port
         """The port for the other members."""
 
+        self._thread = current_trio_thread()
         self._supervisor = supervisor
         self._ports = ports
         self._failure: Exception | None = None
@@ -56,6 +61,7 @@ class EmbeddedServer:
 
     # ---- commands
 
+    @bridged
     async def write(self, *argv: Argument) -> Value:
         """Execute a WRITE command and return its reply. By default (`client.routing`), a follower forwards it to the
         leader.
@@ -66,11 +72,13 @@ class EmbeddedServer:
         """
         return await self._call(Kind.WRITE, encode_arguments(argv))
 
+    @bridged
     async def read(self, *argv: Argument) -> Value:
         """Answer a command of kind READ. The read is linearizable: it sees every write that was acknowledged before
         this call. Raises the same exceptions as `write`, except OutcomeUnknown."""
         return await self._call(Kind.READ, encode_arguments(argv))
 
+    @bridged
     async def read_dirty(self, *argv: Argument) -> Value:
         """Execute a READ or DIRTY command on local data, which may be stale. Raises `CommandError`,
         `DirtyReadDisabled`, or `NotDone` if the MAXLAG bound cannot be met."""
@@ -79,6 +87,7 @@ class EmbeddedServer:
         calls.check(command, Kind.DIRTY, Kind.READ)
         return _value(await calls.read_dirty(command))
 
+    @bridged
     async def write_many(self, commands: Sequence[Sequence[Argument]]) -> Outcome:
         """Execute commands of kind WRITE or READ in this order, in as few log entries as possible. Returns one value
         or error for each command. Commands of other callers may run in between: this is not a transaction.
@@ -90,6 +99,16 @@ class EmbeddedServer:
             calls.check(argv, Kind.WRITE, Kind.READ)
         writes = any(calls.kind_of(argv) is Kind.WRITE for argv in argvs)
         return await calls.execute(Kind.WRITE if writes else Kind.READ, argvs)
+
+    @bridged
+    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a command with types: ``await server.invoke(Counter.incr, "visits")``. See `Client.invoke`. The
+        command's decorator chooses between `write`, `read` and `read_dirty`."""
+        typed = TypedCall(command, args, kwargs)
+        kind = self._calls.kind_of(typed.argv)
+        if kind is Kind.DIRTY:
+            return typed.result(await self.read_dirty(*typed.argv))
+        return typed.result(await self._call(kind, typed.argv))
 
     async def _call(self, kind: Kind, argv: list[bytes]) -> Value:
         calls = self._calls
@@ -124,16 +143,18 @@ class EmbeddedServer:
         member = self._supervisor.member
         return None if member is None else member.replica.leader_id
 
+    @bridged
     async def await_leader(self) -> int:
         """Wait until a leader is known. Raises ServerStopped if this member stops meanwhile."""
         await trio.lowlevel.checkpoint()
         while (leader_id := self.leader()) is None:
             if self._stopped.is_set():
-                raise ServerStopped("the member has been stopped")
+                raise stopped_error()
             member = self._supervisor.member
             await (self._supervisor.incarnation_changed if member is None else member.role_changed).wait()
         return leader_id
 
+    @bridged
     async def trigger_election(self) -> None:
         """Start an election, even if there is a leader, and return without awaiting the result. A leader steps down and
         usually wins the next term; a candidate is unaffected. Raises `LeaseInForce` if lease reads are enabled and the
@@ -145,6 +166,7 @@ class EmbeddedServer:
 
     # ---- members
 
+    @bridged
     async def add_server(self, server_id: int, address: str) -> None:
         """Add the member `server_id` at the peer address ``host:port``. Works on the leader only. Returns at once if it
         is a member already.
@@ -167,6 +189,7 @@ class EmbeddedServer:
         if not is_member:
             await self._change(b"ADD", server_id, address.encode())
 
+    @bridged
     async def remove_server(self, server_id: int) -> None:
         """Remove a member from the cluster. Works on the leader only. Returns at once if there is no such member.
         Raises LastServer for the only member, and otherwise the same exceptions as `add_server`."""
@@ -208,12 +231,22 @@ class EmbeddedServer:
     def inspect(self, what: Literal["status", "log"] = "status") -> dict[str, Any] | list[dict[str, Any]]:
         """Return the fields of RAFT.STATUS and `restarts`, or the newest log entries, oldest first. Raises
         ServerStopped."""
+        if self._thread is None or self._thread is current_trio_thread():
+            return self._inspect(what)
+
+        async def between_turns() -> dict[str, Any] | list[dict[str, Any]]:
+            return self._inspect(what)
+
+        return self._thread.call(between_turns)
+
+    def _inspect(self, what: str) -> dict[str, Any] | list[dict[str, Any]]:
         member = self._member
         if what == "log":
             return _newest_entries(member)
         status: dict[str, Any] = as_text(status_of(member.frontend))
         return status | {"restarts": self._supervisor.restarts}
 
+    @bridged
     async def ping(self) -> Literal["pong"]:
         """Check that the member is responsive, by waiting for one turn of its event loop. Raises `ServerStopped`."""
         await self._calls.ping()
@@ -223,6 +256,11 @@ class EmbeddedServer:
         """Shut down gracefully: stop accepting clients, and finish in-flight commands and disk writes. `reason` is
         passed to the machine, and logged unless it is "normal". The `async with` block continues, but further calls
         raise `ServerStopped`."""
+        with suppress(ServerStopped):  # the member's thread has ended
+            await self._stop(reason)
+
+    @bridged
+    async def _stop(self, reason: str) -> None:
         if not self._stopping:
             self._stopping = True
             self._supervisor.on_stopping(reason)
@@ -262,6 +300,10 @@ class EmbeddedServer:
         if self._supervisor.waits:
             raise NoLeaderFound("the member belongs to no cluster yet (cluster.wait)")
         return self._member.calls
+
+
+def stopped_error() -> ServerStopped:
+    return ServerStopped("the member has been stopped")
 
 
 def _value(outcome: Value | RaftkvError) -> Value:

@@ -30,6 +30,9 @@ from raftkv.errors import RaftkvError
 
 Convert = Callable[[bytes], Any]
 
+SIGNATURE: Final = "__raftkv_signature__"
+"""The attribute of a command's function that holds its `Signature`, for `typed_calls.py`."""
+
 
 class DeclarationError(RaftkvError, TypeError):
     """The class is not a valid machine. The message gives the location and the reason."""
@@ -84,6 +87,9 @@ class Signature:
     def __init__(self, name: str) -> None:
         self.name = name
         self.returns: Any = None
+        self.parameters = inspect.Signature()
+        """The parameters after the first, annotated with their types without None."""
+
         self.arity = 1
         self.keys = (0, 0, 0)
         self.arguments: tuple[Mapping[str, Any], ...] = ()
@@ -96,8 +102,8 @@ class Signature:
 
     @classmethod
     def of(cls, function: Callable[..., Any], name: str, where: str) -> Signature:
-        """Read the signature of `function`. `where` names the class and the method in errors. Raises
-        DeclarationError."""
+        """Read the signature of `function`, and attach it as `SIGNATURE`. `where` names the class and the method in
+        errors. Raises DeclarationError."""
         if inspect.iscoroutinefunction(function):
             raise DeclarationError(f"{where} is async, but a handler must not wait: do this work in an @effect")
         try:
@@ -109,7 +115,7 @@ class Signature:
         signature = cls(name)
         signature.returns = kinds.get("return", type(None))
         parameters = list(inspect.signature(function).parameters.values())[1:]
-        arguments = []
+        arguments, resolved = [], []
         for position, parameter in enumerate(parameters, 1):
             if parameter.name not in kinds:
                 raise DeclarationError(
@@ -122,7 +128,10 @@ class Signature:
                     f"{where}: {parameter.name!r} cannot be {kinds[parameter.name]}; possible types are {known}"
                 )
             arguments.append(signature._take(parameter, kind, position, where))
+            resolved.append(parameter.replace(annotation=kind))
         signature._finish(arguments)
+        signature.parameters = inspect.Signature(resolved)
+        setattr(function, SIGNATURE, signature)
         return signature
 
     def _take(self, parameter: inspect.Parameter, kind: Any, position: int, where: str) -> dict[str, Any]:
@@ -158,12 +167,12 @@ class Signature:
             )
         convert, type_name = _CONVERTERS[kind]
         token = parameter.name.upper()
-        is_flag = kind is bool and parameter.default is False
-        self._options[token.encode()] = (parameter.name, None if is_flag else convert)
+        is_token = is_flag(parameter, kind)
+        self._options[token.encode()] = (parameter.name, None if is_token else convert)
         flags = {"flags": ["optional"]} if has_default else {}
         if not has_default:
             self._required_options |= {parameter.name}
-        if is_flag:
+        if is_token:
             return {"name": parameter.name, "type": "pure-token", "token": token, **flags}
         return {"name": parameter.name, "type": type_name, "token": token, **flags}
 
@@ -208,6 +217,11 @@ class Signature:
         if not self._required_options <= given.keys():
             raise Refused(SYNTAX)
         return given
+
+
+def is_flag(option: inspect.Parameter, kind: Any) -> bool:
+    """Whether an option is sent as its name alone."""
+    return kind is bool and option.default is False
 
 
 def _without_none(kind: Any) -> Any:

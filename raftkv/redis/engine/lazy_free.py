@@ -69,7 +69,10 @@ def free_some() -> bool:
     global freed
     budget = FREED_MEMBERS_MAX
     while waiting and budget:
-        container = waiting.pop()  # its members may put their own containers here
+        try:
+            container = waiting.pop()  # its members may put their own containers here
+        except IndexError:  # an embedded member in another thread took it
+            break
         part = min(budget, len(container))
         if isinstance(container, list):
             del container[len(container) - part :]

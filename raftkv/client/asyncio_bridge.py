@@ -1,0 +1,102 @@
+"""Lets asyncio tasks use an object that lives in a `TrioThread`, with trio's rules for cancellation.
+
+- A cancelled call returns only when its trio task has ended, so nothing is retried behind the caller's back.
+- An `async with` block ends only when its thread has, so ports and files are free, even after a cancellation.
+- If the resource fails, the block is cancelled, and the failure is raised.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial, wraps
+from typing import Any, TypeVar, cast
+
+import trio
+
+from raftkv.client.trio_thread import TrioThread
+from raftkv.errors import NotDone
+
+T = TypeVar("T")
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
+
+
+def on_any_loop(
+    resource: AbstractAsyncContextManager[T], name: str, closed: Callable[[], NotDone]
+) -> AbstractAsyncContextManager[T]:
+    """Return `resource` under trio, and its equivalent under asyncio. See `TrioThread` for the arguments."""
+    try:
+        trio.lowlevel.current_task()
+    except RuntimeError:
+        return _running(TrioThread(resource, name, closed))
+    return resource
+
+
+def bridged(method: Method) -> Method:
+    """Run a method in the thread of its object, whose constructor sets ``self._thread = current_trio_thread()``."""
+
+    @wraps(method)
+    async def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
+        thread = self._thread
+        if thread is None or thread is threading.current_thread():
+            return await method(self, *arguments, **options)
+        loop = asyncio.get_running_loop()  # without asyncio, this raises before anything is executed
+        future, cancel = thread.submit(partial(method, self, *arguments, **options))
+        await _wait(loop, future, cancel)
+        return future.result()
+
+    return cast(Method, call)
+
+
+@asynccontextmanager
+async def _running(thread: TrioThread[T]) -> AsyncIterator[T]:
+    loop = asyncio.get_running_loop()
+    thread.start()
+    try:
+        await _wait(loop, thread.entered, thread.cancel)
+        if thread.entered.result():
+            # A timeout is asyncio's cancel scope. The resource's failure replaces its TimeoutError below.
+            async with asyncio.timeout(None) as body:
+                _when_done(loop, thread.ended, partial(_expire, body))
+                yield thread.value
+    except asyncio.CancelledError:
+        thread.cancel()
+        raise
+    finally:
+        thread.leave()
+        try:
+            await _wait(loop, thread.ended, thread.cancel)
+        finally:
+            thread.join()
+        thread.ended.result()
+
+
+def _expire(body: asyncio.Timeout) -> None:
+    with suppress(RuntimeError):  # the body has ended already
+        body.reschedule(0)
+
+
+async def _wait(loop: asyncio.AbstractEventLoop, future: Future[Any], cancel: Callable[[], None]) -> None:
+    """Wait until `future` is done. A cancellation calls `cancel`, and is raised afterwards."""
+    done = asyncio.Event()
+    _when_done(loop, future, done.set)
+    cancellation = None
+    while not done.is_set():
+        try:
+            await done.wait()
+        except asyncio.CancelledError as error:
+            cancellation = error
+            cancel()
+    if cancellation is not None:
+        raise cancellation
+
+
+def _when_done(loop: asyncio.AbstractEventLoop, future: Future[Any], callback: Callable[[], None]) -> None:
+    def schedule(_: object) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(callback)
+
+    future.add_done_callback(schedule)

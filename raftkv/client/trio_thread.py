@@ -1,0 +1,158 @@
+"""Runs a client or a member in a trio thread, for programs that use asyncio or no event loop.
+
+The thread enters the same async context manager as a trio program does, and runs each call as a task. Only calls,
+results and cancellations cross between the threads. `asyncio_bridge.py` awaits them, and `blocking_on` blocks.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from typing import Any, Final, Generic, TypeVar
+
+import trio
+
+from raftkv.errors import NotDone, OutcomeUnknown
+
+T = TypeVar("T")
+Result = TypeVar("Result")
+
+LAST_CALLS_S_MAX: Final = 1.0
+"""How long pending calls may take to fail with their own errors once the resource is closed."""
+
+
+class TrioThread(threading.Thread, Generic[T]):
+    """Keeps `resource` open until `leave` or `cancel`. `closed` makes the error for calls after that."""
+
+    value: T
+    """What the resource yields."""
+
+    _token: trio.lowlevel.TrioToken
+
+    def __init__(self, resource: AbstractAsyncContextManager[T], name: str, closed: Callable[[], NotDone]) -> None:
+        super().__init__(name=name, daemon=True)
+        self.entered: Future[bool] = Future()
+        """Whether the resource could be opened."""
+
+        self.ended: Future[None] = Future()
+        """Has the exception of the resource, if it raised one."""
+
+        self._resource = resource
+        self._closed = closed
+        self._calls: trio.Nursery | None = None
+        # These are futures because they may be set before trio runs.
+        self._left: Future[None] = Future()
+        self._cancelled: Future[None] = Future()
+
+    # ---- for other threads
+
+    def leave(self) -> None:
+        """Close the resource, as at the end of an `async with` block."""
+        self._left.cancel()
+
+    def cancel(self) -> None:
+        """Close the resource, as if its `async with` block were cancelled."""
+        self._cancelled.cancel()
+
+    def submit(self, function: Callable[[], Awaitable[Result]]) -> tuple[Future[Result], Callable[[], None]]:
+        """Start a call. Return its future, and the function that cancels it."""
+        future: Future[Result] = Future()
+        scope = trio.CancelScope()
+
+        def begin() -> None:
+            if self._calls is None:
+                future.set_exception(self._closed())
+            else:
+                self._calls.start_soon(_settle, future, function, scope)
+
+        try:
+            self._token.run_sync_soon(begin)
+        except trio.RunFinishedError:
+            raise self._closed() from None
+        return future, lambda: self._soon(scope.cancel)
+
+    def call(self, function: Callable[[], Awaitable[Result]]) -> Result:
+        """Block until a call has ended. Ctrl-C cancels it."""
+        future, cancel = self.submit(function)
+        try:
+            return future.result()
+        finally:
+            if not future.done():
+                cancel()
+
+    def _soon(self, function: Callable[[], None]) -> None:
+        with suppress(trio.RunFinishedError):
+            self._token.run_sync_soon(function)
+
+    # ---- in this thread
+
+    def run(self) -> None:
+        try:
+            failure = trio.run(self._serve)
+        except BaseException as error:
+            failure = error
+        if failure is None:
+            self.ended.set_result(None)
+        else:
+            self.ended.set_exception(failure)
+        if not self.entered.done():
+            self.entered.set_result(False)
+
+    async def _serve(self) -> BaseException | None:
+        """Return the resource's exception. Raising it would cancel the pending calls."""
+        self._token = trio.lowlevel.current_trio_token()
+        failure = None
+        async with trio.open_nursery() as calls:
+            self._calls = calls
+            try:
+                await self._keep_open()
+            except BaseException as error:
+                failure = error
+            self._calls = None
+            calls.cancel_scope.deadline = trio.current_time() + LAST_CALLS_S_MAX
+        return failure
+
+    async def _keep_open(self) -> None:
+        left = trio.Event()
+        self._left.add_done_callback(lambda _: self._soon(left.set))
+        with trio.CancelScope() as scope:
+            self._cancelled.add_done_callback(lambda _: self._soon(scope.cancel))
+            async with self._resource as self.value:
+                self.entered.set_result(True)
+                await left.wait()
+
+
+async def _settle(future: Future[Result], function: Callable[[], Awaitable[Result]], scope: trio.CancelScope) -> None:
+    try:
+        with scope:
+            future.set_result(await function())
+    except Exception as error:
+        future.set_exception(error)
+    finally:
+        if not future.done():
+            future.set_exception(OutcomeUnknown("closed during the call; a write may have been carried out"))
+
+
+def current_trio_thread() -> TrioThread[Any] | None:
+    """Return the calling thread, unless it is one of the program's own."""
+    thread = threading.current_thread()
+    return thread if isinstance(thread, TrioThread) else None
+
+
+@contextmanager
+def blocking_on(thread: TrioThread[T]) -> Iterator[T]:
+    """Run `thread` for the duration of a `with` block. Raises what its resource raises."""
+    try:
+        thread.start()
+        if thread.entered.result():
+            yield thread.value
+    except KeyboardInterrupt:
+        thread.cancel()
+        raise
+    finally:
+        thread.leave()
+        if thread.ident is not None:  # Ctrl-C may come before the start
+            thread.join()
+            thread.ended.result()

@@ -1,0 +1,104 @@
+"""Turn a call of a declared method into a command, and its reply into the method's return type.
+
+    invoke(Locks.acquire, "printer", "alice", ttl_ms=500)    ->    lock.acquire printer alice TTL_MS 500
+
+This is the inverse of `signatures.py` and `returned_values.py`.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
+
+from raftkv.machine.declared.signatures import SIGNATURE, Signature, is_flag
+from raftkv.machine.declared.typed_replies import typed_reply
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+Declared = Callable[Concatenate[Any, P], R]
+"""The function of a command. Its first parameter is the machine, or the database of an extension."""
+
+_ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = {
+    bytes: ((bytes,), bytes),
+    str: ((str,), str.encode),
+    int: ((int,), lambda number: b"%d" % number),
+    float: ((float, int), lambda number: b"%r" % float(number)),
+    bool: ((bool,), lambda flag: b"%d" % flag),
+}
+"""A parameter's type -> (the types of the values that it accepts, their encoder)."""
+
+
+class TypedCall(Generic[R]):
+    """One call. `argv` is its command. Raises TypeError if the arguments do not fit the function."""
+
+    def __init__(self, function: Callable[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
+        signature = getattr(function, SIGNATURE, None)
+        if signature is None or inspect.ismethod(function):
+            raise TypeError(
+                f"{function!r} is not a command: pass a method of a machine's class, such as Counter.incr, or a"
+                " function of an extension"
+            )
+        self._signature: Signature = signature
+        try:
+            bound = self._signature.parameters.bind(*arguments, **options)
+            self.argv = [self._signature.name.encode(), *_encode_all(bound)]
+        except TypeError as error:
+            raise TypeError(f"{function.__qualname__}(): {error}") from None
+
+    def result(self, reply: Any) -> R:
+        """Convert the command's reply. Raises TypeError if it does not have the declared type."""
+        returns = self._signature.returns
+        if returns is type(None):  # also without an annotation
+            return cast(R, None if reply == b"OK" else reply)
+        try:
+            return cast(R, typed_reply(reply, returns))
+        except ValueError:
+            raise TypeError(
+                f"'{self._signature.name}' was executed, but its reply {reply!r:.200} is not of type"
+                f" {inspect.formatannotation(returns)}. Check the annotation, and the version that the members run"
+            ) from None
+
+
+def _encode_all(bound: inspect.BoundArguments) -> list[bytes]:
+    given = bound.arguments
+    argv: list[bytes] = []
+    omitted: list[inspect.Parameter] = []
+    for name, parameter in bound.signature.parameters.items():
+        encoded = _encode_parameter(parameter, given[name]) if name in given else []
+        if encoded:
+            # Arguments are recognized by position, so only the last ones can be left out.
+            argv += [_encode_default(each, name) for each in omitted]
+            argv += encoded
+            omitted.clear()
+        elif parameter.kind is not parameter.KEYWORD_ONLY:
+            omitted.append(parameter)
+    return argv
+
+
+def _encode_parameter(parameter: inspect.Parameter, value: Any) -> list[bytes]:
+    if value is None and parameter.default is None:
+        return []
+    if parameter.kind is parameter.VAR_POSITIONAL:
+        return [_encode(parameter, each) for each in value]
+    encoded = _encode(parameter, value)
+    if parameter.kind is not parameter.KEYWORD_ONLY:
+        return [encoded]
+    token = parameter.name.upper().encode()
+    if is_flag(parameter, parameter.annotation):
+        return [token] if value else []
+    return [token, encoded]
+
+
+def _encode_default(parameter: inspect.Parameter, following: str) -> bytes:
+    if parameter.default is None:
+        raise TypeError(f"{parameter.name!r} needs a value if {following!r} has one, because None cannot be sent")
+    return _encode(parameter, parameter.default)
+
+
+def _encode(parameter: inspect.Parameter, value: Any) -> bytes:
+    accepted, encode = _ENCODERS[parameter.annotation]
+    if not isinstance(value, accepted):
+        raise TypeError(f"{parameter.name!r} must be {parameter.annotation.__name__}, not {type(value).__name__}")
+    return encode(value)

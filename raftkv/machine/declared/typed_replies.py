@@ -1,0 +1,83 @@
+"""Give a decoded reply the return type of its command. On the wire, text is bytes, and a tuple is a list."""
+
+from __future__ import annotations
+
+import functools
+from contextlib import suppress
+from typing import Any
+
+from msgspec import inspect as kinds
+
+from raftkv.commands.replies import SetReply, Simple, Verbatim
+
+
+def typed_reply(reply: Any, annotation: Any) -> Any:
+    """Raises ValueError if the reply does not fit. In a union, the first type that fits is taken."""
+    # `str | bytes` and `bytes | str` are equal, so the cache also needs the spelling.
+    return _converted(reply, _kind_of(annotation, repr(annotation)))
+
+
+@functools.cache
+def _kind_of(annotation: Any, _spelling: str) -> kinds.Type:
+    try:
+        return kinds.type_info(annotation)
+    except (NameError, RecursionError, TypeError):  # a recursive alias, for example
+        return kinds.AnyType()
+
+
+def _converted(reply: Any, kind: kinds.Type) -> Any:
+    match kind, reply:
+        case (kinds.AnyType() | kinds.CustomType(), _) | (_, Exception()):
+            return reply
+        case (kinds.NoneType(), None) | (kinds.BytesType(), bytes()) | (kinds.BoolType(), bool()):
+            return reply
+        case (kinds.IntType(), int()) | (kinds.FloatType(), float() | int()):
+            return reply
+        case kinds.StrType(), bytes():
+            return reply.decode()
+        case kinds.Metadata(type=inner), _:
+            return _converted(reply, inner)
+        case kinds.UnionType(types=choices), _:
+            for choice in choices:
+                with suppress(ValueError):
+                    return _converted(reply, choice)
+        case kinds.LiteralType(values=values), _ if _as_text(reply) in values:
+            return _as_text(reply)
+        case kinds.EnumType(cls=enum), _:
+            return enum(_as_text(reply) if issubclass(enum, str) else reply)
+        case kinds.StructType(cls=struct, fields=fields), _ if struct in (Simple, Verbatim, SetReply):
+            return struct(_converted(reply, fields[0].type))
+        case _, list():
+            return _converted_array(reply, kind)
+        case _, dict():
+            return _converted_map(reply, kind)
+    raise ValueError(kind)
+
+
+def _converted_array(reply: list[Any], kind: kinds.Type) -> Any:
+    match kind:
+        case kinds.ListType():
+            return [_converted(item, kind.item_type) for item in reply]
+        case kinds.VarTupleType():
+            return tuple(_converted(item, kind.item_type) for item in reply)
+        case kinds.TupleType():
+            return tuple(_converted(item, each) for item, each in zip(reply, kind.item_types, strict=True))
+        case kinds.NamedTupleType():
+            return kind.cls(*(_converted(item, field.type) for item, field in zip(reply, kind.fields, strict=True)))
+    raise ValueError(kind)
+
+
+def _converted_map(reply: dict[Any, Any], kind: kinds.Type) -> dict[Any, Any]:
+    match kind:
+        case kinds.DictType():
+            return {_converted(key, kind.key_type): _converted(value, kind.value_type) for key, value in reply.items()}
+        case kinds.TypedDictType():
+            fields = {field.name.encode(): field for field in kind.fields}
+            required = {key for key, field in fields.items() if field.required}
+            if required <= reply.keys():
+                return {field.name: _converted(reply[key], field.type) for key, field in fields.items() if key in reply}
+    raise ValueError(kind)
+
+
+def _as_text(reply: Any) -> Any:
+    return reply.decode() if isinstance(reply, bytes) else reply
