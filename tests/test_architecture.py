@@ -41,6 +41,7 @@ LAYERS = {
     "datadir": 4,
     "client": 4,
     "sharding": 5,
+    "health": 5,
     "runtime": 6,
     "migration": 6,
     "testing": 6,

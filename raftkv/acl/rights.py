@@ -277,6 +277,11 @@ class Rights:
         denied = (prefix for prefix in prefixes if not self.may_hear_of_keys(prefix))
         return next((Denial("key", prefix, user=self._name) for prefix in denied), None)
 
+    def may_read(self, db: int, key: bytes) -> bool:
+        """Whether the user has read permission for a key, whatever commands it may send."""
+        scopes = (scope for scope in self._scopes if scope.databases is None or db in scope.databases)
+        return any(scope.keys[READ].fit(key) for scope in scopes)
+
     def may_hear_of_keys(self, prefix: bytes) -> bool:
         """Whether the user may read all keys that begin with `prefix`, in all databases."""
         return any(scope.databases is None and scope.keys[READ].cover(prefix) for scope in self._scopes)

@@ -108,7 +108,7 @@ class Specs:
         help_lines: tuple[str, ...] = (),
         help_acl: str = "",
         otherwise: Callable[..., Reply] | None = None,
-        guard: Callable[[Any], Error | None] | None = None,
+        guard: Callable[[Any, Command], Error | None] | None = None,
         **more: Any,
     ) -> None:
         """Add the spec of a command with subcommands: those above in this file, those in `others`, and HELP.
@@ -116,7 +116,7 @@ class Specs:
         help_lines: the text of HELP. Without it, the text is made from the documentation. The machine's commands must
             give it, because a script or a session can store it: it must never change.
         otherwise: answers the name without a subcommand, if `arity` allows that.
-        guard: if this returns an error, it is the answer to every well-formed command.
+        guard: gets each well-formed subcommand. If it returns an error, that is the answer.
         """
 
         def show_help(subject: Any, argv: list[bytes]) -> Reply:  # noqa: ARG001
@@ -129,7 +129,7 @@ class Specs:
             if isinstance(meant, Error):
                 return meant
             self._on_chosen(subject, meant)
-            return (guard and guard(subject)) or meant.handler(subject, argv)
+            return (guard and guard(subject, meant)) or meant.handler(subject, argv)
 
         fields = self._shared | {"acl": ""} | more
         inner = [spec for each in (self, *others) for spec in each.specs if spec.name.startswith(f"{name}|")]

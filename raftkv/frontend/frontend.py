@@ -40,6 +40,7 @@ from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriptions
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.frontend.parts.statistics import Stats
+from raftkv.frontend.parts.top_keys import TopKeys
 from raftkv.frontend.parts.tracking import Tracking, TrackingTable
 from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
@@ -123,6 +124,7 @@ class Frontend(Member):
         self.auditing = Audit(self)
         self.latency = Latency(self, self.clients, self.commands)
         self.usage = Usage(self, self.latency, self.commands.find)
+        self.top_keys = TopKeys(self)
         self.staleness = Staleness(self)
         self.publishing = Publishing(self)
         self.tracking = TrackingTable(self, self.clients, self.staleness)
@@ -140,6 +142,7 @@ class Frontend(Member):
             self.auditing,
             self.latency,
             self.usage,
+            self.top_keys,
             self.monitors,
             self.staleness,
             self.publishing,

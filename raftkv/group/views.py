@@ -76,6 +76,7 @@ class MachineView:
         self.has_no_writes_flag = inspection.has_no_writes_flag
         self.list_keys = inspection.list_keys
         self.existing_keys = inspection.existing_keys
+        self.key_sizes = inspection.key_sizes
 
     # ---- commands and settings
 

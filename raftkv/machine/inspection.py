@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+KeySize = tuple[int, bytes, str, int]
+"""(database, key, its type, the estimated bytes of name and value)"""
+
 
 class Inspection:
     can_have_groups = False
@@ -31,3 +34,7 @@ class Inspection:
     def existing_keys(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
         """Those keys from `list_keys` that are neither deleted nor expired."""
         return []
+
+    def key_sizes(self) -> Iterator[list[KeySize]]:
+        """Yield the keys of all databases in small pages. Commands may run between two pages, as with SCAN."""
+        return iter(())

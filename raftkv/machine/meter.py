@@ -191,6 +191,7 @@ class Meter:
     on_slow: called with each command that has taken `slow_ns_min` or longer, and with its duration.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
+    key_sampler: while hot keys are sampled, it gets the arguments of `sample_keys`.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
     errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
@@ -215,6 +216,7 @@ class Meter:
         self.on_slow: Callable[[list[bytes], int], None] = lambda _argv, _duration_ns: None
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
+        self.key_sampler: Callable[[Sequence[list[bytes]], Mapping[int, int], bool], None] | None = None
         self.reset()
 
     def know(self, specs: Mapping[bytes, Command]) -> None:
@@ -240,6 +242,12 @@ class Meter:
         state, such as noting the use of keys. It often depends on settings that all members share, and without this
         rule one such setting could end all members, again at each start."""
         return _Contained(self, work)
+
+    def sample_keys(self, commands: Sequence[list[bytes]], databases: Mapping[int, int], *, is_entry: bool) -> None:
+        """The machine has executed these commands. Call this only while there is a `key_sampler`."""
+        assert self.key_sampler is not None
+        with self.contained("hot keys"):
+            self.key_sampler(commands, databases, is_entry)
 
     # ---- commands that are executed together
 

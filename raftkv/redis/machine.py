@@ -159,6 +159,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             budget.add(change_stream.record(self.keyspace))  # what internal commands have removed
         if context.wants_replies and not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
+        if self._meter.key_sampler is not None:
+            self._meter.sample_keys(commands[: len(replies)], context.databases, is_entry=True)
         if len(replies) < len(commands):
             replies += [DEFERRED] * (len(commands) - len(replies))
         return replies
@@ -179,6 +181,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         replies = _run(handlers, self.keyspace, commands, context.databases)
         if not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
+        if self._meter.key_sampler is not None:
+            self._meter.sample_keys(commands, context.databases, is_entry=False)
         return replies
 
     def may_grow(self, argv: list[bytes]) -> bool:

@@ -49,6 +49,9 @@ BACKUPS_PROTOCOL: Final = 8
 MACHINE_RECORD_PROTOCOL: Final = 9
 """The version that has `MachineOffer`. Its members understand machine records in the log."""
 
+HEALTH_REPORT_PROTOCOL: Final = 9
+"""The version that has `HealthReport`."""
+
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
 _ALL_BITS: Final = 0xFFFFFFFF
@@ -267,6 +270,12 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     term: Number = 0
     sampled_ms: _Milliseconds = 0
     is_blank: bool = False
+
+
+class HealthReport(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=60):
+    """Sent once a second to the members of all groups. `report`: a `health.report.MemberReport` in MessagePack."""
+
+    report: bytes
 
 
 class LeaderSync(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=27):
@@ -488,6 +497,7 @@ PeerMessage = (
     | ForwardUnknown
     | StateDigest
     | Health
+    | HealthReport
     | LeaderSync
     | WaitReport
     | WaitsForgotten
@@ -514,7 +524,7 @@ FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publicati
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
-_TAGS: Final = frozenset({*range(1, 11), *range(16, 30), *range(31, 34), *range(37, 50)})
+_TAGS: Final = frozenset(kind.__struct_config__.tag for kind in PeerMessage.__args__)
 
 
 def payload_bytes_of(header: bytes) -> int:

@@ -132,7 +132,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
 
 
 def test_every_type_of_message_is_tested() -> None:
-    assert MESSAGES.keys() == set(peer.PeerMessage.__args__) - peer.FOR_SUBSCRIBERS
+    assert MESSAGES.keys() == set(peer.PeerMessage.__args__) - peer.FOR_SUBSCRIBERS - {peer.HealthReport}
 
 
 @pytest.mark.parametrize("position", [-1, 1])

@@ -7,7 +7,7 @@ a database executes commands on keys of different slots, and any member executes
 After READONLY, a member that does not lead serves reads, too. They are as linearizable as everywhere.
 
 With `client.routing = "forward"`, every member serves everything, and clients need to know no cluster. These commands
-are then refused, as by a Redis without a cluster.
+are then refused, as by a Redis without a cluster. Only those that help to plan a move work with several shards.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from raftkv.commands.command import Command
 from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error, Reply, Verbatim, printable, wrong_arity
@@ -29,6 +30,7 @@ from raftkv.frontend.specs import LocalSpecs
 command: Final = LocalSpecs("cluster")
 
 
+FOR_RESHARDING: Final = frozenset({"cluster|keyslot", "cluster|slot-stats"})
 NOT_A_MASTER: Final = Error("ERR The specified node is not a master")
 NO_MOVES: Final = Error("ERR slots cannot move here by this command: use raftkv move, or RAFT.GROUP MOVE")
 
@@ -225,7 +227,13 @@ def no_cluster(client: ClientState) -> Error | None:
     return None if is_cluster(client.frontend) else NO_CLUSTER
 
 
+def _refusal(client: ClientState, subcommand: Command) -> Error | None:
+    if subcommand.name in FOR_RESHARDING and client.frontend.replica.groups.are_several:
+        return None
+    return no_cluster(client)
+
+
 command("cluster|countkeysinslot", 3, "stale")(count_keys_in_slot)
 command("cluster|getkeysinslot", 4, "stale")(get_keys_in_slot)
 command("cluster|slot-stats", -4, "stale")(slot_stats)
-command.container("cluster", guard=no_cluster)
+command.container("cluster", guard=_refusal)
