@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import statistics
 import tempfile
-from functools import partial
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -20,8 +19,8 @@ from rich.table import Table
 from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.loads import KEYSPACE, LOADS, Load
 from benchmarks.peers.raftkv import WORKLOADS, Raftkv
-from benchmarks.processes import free_ports, stop_all, wait_until
-from benchmarks.resp import as_mapping, ask
+from benchmarks.processes import stop_all
+from benchmarks.resp import ask
 from benchmarks.spread import measure_spread
 
 NAMES = ("set", "set-p16", "get", "get-p16", "set-c1", "get-c1")
@@ -32,17 +31,8 @@ class TwoGroups(Raftkv):
 
     def start(self) -> None:
         super().start()
-        for number in range(self.member_count + 1, 2 * self.member_count + 1):
-            port, peer_port = free_ports(2)
-            argv = [self.python, "-m", "raftkv", "serve", "--id", str(number), "--group", "2", "--port", str(port)]
-            argv += ["--peer-port", str(peer_port), "--data", str(self.directory / f"member{number}")]
-            self.add_process(f"member{number}", [*argv, "--join", f"127.0.0.1:{self.ports[0]}"])
-            self.ports.append(port)
-            wait_until(partial(self._votes, number), self.processes, f"member {number} votes")
-        wait_until(lambda: ask(port, "RAFT.GROUP", "MOVE", "1", "2") == b"OK", self.processes, "a second group")
-
-    def _votes(self, number: int) -> bool:
-        return number in as_mapping(ask(self.ports[number - 1], "RAFT.STATUS")).get(b"voters", ())
+        self.add_shard(2)
+        self.move(1, 2)
 
 
 class Figures(NamedTuple):

@@ -19,6 +19,10 @@
  * at random moments (a Poisson process), whatever the server does: so many operations in a second. A batch takes the
  * connection that became free last, as in a pool, or waits for one. Its latency counts from its arrival.
  *
+ * With --batches, each batch is drawn at random from a file. There, a batch is --pipeline RESP commands and a NUL byte.
+ * --port may be repeated, which divides the connections evenly. So may --watch, which names a server process: the result
+ * has the CPU time that the busiest one has used after the warm-up.
+ *
  * With --parse, the program reads a server's bytes from standard input, in pieces of --chunk bytes, and prints what it
  * has understood. The tests use this to check the parsers.
  */
@@ -40,7 +44,7 @@
 #include <unistd.h>
 
 enum { KEY_DIGITS = 12, BIT_DIGITS = 9, BIT_MIN = 100000000, WORDS_MAX = 16, PIPELINE_MAX = 1024, FRAME_HEADER = 9 };
-enum { SCORE_DIGITS = 9 };
+enum { SCORE_DIGITS = 9, SERVERS_MAX = 256 };
 enum { FRAME_DATA = 0, FRAME_HEADERS = 1, FRAME_RST = 3, FRAME_SETTINGS = 4, FRAME_PING = 6, FRAME_GOAWAY = 7 };
 
 typedef struct { char *bytes; size_t length, capacity; } buffer;
@@ -69,7 +73,8 @@ typedef struct {
 } connection;
 
 static struct {
-    int grpc, port, with_bits, clients, pipeline, sequential, suffix_words, request_words, chunk;
+    int ports[SERVERS_MAX], port_count;
+    int grpc, with_bits, clients, pipeline, sequential, suffix_words, request_words, chunk;
     const char *parse, *method, *value, *request[WORDS_MAX], *suffix[WORDS_MAX];
     long long requests;                 /* 0: no limit but the time */
     double seconds, warmup_seconds, pause_seconds, rate;
@@ -91,6 +96,14 @@ static struct {
     uint64_t arrival_ns, timer_ns;      /* when the next batch of --rate arrives; when the timer ends */
 } idle;
 
+static struct {
+    clockid_t clocks[SERVERS_MAX];
+    uint64_t warm_ns[SERVERS_MAX];      /* the CPU time of each at the end of the warm-up */
+    int count, is_warm;
+} watched;
+
+static struct { buffer *each; size_t count; } file_batches;
+
 static batch_template first_batch, later_batch;
 
 static void die(const char *what) {
@@ -98,10 +111,14 @@ static void die(const char *what) {
     exit(1);
 }
 
-static uint64_t clock_ns(void) {
+static uint64_t read_ns(clockid_t clock) {
     struct timespec t;
-    clock_gettime(CLOCK_MONOTONIC, &t);
+    if (clock_gettime(clock, &t)) die("clock");
     return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
+}
+
+static uint64_t clock_ns(void) {
+    return read_ns(CLOCK_MONOTONIC);
 }
 
 static void append(buffer *b, const void *bytes, size_t n) {
@@ -144,7 +161,7 @@ static void append_headers(buffer *b, int first) {
     append(&block, "\x83\x86", 2); /* :method POST, :scheme http */
     if (first) {
         snprintf(path, sizeof path, "/etcdserverpb.KV/%s", options.method);
-        snprintf(authority, sizeof authority, "127.0.0.1:%d", options.port);
+        snprintf(authority, sizeof authority, "127.0.0.1:%d", options.ports[0]);
         const char *fields[] = {"\x44", path, "\x41", authority, "\x5f", "application/grpc"};
         for (int i = 0; i < 6; i += 2) {
             append(&block, fields[i], 1);
@@ -186,6 +203,19 @@ static void build_template(batch_template *t, int first) {
         else append_resp(&t->bytes, options.request, options.request_words, &t->key_at[i], &t->score_at[i]);
     }
     if (options.suffix_words) append_resp(&t->bytes, options.suffix, options.suffix_words, NULL, NULL);
+}
+
+static void read_batches(const char *path) {
+    FILE *file = fopen(path, "rb");
+    buffer all = {0}, batch = {0};
+    if (!file) die(path);
+    for (ssize_t n; (n = getdelim(&batch.bytes, &batch.capacity, 0, file)) > 0; batch = (buffer){0}) {
+        batch.length = (size_t)n - 1;
+        append(&all, &batch, sizeof batch);
+    }
+    fclose(file);
+    file_batches.each = (buffer *)all.bytes;
+    file_batches.count = all.length / sizeof batch;
 }
 
 static uint64_t next_random(void) {
@@ -241,7 +271,8 @@ static void queue_batch(connection *c) {
     }
     c->greeted = 1;
     size_t base = c->out.length;
-    append(&c->out, t->bytes.bytes, t->bytes.length);
+    buffer *batch = file_batches.count ? &file_batches.each[next_random() % file_batches.count] : &t->bytes;
+    append(&c->out, batch->bytes, batch->length);
     c->stream_first = c->stream_next;
     for (int i = 0; i < options.pipeline; i++) {
         if (t->key_at[i]) put_key(c->out.bytes + base + t->key_at[i]); /* a request may have no key to choose */
@@ -419,18 +450,30 @@ static void on_readable(connection *c, int epoll) {
 /* ---- one run ---- */
 
 static void connect_all(connection *all, int epoll) {
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)options.port)};
+    struct sockaddr_in address = {.sin_family = AF_INET};
     int on = 1;
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     for (int i = 0; i < options.clients; i++) {
         struct epoll_event event = {.events = EPOLLIN, .data.ptr = &all[i]};
         all[i].fd = socket(AF_INET, SOCK_STREAM, 0);
         all[i].stream_next = 1;
+        address.sin_port = htons((uint16_t)options.ports[i % options.port_count]);
         if (all[i].fd < 0 || connect(all[i].fd, (struct sockaddr *)&address, sizeof address)) die("connect");
         setsockopt(all[i].fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
         fcntl(all[i].fd, F_SETFL, O_NONBLOCK);
         if (epoll_ctl(epoll, EPOLL_CTL_ADD, all[i].fd, &event)) die("epoll_ctl");
     }
+}
+
+static void end_warmup(void) {
+    for (int i = 0; i < watched.count; i++) watched.warm_ns[i] = read_ns(watched.clocks[i]);
+    watched.is_warm = 1;
+}
+
+static double busiest_cpu_seconds(void) {
+    double most = 0;
+    for (int i = 0; i < watched.count; i++) most = fmax(most, (double)(read_ns(watched.clocks[i]) - watched.warm_ns[i]));
+    return most / 1e9;
 }
 
 static int finished(void) {
@@ -454,6 +497,7 @@ static void drive(connection *all, int epoll) {
         flush_out(&all[i], epoll);
     }
     while (!finished()) {
+        if (!watched.is_warm && run.now_ns >= run.warm_ns) end_warmup();
         send_due(epoll);
         int ready = epoll_wait(epoll, events, 256, (int)((run.end_ns - run.now_ns) / 1000000) + 1);
         for (int i = 0; i < ready; i++) {
@@ -476,6 +520,7 @@ static double percentile_us(double share) {
 }
 
 static void report(void) {
+    double busiest = busiest_cpu_seconds();
     struct rusage used;
     getrusage(RUSAGE_SELF, &used); /* sorting comes later, because it is not part of the load */
     double cpu = (double)(used.ru_utime.tv_sec + used.ru_stime.tv_sec) +
@@ -485,10 +530,10 @@ static void report(void) {
     if (run.ops) qsort(run.latencies, (size_t)run.ops, sizeof *run.latencies, compare);
     printf("{\"ops\": %lld, \"total_ops\": %lld, \"errors\": %lld, \"nils\": %lld, \"first_error\": \"%s\", "
            "\"seconds\": %.6f, \"ops_per_second\": %.3f, \"p50_us\": %.1f, \"p99_us\": %.1f, \"p999_us\": %.1f, "
-           "\"max_us\": %.1f, \"cpu_seconds\": %.3f, \"wall_seconds\": %.3f}\n",
+           "\"max_us\": %.1f, \"cpu_seconds\": %.3f, \"wall_seconds\": %.3f, \"busiest_cpu_seconds\": %.6f}\n",
            run.ops, run.total_ops, run.errors, run.nils, run.first_error, seconds, (double)run.ops / seconds,
            percentile_us(0.5), percentile_us(0.99), percentile_us(0.999), percentile_us(1.0), cpu,
-           (double)(run.now_ns - run.start_ns) / 1e9);
+           (double)(run.now_ns - run.start_ns) / 1e9, busiest);
 }
 
 static void parse_stdin(void) {
@@ -513,8 +558,20 @@ static int split_words(char *text, const char **words) {
     return count;
 }
 
+static void add_port(int port) {
+    if (options.port_count == SERVERS_MAX) die("too many ports");
+    options.ports[options.port_count++] = port;
+}
+
+static void watch(pid_t pid) {
+    if (watched.count == SERVERS_MAX) die("too many processes to watch");
+    if (clock_getcpuclockid(pid, &watched.clocks[watched.count++])) die("no such process to watch");
+}
+
 static void set_option(const char *name, char *value) {
-    if (!strcmp(name, "--port")) options.port = atoi(value);
+    if (!strcmp(name, "--port")) add_port(atoi(value));
+    else if (!strcmp(name, "--watch")) watch(atoi(value));
+    else if (!strcmp(name, "--batches")) read_batches(value);
     else if (!strcmp(name, "--clients")) options.clients = atoi(value);
     else if (!strcmp(name, "--pipeline")) options.pipeline = atoi(value);
     else if (!strcmp(name, "--requests")) options.requests = atoll(value);
@@ -542,8 +599,9 @@ int main(int count, char **arguments) {
         parse_stdin();
         return 0;
     }
-    if (options.port < 1 || options.clients < 1 || options.pipeline < 1 || options.pipeline > PIPELINE_MAX ||
-        !options.keyspace || options.seconds <= 0 || !(options.request_words || options.grpc) || strlen(options.value) > 100)
+    int has_request = options.request_words || options.grpc || file_batches.count;
+    if (options.ports[0] < 1 || options.clients < 1 || options.pipeline < 1 || options.pipeline > PIPELINE_MAX ||
+        !options.keyspace || options.seconds <= 0 || !has_request || strlen(options.value) > 100)
         die("a port, a request and sane numbers are needed");
     if (options.rate < 0 || options.pause_seconds < 0 || (options.rate && options.pause_seconds))
         die("either --rate or --pause, and neither below 0");

@@ -26,13 +26,16 @@ class GeneratorFailed(Exception):
 @dataclass(frozen=True)
 class Workload:
     """One operation, in the protocol of the peer: a RESP command, or a method of etcd. ``suffix`` is a command that
-    ends each batch of RESP operations."""
+    ends each batch of RESP operations. ``batches`` is a file of whole batches, which replaces ``request``."""
 
     request: str = ""
     suffix: str = ""
     grpc_method: str = ""
+    batches: Path | None = None
 
     def arguments(self) -> list[str]:
+        if self.batches:
+            return ["--batches", str(self.batches)]
         if self.grpc_method:
             return ["--grpc", self.grpc_method]
         return ["--request", self.request, *(["--suffix", self.suffix] if self.suffix else [])]
@@ -55,6 +58,7 @@ class LoadResult:
     max_us: float = 0.0
     cpu_seconds: float = 0.0
     wall_seconds: float = 0.0
+    busiest_cpu_seconds: float = 0.0
 
 
 def find_compiler() -> str | None:
@@ -88,7 +92,7 @@ class Generator:
 
     def run(
         self,
-        port: int,
+        port: int | Sequence[int],
         workload: Workload,
         *,
         clients: int,
@@ -101,14 +105,15 @@ class Generator:
         seed: int = 1,
         pause_s: float = 0.0,
         rate: float = 0.0,
+        watched_pids: Sequence[int] = (),
     ) -> LoadResult:
         """Run one load for `seconds`, or until `requests` operations are answered. Raises GeneratorFailed.
 
         pause_s: how long each client waits between its replies and its next operations.
         rate: so many operations arrive in a second, at random moments. 0: each client sends when it has its replies.
+        watched_pids: the processes for `LoadResult.busiest_cpu_seconds`.
         """
         numbers = {
-            "port": port,
             "clients": clients,
             "pipeline": pipeline,
             "seconds": seconds,
@@ -121,6 +126,10 @@ class Generator:
             "rate": rate,
         }
         options = [word for name, number in numbers.items() for word in (f"--{name}", str(number))]
+        for each in [port] if isinstance(port, int) else port:
+            options += ["--port", str(each)]
+        for pid in watched_pids:
+            options += ["--watch", str(pid)]
         output = _output([str(self.binary), *options, *workload.arguments()], seconds + warmup_s + 60)
         return LoadResult(**json.loads(output))
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from benchmarks import capacity
 from benchmarks.loadgen import (
     SOURCE,
     Generator,
@@ -31,10 +33,11 @@ from benchmarks.loadgen import (
 from benchmarks.loads import NAMES, QUICK, Plan
 from benchmarks.peers import PEERS
 from benchmarks.report import load_rows, print_report, with_spread, write_json
-from benchmarks.resp import as_mapping
+from benchmarks.resp import as_mapping, ask
 from benchmarks.runner import chosen_peers, sample_of, schedule, share
 from benchmarks.samples import Sample, Samples, Summary, summarize
 from benchmarks.targets import Target, judge
+from tests.support.redis_server import start_redis_server
 
 RATE = "ops_per_second"
 
@@ -331,3 +334,13 @@ def test_no_benchmark_hides_a_module_of_python() -> None:
     """Some files are run as scripts, so their folder comes first on the path."""
     names = {path.stem for path in (Path(__file__).parents[1] / "benchmarks").glob("*.py")}
     assert not names & sys.stdlib_module_names
+
+    @pytest.mark.redis
+    def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_path: Path) -> None:
+        options = {"clients": 2, "seconds": 60, "keyspace": 1, "requests": 64, "watched_pids": [os.getpid()]}
+        with start_redis_server() as first, start_redis_server() as second:
+            for name, load in capacity.LOADS.items():
+                workload = capacity.write_batches(load, tmp_path / name, count=20)
+                result = Generator(loadgen).run([first, second], workload, pipeline=load.pipeline, **options)
+                assert (result.ops, result.errors) == (64, 0)
+            assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
 from benchmarks.peers.base import CHECKOUT, LOOPBACK, MEMBERS, Peer
-from benchmarks.processes import free_ports
+from benchmarks.processes import free_ports, wait_until
 from benchmarks.resp import as_mapping, ask
 
 WORKLOADS = {
@@ -53,6 +54,24 @@ class Raftkv(Peer):
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()
         ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)
+
+    def add_shard(self, shard: int) -> None:
+        """Start the members of a further shard, and return when they all vote."""
+        for _ in range(self.member_count):
+            number = len(self.ports) + 1
+            port, peer_port = free_ports(2)
+            argv = [self.python, "-m", "raftkv", "serve", "--id", str(number), "--group", str(shard)]
+            argv += ["--port", str(port), "--peer-port", str(peer_port), "--join", f"127.0.0.1:{self.ports[0]}"]
+            self.add_process(f"member{number}", [*argv, "--data", str(self.directory / f"member{number}"), *self.flags])
+            self.ports.append(port)
+            wait_until(partial(self._votes, number), self.processes, f"member {number} votes")
+
+    def _votes(self, number: int) -> bool:
+        return number in as_mapping(ask(self.ports[number - 1], "RAFT.STATUS")).get(b"voters", ())
+
+    def move(self, database: int, shard: int, *slots: str | int) -> None:
+        command = ("RAFT.GROUP", "MOVE", database, shard, *slots)
+        wait_until(lambda: ask(self.ports[-1], *command) == b"OK", self.processes, f"a move to shard {shard}")
 
     def workload(self, kind: str) -> Workload | None:
         return WORKLOADS.get(kind)
