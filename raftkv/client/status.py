@@ -89,6 +89,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     """cluster_id: empty while the member waits for a cluster.
     listed_groups: None if the cluster has one group. Empty if this member has not heard of group 1 yet.
     stream_db: the database with the group's stream of changes. None: it has no whole database.
+    fenced: why the member refuses all keys. missed_move: why its group has dropped or lacks keys. Normally empty.
     fields: the whole reply, for JSON output.
     """
 
@@ -103,6 +104,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     last: int = 0
     quorum: int = 0
     uptime_ms: int = 0
+    clock_offset_ms: int = 0
     cluster_id: str = ""
     history: str = ""
     unusable_data: bool = False
@@ -121,6 +123,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     lock_age_ms: int = 0
     lock_waits_for_group: int | None = None
     lock_requests_waiting: int = 0
+    fenced: str = ""
+    missed_move: str = ""
     fields: dict[str, Any] = {}
 
     @property

@@ -1,0 +1,91 @@
+"""Sorts the members' reports by group, and finds each group's leader, its missing members and its load."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+import msgspec
+
+from raftkv.health.report import KnownGroup, MemberReport, Resources
+from raftkv.settings import FIRST_GROUP
+
+
+class Load(msgspec.Struct, frozen=True):
+    """commands_per_s: what the group's members execute, wherever the clients are connected.
+    cpu_percent: of one core, at the busiest member. Both are None if a member does not report them."""
+
+    keys: int
+    keys_expiring: int
+    memory_bytes: int
+    memory_limit_bytes: int
+    commands_per_s: int | None
+    cpu_percent: int | None
+
+
+class Group(msgspec.Struct, frozen=True):
+    """name: for messages. reports: of its members, the best informed first. down: the members that do not answer."""
+
+    number: int
+    name: str
+    members: list[int]
+    down: list[int]
+    leader: int | None
+    has_data: bool
+    reports: list[MemberReport]
+
+    @property
+    def leader_report(self) -> MemberReport | None:
+        return next((each for each in self.reports if each.is_leader), None)
+
+    @property
+    def member_resources(self) -> dict[int, Resources]:
+        return {each.id: each.resources for each in self.reports if each.resources is not None}
+
+    @property
+    def resources(self) -> Resources | None:
+        """Those of the leader, or else of the best informed member."""
+        return next(iter(self.member_resources.values()), None)
+
+    @property
+    def load(self) -> Load | None:
+        resources, members = self.resources, self.member_resources.values()
+        if resources is None:
+            return None
+        is_measured = all(each.commands_per_s is not None for each in members)
+        return Load(
+            keys=sum(each.get("keys", 0) for each in resources.key_counts.values()),
+            keys_expiring=sum(each.get("expires", 0) for each in resources.key_counts.values()),
+            memory_bytes=resources.memory_bytes,
+            memory_limit_bytes=resources.memory_limit_bytes,
+            commands_per_s=sum(each.commands_per_s or 0 for each in members) if is_measured else None,
+            cpu_percent=max(each.cpu_percent or 0 for each in members) if is_measured else None,
+        )
+
+
+def groups_of(reports: Iterable[MemberReport], unheard: Collection[int]) -> dict[int, Group]:
+    """unheard: members whose reports cannot reach the caller. They count as up if a reporter is connected to them. Any
+    other member without a report is down: a frozen process keeps its connections."""
+    by_id = {each.id: each for each in reports}
+    ordered = sorted(by_id.values(), key=lambda each: (each.group, -each.term, not each.is_leader, each.id))
+    up = {member for member in unheard if any(each.links.get(member) for each in ordered)} | by_id.keys()
+    known = _best_known(ordered)
+    groups = {}
+    for number, view in sorted(known.items()):
+        own = [each for each in ordered if each.group == number]
+        leaders = (each.groups[number].leader for each in (*own, *ordered) if number in each.groups)
+        groups[number] = Group(
+            number=number,
+            name="the cluster" if known.keys() == {FIRST_GROUP} else f"group {number}",
+            members=sorted(view.members),
+            down=sorted({*view.members} - up),
+            leader=next(filter(None, leaders), None),
+            has_data=view.has_data,
+            reports=own,
+        )
+    return groups
+
+
+def _best_known(ordered: list[MemberReport]) -> dict[int, KnownGroup]:
+    """Group 1 knows best which groups exist, and each group knows its own members best."""
+    listed = next((each.groups for each in ordered if len(each.groups) > 1), {})
+    return listed | {each.group: each.groups[each.group] for each in reversed(ordered)}

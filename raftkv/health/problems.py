@@ -1,0 +1,268 @@
+"""The health rules. Each one looks at one group, and yields at most one problem of each kind.
+
+A problem is *critical* if commands fail or data is at risk, and otherwise a *warning*.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.health.groups import Group, groups_of
+from raftkv.health.report import MemberReport, Resources
+from raftkv.settings import FIRST_GROUP
+from raftkv.wording import as_duration, as_size, counted
+
+OLD_ARCHIVE_S: Final = 300
+STALLED_MOVE_S: Final = 300
+OLD_LOCK_MS: Final = 5000
+WRONG_CLOCK_MS: Final = 1000
+LAG_ENTRIES_MAX: Final = 10_000
+NEARLY_FULL: Final = 0.9
+DISK_RESERVES_MIN: Final = 3
+CERTIFICATE_DAYS_MIN: Final = 14
+LINKS_NAMED_MAX: Final = 4
+
+CRITICAL: Final = "critical"
+WARNING: Final = "warning"
+
+_TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
+_LOST_SHARD: Final = "docs/operations/sharding.md"
+_MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
+_MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"
+
+KINDS: Final[Mapping[str, tuple[str, str]]] = {
+    "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}"),
+    "declared_lost": (CRITICAL, "Repeat `raftkv group remove {group} --lost`"),
+    "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
+    "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
+    "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
+    "memory_full": (CRITICAL, _MAKE_MEMORY),
+    "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
+    "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
+    "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
+    "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
+    "member_down": (WARNING, "Start or replace these members. If they are running, check the network"),
+    "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
+    "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
+    "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
+    "missed_move": (WARNING, f"See {_LOST_SHARD}"),
+    "old_lock": (WARNING, f"Repair the awaited group: see {_TROUBLESHOOTING}#keys-stay-locked"),
+    "memory_low": (WARNING, _MAKE_MEMORY),
+    "disk_low": (WARNING, _MAKE_DISK_SPACE),
+    "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
+    "snapshot_failed": (WARNING, "Find the reason in their logs, and check their disks"),
+    "wrong_clock": (WARNING, "Synchronize the clocks with NTP"),
+    "certificate_expiring": (WARNING, "Replace the certificate files"),
+    "unchecked": (WARNING, "Use an account with the permission +info"),
+}
+"""Kind -> its severity and the next step. Problems are listed in this order, so causes precede their effects."""
+
+Groups = Mapping[int, Group]
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """members: those that have the problem. Empty: the whole group has it."""
+
+    kind: str
+    severity: str
+    group: int
+    members: list[int]
+    text: str
+    next_step: str
+
+
+class ClusterHealth(msgspec.Struct, frozen=True):
+    """verdict: "healthy", "degraded" or "critical". summary: the verdict in a line."""
+
+    verdict: str
+    summary: str
+    problems: list[Problem]
+    groups: Groups
+
+    def as_json(self) -> dict[str, object]:
+        return {"verdict": self.verdict, "summary": self.summary, "problems": msgspec.to_builtins(self.problems)}
+
+
+def assess(reports: Iterable[MemberReport], unheard: Collection[int] = ()) -> ClusterHealth:
+    """`groups_of` explains `unheard`."""
+    groups = groups_of(reports, unheard)
+    if not groups:
+        return ClusterHealth("critical", "critical: no member reports its status", [], groups)
+    problems = [problem for group in groups.values() for rule in _RULES for problem in rule(group, groups)]
+    problems.sort(key=lambda problem: list(KINDS).index(problem.kind))
+    if not problems:
+        members = sum(len(group.members) for group in groups.values())
+        return ClusterHealth("healthy", f"healthy: {counted(members, 'member')}, no problems", [], groups)
+    verdict = "critical" if problems[0].severity == CRITICAL else "degraded"
+    return ClusterHealth(verdict, f"{verdict}: {counted(len(problems), 'problem')}", problems, groups)
+
+
+def _problem(kind: str, group: Group, text: str, members: Iterable[int] = ()) -> Problem:
+    """`text` continues a sentence that begins with the group's name."""
+    severity, next_step = KINDS[kind]
+    next_step = next_step.format(group=group.number, recovery=_recovery(group))
+    return Problem(kind, severity, group.number, sorted(members), f"{group.name} {text}", next_step)
+
+
+def _recovery(group: Group) -> str:
+    if group.down != group.members:
+        return f"run `raftkv recover` on a survivor: see {_TROUBLESHOOTING}#when-a-majority-is-lost"
+    if group.number == FIRST_GROUP:
+        return f"build a new cluster from `raftkv backup --partial`: see {_LOST_SHARD}"
+    return f"run `raftkv group remove {group.number} --lost`: see {_LOST_SHARD}"
+
+
+def _at_members(kind: str, group: Group, text: str, members: Collection[int]) -> Iterator[Problem]:
+    """The problem, if any member has it. `text` has a field for their names."""
+    if members:
+        yield _problem(kind, group, text.format(_named(members)), members)
+
+
+def _named(members: Collection[int]) -> str:
+    return f"{'member' if len(members) == 1 else 'members'} {', '.join(map(str, sorted(members)))}"
+
+
+def _members_with(group: Group, condition: Callable[[Resources], bool]) -> list[int]:
+    return [member for member, resources in group.member_resources.items() if condition(resources)]
+
+
+# ---- the rules
+
+
+def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if not group.members:
+        yield _problem("declared_lost", group, "was declared lost, but still owns slots")
+        return
+    voters = {*(group.reports[0].voters if group.reports else group.members)}
+    lacks_quorum = bool(voters) and 2 * len(voters - {*group.down}) <= len(voters)
+    if group.leader is None and lacks_quorum:
+        yield from _at_members("no_quorum", group, "has no quorum, so its commands fail: no answer from {}", group.down)
+        return
+    if group.leader is None:
+        yield _problem("no_leader", group, "has no leader, so its commands wait or fail")
+    yield from _at_members("member_down", group, "is incomplete: no answer from {}", group.down)
+
+
+def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if fenced := {each.id: each.fenced for each in group.reports if each.fenced}:
+        yield _problem("fenced", group, f"is fenced at {_named(fenced)}: {min(fenced.values())}", fenced)
+    if reasons := [each.missed_move for each in group.reports if each.missed_move]:
+        yield _problem("missed_move", group, f"has missed a move: {reasons[0]}")
+
+
+def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """The leader decides whether writes are refused. A cache that evicts keys is meant to be full."""
+    leading = group.resources
+    if leading is not None and leading.memory_is_full:
+        usage = f"{as_size(leading.memory_bytes)} of {as_size(leading.memory_limit_bytes)}"
+        full = _members_with(group, lambda each: each.memory_is_full)
+        yield _problem("memory_full", group, f"is out of memory ({usage}), so its writes get -OOM", full)
+        return
+    low = _members_with(group, _is_low_on_memory)
+    yield from _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of maxmemory at {{}}", low)
+
+
+def _is_low_on_memory(resources: Resources) -> bool:
+    return not resources.evicts and 0 < resources.memory_limit_bytes * NEARLY_FULL < resources.memory_bytes
+
+
+def _disks(group: Group, _groups: Groups) -> Iterator[Problem]:
+    full = _members_with(group, lambda each: each.disk_is_full)
+    yield from _at_members("disk_full", group, "has a full disk at {}", full)
+    low = _members_with(group, lambda each: each.disk_free_bytes < DISK_RESERVES_MIN * each.disk_reserve_bytes)
+    yield from _at_members("disk_low", group, "is low on disk space at {}", {*low} - {*full})
+    failed = _members_with(group, lambda each: each.snapshot_failed)
+    yield from _at_members("snapshot_failed", group, "cannot write snapshots at {}, so the log grows", failed)
+
+
+def _archive(group: Group, groups: Groups) -> Iterator[Problem]:
+    """A cluster without any archive is the operator's choice. An archive of only some groups cannot be restored."""
+    if group.resources is None:
+        return
+    archive = group.resources.archive
+    if archive is None:
+        if any(each.resources and each.resources.archive for each in groups.values()):
+            keys = "its keys" if group.has_data else "keys that move there"
+            yield _problem("archive_missing", group, f"has no archive, so {keys} cannot be restored")
+        return
+    if archive.problem:
+        yield _problem("archive_failing", group, f"cannot write its archive: {archive.problem}")
+    if archive.safe_age_seconds > OLD_ARCHIVE_S:
+        age = as_duration(1000 * archive.safe_age_seconds)
+        yield _problem("archive_behind", group, f"has not archived the writes of the last {age}")
+
+
+def _links(group: Group, groups: Groups) -> Iterator[Problem]:
+    """A link is broken if both of its ends are up. The groups of both ends have the problem."""
+    up = {member: each for each in groups.values() for member in each.members if member not in each.down}
+    broken: dict[frozenset[int], str] = {}
+    for report in group.reports:
+        for other in sorted(report.links.keys() & up.keys()):
+            relay = report.relays.get(other)
+            if relay or not report.links[other]:
+                where = "" if up[other] is group else f" of {up[other].name}"
+                detour = f" (relayed by member {relay})" if relay else ""
+                text = f"member {report.id} to member {other}{where}{detour}"
+                broken.setdefault(frozenset((report.id, other)), text)
+    if broken:
+        named = ", ".join(sorted(broken.values())[:LINKS_NAMED_MAX])
+        more = " and others" if len(broken) > LINKS_NAMED_MAX else ""
+        members = {member for pair in broken for member in pair if member in group.members}
+        yield _problem("link_broken", group, f"has {counted(len(broken), 'broken link')}: {named}{more}", members)
+
+
+def _acl(group: Group, groups: Groups) -> Iterator[Problem]:
+    """ACL changes begin in group 1. One confirmation is enough, because a member may lack the link to hear of it."""
+    reports = groups[FIRST_GROUP].reports if FIRST_GROUP in groups else []
+    views = [each.groups[group.number] for each in reports if group.number in each.groups and not each.is_old_release]
+    if views and all(each.acl_behind for each in views):
+        yield _problem("acl_behind", group, "has not confirmed the latest ACL change")
+
+
+def _move(group: Group, groups: Groups) -> Iterator[Problem]:
+    """The problem is that of the source. Only its leader sees all progress."""
+    move = next(report for each in groups.values() for report in each.reports).move
+    if move is None or move.source != group.number:
+        return
+    needed = sorted({FIRST_GROUP, move.source, move.target} & groups.keys())
+    reasons = [f"group {number} has no leader" for number in needed if groups[number].leader is None]
+    leader = group.leader_report
+    if leader and leader.resources and leader.resources.move_stalled_s > STALLED_MOVE_S:
+        reasons.append(f"no progress for {as_duration(1000 * leader.resources.move_stalled_s)}")
+    if reasons:
+        text = f"is stuck moving database {move.db} to group {move.target}: {', '.join(reasons)}"
+        yield _problem("move_stuck", group, text)
+
+
+def _replication(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """Only the leader counts: a follower that is cut off keeps locks that are long gone."""
+    leader = group.leader_report
+    if leader is None:
+        return
+    if leader.lock_age_ms > OLD_LOCK_MS:
+        awaited, age = leader.lock_waits_for_group, as_duration(leader.lock_age_ms)
+        yield _problem("old_lock", group, f"has an old lock: it has waited for group {awaited} for {age}")
+    behind = [member for member, lag in leader.lags.items() if lag > LAG_ENTRIES_MAX]
+    yield from _at_members("follower_behind", group, f"lags by over {LAG_ENTRIES_MAX:,} entries at {{}}", behind)
+    if leader.resources is not None:
+        yield from _at_members("diverged", group, "has diverged data at {}", leader.resources.diverged)
+
+
+def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
+    skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
+    yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
+    text = f"has a TLS certificate with less than {CERTIFICATE_DAYS_MIN} days left at {{}}"
+    yield from _at_members("certificate_expiring", group, text, _members_with(group, _has_expiring_certificate))
+    unchecked = [each.id for each in group.reports if each.resources is None]
+    text = "was not checked for memory, disk and archive problems: no INFO from {}"
+    yield from _at_members("unchecked", group, text, unchecked)
+
+
+def _has_expiring_certificate(resources: Resources) -> bool:
+    return resources.certificate_days_left is not None and resources.certificate_days_left < CERTIFICATE_DAYS_MIN
+
+
+_RULES: Final = (_availability, _ownership, _memory, _disks, _archive, _links, _acl, _move, _replication, _hosts)

@@ -1,0 +1,190 @@
+"""The facts about one member on which the health rules work."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.client.status import MemberStatus
+
+INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "keyspace")
+"""The sections that `report_of` reads."""
+
+Info = Mapping[str, str]
+KeyCounts = dict[str, dict[str, int]]
+"""Such as {"db0": {"keys": 1, "expires": 0}}."""
+
+
+class KnownGroup(msgspec.Struct, frozen=True):
+    """A group as the reporting member knows it. has_data: it owns a database or a slot."""
+
+    members: tuple[int, ...]
+    leader: int | None
+    has_data: bool = True
+    acl_behind: bool = False
+
+
+class Archive(msgspec.Struct, frozen=True):
+    """safe_time: the archive has all writes up to this Unix time. member: the one that writes it."""
+
+    member: int | None
+    safe_index: int
+    safe_time: int | None
+    safe_age_seconds: int
+    problem: str | None
+
+
+class Resources(msgspec.Struct, frozen=True):
+    """The facts from INFO. Members before 0.5.0 do not report `commands_per_s` and `cpu_percent`."""
+
+    key_counts: KeyCounts = {}
+    commands_per_s: int | None = None
+    cpu_percent: int | None = None
+    memory_bytes: int = 0
+    memory_limit_bytes: int = 0
+    memory_is_full: bool = False
+    evicts: bool = False
+    disk_free_bytes: int = 0
+    disk_reserve_bytes: int = 0
+    disk_is_full: bool = False
+    archive: Archive | None = None
+    snapshot_failed: bool = False
+    diverged: tuple[int, ...] = ()
+    certificate_days_left: int | None = None
+    move_stalled_s: int = 0
+
+
+class Move(msgspec.Struct, frozen=True):
+    db: int
+    source: int
+    target: int
+
+
+class MemberReport(msgspec.Struct, frozen=True):
+    """Members of different releases exchange it, so a new field needs a default.
+
+    groups: all that the member knows, including its own.
+    links: other member -> whether they are connected. relays: other member -> the member that relays their traffic.
+    lags: follower -> how many entries it lacks. Only a leader knows them.
+    resources: None if the member did not answer INFO.
+    """
+
+    id: int
+    group: int
+    groups: dict[int, KnownGroup]
+    is_leader: bool = False
+    term: int = 0
+    voters: tuple[int, ...] = ()
+    links: dict[int, bool] = {}
+    relays: dict[int, int] = {}
+    lags: dict[int, int] = {}
+    clock_offset_ms: int = 0
+    move: Move | None = None
+    lock_age_ms: int = 0
+    lock_waits_for_group: int | None = None
+    fenced: str = ""
+    missed_move: str = ""
+    resources: Resources | None = None
+
+    def __post_init__(self) -> None:
+        if self.group not in self.groups:
+            raise ValueError("a member knows its own group")
+
+    @property
+    def is_old_release(self) -> bool:
+        """Whether the member is known to be older than 0.5.0."""
+        return self.resources is not None and self.resources.commands_per_s is None
+
+
+def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
+    foreign = [member for group in status.groups.values() if group.number != status.group for member in group.members]
+    moving = status.moving
+    return MemberReport(
+        id=status.id,
+        group=status.group,
+        groups=_known_groups(status),
+        is_leader=status.is_leader,
+        term=status.term,
+        voters=status.voters,
+        links={each.id: each.connected for each in foreign} | {each.id: each.connected for each in status.peers},
+        relays={each.id: each.relayed_by for each in foreign if each.relayed_by},
+        lags={each.id: each.lag for each in status.peers if each.lag and each.connected},
+        clock_offset_ms=status.clock_offset_ms,
+        move=None if moving is None else Move(moving.db, moving.source, moving.target),
+        lock_age_ms=status.lock_age_ms,
+        lock_waits_for_group=status.lock_waits_for_group,
+        fenced=status.fenced,
+        missed_move=status.missed_move,
+        resources=None if info is None else _resources(info),
+    )
+
+
+def _known_groups(status: MemberStatus) -> dict[int, KnownGroup]:
+    known = {}
+    for number, group in status.groups.items():
+        members = tuple(member.id for member in group.members)
+        known[number] = KnownGroup(members, group.leader, bool(group.databases or group.slots), group.acl_behind)
+    has_data = known[status.group].has_data if status.group in known else not status.is_sharded
+    known[status.group] = KnownGroup((status.id, *status.peer_addresses), status.leader, has_data)
+    return known
+
+
+def read_info(text: str) -> dict[str, str]:
+    lines = (line.partition(":") for line in text.splitlines())
+    return {name: value for name, colon, value in lines if colon}
+
+
+def _resources(info: Info) -> Resources:
+    evicts = info.get("maxmemory_policy", "noeviction") != "noeviction"
+    if "shard_memory_is_full" in info:
+        memory_is_full = info["shard_memory_is_full"] == "1"
+        key_counts = key_counts_in(info, "shard_")
+    else:  # a member before 0.5.0
+        memory_is_full = not evicts and bool(_number(info, "current_eviction_exceeded_time"))
+        key_counts = key_counts_in(info)
+    return Resources(
+        key_counts=key_counts,
+        commands_per_s=_number(info, "shard_ops_per_sec"),
+        cpu_percent=_number(info, "shard_cpu_percent"),
+        memory_bytes=_number(info, "used_memory") or 0,
+        memory_limit_bytes=_number(info, "maxmemory") or 0,
+        memory_is_full=memory_is_full,
+        evicts=evicts,
+        disk_free_bytes=_number(info, "disk_free_bytes") or 0,
+        disk_reserve_bytes=_number(info, "disk_reserve_bytes") or 0,
+        disk_is_full=info.get("disk_is_full") == "1",
+        archive=archive_in(info),
+        snapshot_failed=info.get("rdb_last_bgsave_status") == "err",
+        diverged=tuple(int(each) for each in info.get("raft_state_differs", "").split(",") if each.isdecimal()),
+        certificate_days_left=_number(info, "tls_certificate_days_left"),
+        move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
+    )
+
+
+def archive_in(info: Info) -> Archive | None:
+    if info.get("backup_enabled") != "1":
+        return None
+    return Archive(
+        member=_number(info, "backup_member") or None,
+        safe_index=_number(info, "backup_safe_index") or 0,
+        safe_time=_number(info, "backup_safe_time") or None,
+        safe_age_seconds=_number(info, "backup_safe_age_seconds") or 0,
+        problem=info.get("backup_problem") or None,
+    )
+
+
+def key_counts_in(info: Info, prefix: str = "") -> KeyCounts:
+    """Read the fields such as `db0:keys=1,expires=0` whose names begin with `prefix`."""
+    counts = {}
+    for field, text in info.items():
+        if field.startswith(f"{prefix}db"):
+            pairs = (pair.partition("=") for pair in text.split(","))
+            counts[field.removeprefix(prefix)] = {name: int(value) for name, _, value in pairs if value.isdecimal()}
+    return counts
+
+
+def _number(info: Info, field: str) -> int | None:
+    text = info.get(field, "")
+    return int(text) if text.removeprefix("-").isdecimal() else None
