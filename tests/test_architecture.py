@@ -44,10 +44,10 @@ LAYERS = {
     "health": 5,
     "runtime": 6,
     "migration": 6,
-    "testing": 6,
     "frontend": 7,
     "archive": 7,
     "web": 8,
+    "testing": 8,
     "server": 9,
     "cli": 10,
 }
@@ -61,7 +61,7 @@ GROUP_MODULES = {
     "migration": "snapshots.slices",
     "archive": "machine_start log_time moments state snapshots.slices system.commands system.machine system.state",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
-    " system.machine_record system.sessions timeouts",
+    " system.machine_record system.sessions timeouts snapshots.slices",
 }
 """Folder -> the modules of group/ that it may import. sharding/ may import any, and other folders none."""
 
@@ -78,7 +78,7 @@ REPLICA_NAMES = {
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
-    " state groups users admission",
+    " state groups users admission eviction moment_snapshots",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

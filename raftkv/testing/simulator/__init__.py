@@ -14,6 +14,7 @@ Start reading in `simulation.py`, which puts the parts together:
   data_client.py bank_clients.py history.py
                              the clients, and what they asked and were answered
   group_operator.py          with several groups: adds and removes them, moves databases, changes what they share
+  workloads/                 with several groups: clients of TTLs, scripts, backups and other features; long outages
   invariants/                rules that are checked after every step
   linearizability.py key_model.py bookings.py
                              the check of the clients' history at the end

@@ -59,7 +59,7 @@ class DataClient(SpecialClients):
         self._may_flush_late = False
 
     def start(self) -> None:
-        if self.scenario.groups > 1:
+        if self.scenario.groups > 1 and self.scenario.has_data_client:
             self._go_on()
 
     def _go_on(self) -> None:

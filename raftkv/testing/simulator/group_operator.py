@@ -9,6 +9,7 @@ other groups.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import filterfalse, islice
 from typing import Final
 
 from raftkv.commands.command import Kind
@@ -27,7 +28,6 @@ from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.invariants.between_groups import BetweenGroups
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 
-PAUSE_US: Final = (10_000, 100_000)
 BANK_GROUPS_MAX: Final = 4
 """The bank's database is spread over so many groups at the start."""
 
@@ -81,16 +81,20 @@ class GroupOperator(SpecialClients, Observer):
             self.schedule.after(5000, self.set_up, groups)
 
     def _spreading(self, groups: int) -> list[BeginMove]:
-        """Return the moves that are missing until these groups have equal parts of the bank's database."""
-        database, size = self.scenario.bank_database, SLOTS // groups
-        moves = (BeginMove(database, n + 1, ((n * size, (n + 1) * size - 1),)) for n in range(groups))
-        return [move for move in moves if self.scenario.bank_clients and not self._is_met(move)]
+        """Return the next move, if any is missing until these groups have equal parts of the sharded databases."""
+        size = SLOTS // groups
+        moves = (
+            BeginMove(database, n + 1, ((n * size, (n + 1) * size - 1),))
+            for database in self.scenario.sharded_databases
+            for n in range(groups)
+        )
+        return list(islice(filterfalse(self._is_met, moves), 1))
 
     # ---- under load
 
     def start(self) -> None:
         self._started_us = self.schedule.now_us
-        self.think(self._act, between_us=PAUSE_US)
+        self.think(self._act, between_us=self.scenario.operator_pause_us)
 
     def _act(self) -> None:
         if self.clients.working:
@@ -98,7 +102,7 @@ class GroupOperator(SpecialClients, Observer):
                 self._send([groups_command(self._adding(self.scenario.groups))])
             actions = (self._move, self._stop_move, self._change_users, self._change_setting, self._remove)
             self.random.choices(actions, (20, 1, 2, 2, 2))[0]()
-            self.think(self._act, between_us=PAUSE_US)
+            self.think(self._act, between_us=self.scenario.operator_pause_us)
 
     def _send(self, commands: Commands, redirected_to: int | None = None) -> None:
         def on_answer(operation: Operation) -> None:
@@ -127,14 +131,18 @@ class GroupOperator(SpecialClients, Observer):
         scenario = self.scenario
         by_slot = self._between.tables[FIRST_GROUP].owner_of(scenario.bank_database).by_slot
         are_apart = len({by_slot[hash_slot(account)] for account in ACCOUNTS}) > 1
-        bank = [scenario.bank_database] * scenario.bank_clients * (1 if are_apart else 20)
-        return self.random.choice([*scenario.databases, *[scenario.data_database] * 2, *bank])
+        users = scenario.bank_clients + 3 * len(scenario.workloads)
+        bank = [scenario.bank_database] * users * (1 if are_apart else 20)
+        flushed = [scenario.flush_database] * 3 if "flushes" in scenario.workloads else []
+        return self.random.choice([*scenario.databases, *[scenario.data_database] * 2, *bank, *flushed])
 
     def _any_slots(self, database: int) -> SlotRanges:
         is_bank = database == self.scenario.bank_database
         first, last = sorted(self.random.sample(range(1, SLOTS - 1), 2))
         of_key = hash_slot(self.random.choice(ACCOUNTS if is_bank else (*KEYS, b"n", b"q", b"one")))
         choices = (ALL_SLOTS, ((first, last),), ((0, first), (last + 1, SLOTS - 1)), ((of_key, of_key),))
+        if self.scenario.workloads:  # their keys are in all slots
+            return self.random.choices(choices, (1, 8, 4, 1))[0]
         return self.random.choices(choices, (1, 2, 1, 6) if is_bank else (4, 2, 2, 1))[0]
 
     def _stop_move(self) -> None:
@@ -158,6 +166,8 @@ class GroupOperator(SpecialClients, Observer):
         self._send([settings_command({"any": self.clients.token().decode()})])
 
     def _remove(self) -> None:
-        """A group that was removed stays away, so removals come late."""
+        """A group that was removed stays away, so removals come late. Workloads need all groups."""
+        if self.scenario.workloads:
+            return
         if self.schedule.now_us >= (self._started_us or 0) + self.scenario.duration_ms * 1000 // 2:
             self._send([groups_command(RemoveGroup(self.random.randint(2, self.scenario.groups)))])

@@ -16,7 +16,7 @@ The member's clocks run on in all three states.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -71,6 +71,9 @@ class Observer:
 
     def between_entries(self, member: SimulatedMember) -> None:
         """Only with several groups: the member is about to apply an entry, or has just applied one."""
+
+    def on_event(self, member: SimulatedMember, event: Event) -> None:
+        """The member's replica reports `event`."""
 
     def after_step(self, member: SimulatedMember) -> None:
         """The member has handled all inputs of one step."""
@@ -133,6 +136,9 @@ class SimulatedMember:
         """All entries that this member has now, in memory, on disk or as part of its snapshot."""
         self.paused = self.is_gone = False
         self.has_room = True
+        self.tick_ms = scenario.tick_ms
+        self.machine_version: int | None = None
+        """From the next start on, the machine poses as this older version."""
         self._busy_until_us = 0
         self.awake_ms = 0
         """How long the process has run since its start, without pauses."""
@@ -220,10 +226,13 @@ class SimulatedMember:
         self._jobs: deque[Job] = deque()
         self._ticked_ms = self.clock.now_ms()
         self.awake_ms = 0
+        machine = self._new_machine()
+        if self.machine_version is not None:
+            machine.version = self.machine_version  # type: ignore[misc]
         self.replica = ShardedReplica(
             self.id,
             self.founders,
-            machine=self._new_machine(),
+            machine=machine,
             store=store,
             snapshots=self.snapshots,
             settings=self._scenario.replica,
@@ -323,7 +332,7 @@ class SimulatedMember:
     def _tick(self, incarnation: int) -> None:
         if incarnation == self.incarnation:
             self._wake()
-            self._schedule.after(self._scenario.tick_ms * 1000, self._tick, incarnation)
+            self._schedule.after(self.tick_ms * 1000, self._tick, incarnation)
 
     def _send_liveness(self, incarnation: int) -> None:
         """Do one round of the liveness thread."""
@@ -380,8 +389,8 @@ class SimulatedMember:
         while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
             inbox.popleft()()
             yield False
-        if now_ms - self._ticked_ms >= self._scenario.tick_ms // 2:
-            self.awake_ms += min(now_ms - self._ticked_ms, 2 * self._scenario.tick_ms)
+        if now_ms - self._ticked_ms >= self.tick_ms // 2:
+            self.awake_ms += min(now_ms - self._ticked_ms, 2 * self.tick_ms)
             self._ticked_ms = now_ms
             date_ms = self.clock.wall_ms()
             yield False
@@ -392,6 +401,8 @@ class SimulatedMember:
         for event in replica.take_events():
             self._follow(replica, event)
             self.on_event(self, event)
+            for observer in self._observers:
+                observer.on_event(self, event)
         if replica.effects.has_input:
             self._begin_effects(replica)
         if self._inbox or self._submitted:
@@ -502,11 +513,12 @@ class SimulatedMember:
             replica.on_link_down(peer)
         self._links[peer] = link
         self._events.record("up", self.id, peer, link.number)
+        version = link.machine_versions.get(peer) or int(type(replica.machine).version)
         if group != self.group:
-            replica.groups.on_link_up(peer, group, replica.machine.version)
+            replica.groups.on_link_up(peer, group, version)
         else:
             is_newest = self._scenario.waiting_clients or self._scenario.groups > 1
-            replica.on_link_up(peer, replica.machine.version if is_newest else 1)
+            replica.on_link_up(peer, version if is_newest else 1)
 
     def _link_down(self, replica: ShardedReplica, peer: int, link: SimulatedLink) -> None:
         if self._links.get(peer) is link:
@@ -554,6 +566,16 @@ class SimulatedMember:
     def set_memory(self, replica: ShardedReplica, is_full: bool) -> None:
         """Say whether the memory is full. A restart frees it."""
         replica.admission.memory_is_full = is_full
+
+    @_input
+    def report_memory(self, replica: ShardedReplica, excess_bytes: int) -> None:
+        """Say how much memory the member has to free. No data are exempt from eviction."""
+        replica.eviction.on_measured(excess_bytes + replica.eviction.uncounted_bytes, room_bytes=1)
+
+    @_input
+    def report_changes(self, replica: ShardedReplica, keys: Container[bytes]) -> None:
+        """Ask for `KeysChanged` events about these keys, as client-side caching does."""
+        replica.groups.report_changes(keys)
 
     @_input
     def request_snapshot(self, replica: ShardedReplica) -> None:

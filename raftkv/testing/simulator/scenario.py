@@ -13,6 +13,7 @@ import msgspec
 
 from raftkv.group.settings import GroupSettings, MoveLimits, SnapshotSettings
 from raftkv.group.system.sessions import SessionLimits
+from raftkv.machine.eviction import EvictionSettings
 from raftkv.raft.settings import RaftSettings
 from raftkv.settings import FRAME_SLACK_BYTES
 
@@ -86,6 +87,16 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     bank_clients: int = 0
     """Clients whose commands have keys in several groups (bank_clients.py)."""
 
+    has_data_client: bool = True
+    """Only with several groups (data_client.py)."""
+
+    workloads: tuple[str, ...] = ()
+    """With two to four groups: the names of clients that check one feature each (workloads/)."""
+
+    expects_no_errors: bool = False
+    """The faults are so mild that workloads may only be delayed."""
+
+    operator_pause_us: tuple[int, int] = (10_000, 100_000)
     think_us: tuple[int, int] = (1000, 40_000)
     client_timeout_ms: int = 1500
     """A client that has no answer after this time goes on with another member. It does not know whether its commands
@@ -101,6 +112,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     aimed_faults: float = 0.0
     """The share of the steps of moves that get a fault of their own (group_operator.py). bank_clients.py aims at
     transactions, too."""
+
+    outage_ms: int = 0
+    """With `workloads`: after the other faults, one group is down for at least this long (workloads/outage.py)."""
 
     @property
     def commit_us(self) -> int:
@@ -119,7 +133,26 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def bank_database(self) -> int:
+        """Most workloads use it, too."""
         return self.data_database + 1
+
+    @property
+    def flush_database(self) -> int:
+        return self.data_database + 2
+
+    @property
+    def outage_database(self) -> int:
+        return self.data_database + 3
+
+    @property
+    def sharded_databases(self) -> list[int]:
+        """Those that are sharded before the clients start."""
+        is_used = {
+            self.bank_database: bool(self.bank_clients or self.workloads),
+            self.flush_database: "flushes" in self.workloads,
+            self.outage_database: self.outage_ms > 0,
+        }
+        return [database for database in is_used if is_used[database]]
 
 
 ALL_FAULTS = {
@@ -166,9 +199,21 @@ AUTO_SEEDS_FROM = 1_000_000
 GROUPS_BY_SEED = {1: 2, 9: 2, 3: 4}
 """From AUTO_SEEDS_FROM on: seed % 16 -> the number of groups, if that is not 1."""
 
+WORKLOAD_SEEDS = range(2_000_000, 3_000_000)
+"""Each of these has several groups, and some workloads."""
+
+RELEASED_WORKLOADS = ("backups", "blocking", "contention", "eviction", "publishers", "tracking", "types")
+"""Their rules also hold with the machine version of the last release."""
+
+ALL_WORKLOADS = (*RELEASED_WORKLOADS, "flushes", "functions", "scripts", "ttls")
+
+FAILOVERS = {"crash_leader": 3, "transfer_leader": 1}
+
 
 def draw_scenario(seed: int, groups: int = 0) -> Scenario:
     """Return the scenario that `seed` stands for. `groups`: how many it has. 0: the seed says."""
+    if seed in WORKLOAD_SEEDS and groups in (0, 2, 3, 4):
+        return _draw_with_workloads(seed, groups)
     groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)
     scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
     if seed < AUTO_SEEDS_FROM or seed % 4:
@@ -211,6 +256,77 @@ def _with_bank(scenario: Scenario, random: Random) -> Scenario:
         clients=2,
         waiting_clients=min(scenario.waiting_clients, 3),
         fault_interval_ms=(factor * low_ms, factor * high_ms),
+    )
+
+
+def _draw_with_workloads(seed: int, groups: int) -> Scenario:
+    """Workloads take the place of most other clients. Their commands need frames of the usual size."""
+    random = Random(f"workloads/{seed}")
+    choice, drawn_groups = random.choice, random.choice((2, 2, 3))
+    scenario = _with_groups(_draw_scenario(seed), groups or drawn_groups)
+    workloads = _draw_workloads(random)
+    policy = choice(("volatile-lru", "volatile-lfu", "volatile-ttl")) if "eviction" in workloads else "noeviction"
+    replica = msgspec.structs.replace(
+        scenario.replica,
+        forwards=True,
+        frame_bytes_max=GroupSettings().frame_bytes_max,
+        eviction=EvictionSettings(eviction_policy=policy),
+        snapshots=SnapshotSettings(log_entries_max=choice((20, 100, 1_000_000)), send_chunk_bytes=2000),
+    )
+    # A backup cannot cut the logs at one moment while clocks differ by hours.
+    left_out = ("change_members", "wall_jump") if "backups" in workloads else ("change_members",)
+    scenario = msgspec.structs.replace(
+        scenario,
+        workloads=workloads,
+        replica=replica,
+        members=3,
+        spares=0,
+        duration_ms=4000 if scenario.commit_us > 10_000 else 2000,
+        loss=min(scenario.loss, 0.02),
+        faults={name: weight for name, weight in scenario.faults.items() if name not in left_out},
+        fault_interval_ms=choice(((300, 2000), (1000, 4000))),
+        clients=1,
+        session_clients=0,
+        transaction_clients=0,
+        waiting_clients=0,
+        pipeline_clients=choice((0, 1)),
+        bank_clients=choice((0, 3)),
+        has_data_client=False,
+        expiring="eviction" not in workloads,
+        think_us=(2000, 200_000),
+        operator_pause_us=(10_000, 500_000),
+        client_timeout_ms=max(scenario.client_timeout_ms, 1500),
+    )
+    is_mild = "upgrade" not in workloads and random.random() < 0.5
+    return _with_mild_faults(scenario, random) if is_mild else scenario
+
+
+def _draw_workloads(random: Random) -> tuple[str, ...]:
+    if random.random() < 0.15:
+        return (*random.sample(RELEASED_WORKLOADS, 3), "upgrade")
+    names = random.sample(ALL_WORKLOADS, 3)
+    if "ttls" in names and "eviction" in names:  # an evicted key would seem to have expired early
+        names.remove("eviction")
+    return tuple(names)
+
+
+def _with_mild_faults(scenario: Scenario, random: Random) -> Scenario:
+    """Default limits, a sound network, and at most failovers. Half of these runs end with an outage."""
+    [outage_ms] = random.choices((0, 10_000, 130_000), (5, 4, 1))
+    raft = RaftSettings(heartbeat_interval_ms=130)
+    replica = GroupSettings(raft=raft, eviction=scenario.replica.eviction, moves=scenario.replica.moves)
+    return msgspec.structs.replace(
+        scenario,
+        expects_no_errors=True,
+        outage_ms=outage_ms,
+        replica=replica,
+        faults=random.choice(({}, FAILOVERS)),
+        fault_interval_ms=(1000, 4000),
+        aimed_faults=0.0,
+        datagrams=False,
+        damage=0.0,
+        stall_ms_max=Scenario().stall_ms_max,
+        client_timeout_ms=60_000,
     )
 
 

@@ -10,6 +10,7 @@ Each group has its own invariants and faults. Several groups also have invariant
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -51,6 +52,9 @@ from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
 from raftkv.testing.simulator.transaction_clients import TransactionClients
 from raftkv.testing.simulator.waiting_clients import JobClients
+from raftkv.testing.simulator.workloads import WORKLOADS
+from raftkv.testing.simulator.workloads.base import Testbed
+from raftkv.testing.simulator.workloads.outage import Outage
 
 TTL_MS = 300
 TTL_LATE_MS_MAX = 2000
@@ -71,6 +75,8 @@ class SimulationReport(msgspec.Struct, frozen=True):
     committed: int
     terms: int
     moved: dict[str, int]
+    checks: dict[str, int] = {}
+    """A rule of the workloads -> how often it was checked."""
 
 
 class SimulatedGroup(msgspec.Struct):
@@ -112,10 +118,13 @@ class Simulation:
         self.operator = GroupOperator(self.clients, founders, faults, self.between)
         self.across, common_faults = AcrossGroups(scenario), self._common_faults()
         self.bank_clients = BankClients(self.clients, common_faults)
+        observed = {number: group.observed for number, group in self.groups.items()}
+        self._testbed = Testbed(self.clients, self.network, observed, self.between, times)
+        self.workloads = [WORKLOADS[name](self._testbed) for name in scenario.workloads]
         if scenario.groups > 1:
             for group in self.groups.values():
                 group.observers += (self.between, self.across, self._moved_keys)
-                group.observers += (self.pipeline_clients, self.bank_clients, self.operator)
+                group.observers += (self.pipeline_clients, self.bank_clients, self.operator, *self.workloads)
             self._all_faults.append(common_faults)
 
     def _add_group(self, number: int) -> None:
@@ -180,7 +189,8 @@ class Simulation:
         try:
             self.start()
             if self.scenario.groups > 1:
-                self.set_up_groups(self.scenario.groups - (self.random.random() < 0.25))
+                adds_one_later = self.random.random() < 0.25 and not self.workloads
+                self.set_up_groups(self.scenario.groups - adds_one_later)
                 self.operator.start()
             self.clients.start()
             if self.scenario.machine == "redis":
@@ -193,12 +203,16 @@ class Simulation:
                     self.bank_clients,
                 ):
                     special.start()
+            for workload in self.workloads:
+                workload.start()
             for faults in self._all_faults:
                 faults.start()
             self.run_for(self.scenario.duration_ms)
+            if self.scenario.outage_ms:
+                self._run_outage()
             self.clients.working = False
-            for faults in self._all_faults:
-                faults.end_all()
+            self._end_faults()
+            self._verify_workloads()
             self.converge()
             if self.waiting_clients.operations:
                 within_ms = self.scenario.converge_ms_max
@@ -221,6 +235,28 @@ class Simulation:
         except (RaftkvError, AssertionError, ArithmeticError, LookupError, TypeError, ValueError) as error:
             raise self._failed("no exception", f"{type(error).__name__}: {error}") from error
         return self._report()
+
+    def _end_faults(self) -> None:
+        for faults in self._all_faults:
+            faults.end_all()
+
+    def _run_outage(self) -> None:
+        self._end_faults()
+        outage = Outage(self._testbed)
+        self.workloads.append(outage)
+        outage.start()
+        self.run_until(lambda: outage.is_over, self.scenario.outage_ms + self.scenario.client_timeout_ms, "the outage")
+
+    def _verify_workloads(self) -> None:
+        def are_finished() -> bool:
+            return not any(workload.running for workload in self.workloads)
+
+        if not self.workloads:
+            return
+        self._run_while_recovering(lambda: are_finished() and self.has_recovered(), "finishing the workloads")
+        for workload in self.workloads:
+            workload.spawn(workload.verify())
+        self.run_until(are_finished, self.scenario.converge_ms_max, "verifying the workloads")
 
     def _failed(self, rule: str, what: str) -> SimulationFailed:
         scenario = self.scenario
@@ -246,6 +282,7 @@ class Simulation:
                 "transactions across groups": len(self.across.decided),
                 "branches aborted": self.across.aborted,
             },
+            dict(sum((workload.checks for workload in self.workloads), Counter[str]())),
         )
 
     # ---- parts of a run, for tests that direct a run themselves

@@ -1,0 +1,87 @@
+"""Takes backups as `archive/backup.py` does, and restores them, while transactions increment counters in all shards.
+
+consistent backup   The restored counters are equal.
+complete backup     They count each transaction that was acknowledged before the backup began.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.archive.merging import GroupSnapshot, merge
+from raftkv.commands.command import WRITE
+from raftkv.group.snapshots.slices import MACHINE
+from raftkv.redis.machine import RedisMachine
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.state import groups_in, transactions_in
+from raftkv.testing.simulator.member import SimulatedMember
+from raftkv.testing.simulator.workloads.base import Steps, Workload
+
+PATIENCE_MS: Final = 1000
+
+
+class BackupWorkload(Workload):
+    kind = "backups"
+
+    def start(self) -> None:
+        self._counters = self.new_keys(4)
+        self._acknowledged = 0
+        self.repeat(self._back_up, pause_ms_max=400)
+
+    def _increment(self) -> Steps[None]:
+        for _ in range(3):
+            answer = yield from self.multi(WRITE, [f"INCR {key}" for key in self._counters])
+            if not answer.is_ok:
+                return
+            self._acknowledged = max(self._acknowledged, *answer.reply)
+
+    def _back_up(self) -> Steps[None]:
+        least = self._acknowledged
+        self.spawn(self._increment())
+        yield from self.sleep_about_a_commit()
+        snapshots = yield from self._take_snapshots()
+        if snapshots is None:
+            return
+        _, slices = merge(snapshots[FIRST_GROUP], lambda group, _: snapshots[group])
+        restored = RedisMachine()
+        restored.restore(data for kind, data in slices if kind == MACHINE)
+        values = [restored.keyspace.databases[self.database].values.get(key.encode(), b"0") for key in self._counters]
+        self.require_equal(values, "consistent backup")
+        assert isinstance(values[0], bytes)
+        self.require(int(values[0]) >= least, "complete backup", f"it has {values}, but {least} was acknowledged")
+
+    def _take_snapshots(self) -> Steps[dict[int, GroupSnapshot] | None]:
+        """Return a snapshot of each group, all of one moment. None: a fault has prevented that."""
+        members = [self.random.choice(self.members_of(group)) for group in self.testbed.groups]
+        replicas = {member: member.replica for member in members if member.replica is not None}
+        committed = {member: len(self.testbed.groups[member.group].committed) for member in members}
+
+        def are_current() -> bool:
+            return all(replica.applied >= committed[member] for member, replica in replicas.items())
+
+        if len(replicas) < len(members) or not (yield from self.wait_for(are_current, PATIENCE_MS)):
+            return None
+        takers = {member: replica.moment_snapshots for member, replica in replicas.items()}
+        moment_us = max(taker.now_us for taker in takers.values()) + self.random.randint(1, self.scenario.commit_us)
+        plans = {member: taker.plan(moment_us) for member, taker in takers.items()}
+        snapshots: dict[int, GroupSnapshot | None] = {}
+
+        def collect() -> bool:
+            for member, taker in takers.items():
+                if member.group not in snapshots and (outcome := taker.outcome_of(plans[member])) is not None:
+                    snapshots[member.group] = _copy(member, outcome) if isinstance(outcome, int) else None
+            return len(snapshots) == len(members)
+
+        yield from self.wait_for(collect, PATIENCE_MS)
+        copied = {group: snapshot for group, snapshot in snapshots.items() if snapshot is not None}
+        return copied if len(copied) == len(members) else None
+
+
+def _copy(member: SimulatedMember, index: int) -> GroupSnapshot | None:
+    """None: a newer snapshot has replaced it."""
+    for info in member.snapshots.list():
+        if info.meta.index == index:
+            slices = member.snapshots.open(info).slices
+            _, head = next(slices())
+            return GroupSnapshot(info.meta, groups_in(head), transactions_in(head), slices)
+    return None

@@ -1,0 +1,75 @@
+"""Clients that send a new script once with EVAL, and then call it with EVALSHA for keys of other shards.
+
+one script cache   EVALSHA finds the script of an earlier EVAL of its transaction. If no shard was unavailable, it also
+                   finds that of its pipeline or of an earlier request, wherever its key has moved.
+all or nothing     A transaction runs its scripts in all shards or in none.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha1
+from itertools import count
+
+from raftkv.commands.command import WRITE
+from raftkv.testing.simulator.workloads.base import Steps, Tally, Workload, is_error
+
+
+class ScriptWorkload(Workload):
+    kind = "scripts"
+    expected_errors = ("NOSCRIPT",)
+
+    def start(self) -> None:
+        self._counters = self.new_keys(3)
+        self._others = self.new_keys(3)
+        self._tally = Tally()
+        self._numbers = count()
+        self._loaded: list[str] = []
+        self.repeat(self._load_in_transaction, pause_ms_max=400)
+        self.repeat(self._load_in_pipeline, pause_ms_max=400)
+        self.repeat(self._call_loaded)
+
+    def _new_script(self, keys: list[str]) -> tuple[str, list[str]]:
+        """Return its SHA-1, and a call for each key."""
+        text = f"return redis.call('INCR', KEYS[1]) -- {next(self._numbers)}"
+        sha = sha1(text.encode(), usedforsecurity=False).hexdigest()
+        first, *others = self.random.sample(keys, len(keys))
+        return sha, [f'EVAL "{text}" 1 {first}', *(f"EVALSHA {sha} 1 {key}" for key in others)]
+
+    def _load_in_transaction(self) -> Steps[None]:
+        sha, lines = self._new_script(self._counters)
+        answer = yield from self.multi(WRITE, lines)
+        self._tally.add(answer)
+        if answer.is_ok:
+            self._require_found(lines, answer.reply)
+            self.require_equal(answer.reply, "all or nothing")
+            self._loaded.append(sha)
+
+    def _load_in_pipeline(self) -> Steps[None]:
+        sha, lines = self._new_script(self._others)
+        answers = yield from self.pipeline(WRITE, lines[: self.random.choice((1, len(lines)))])
+        if answers[0].is_ok:
+            self._loaded.append(sha)
+        if self.is_undisturbed:
+            self._require_found(lines, [answer.reply for answer in answers])
+
+    def _call_loaded(self) -> Steps[None]:
+        if not self._loaded:
+            return
+        sha = self.random.choice((self._loaded[-1], self.random.choice(self._loaded)))
+        lines = [f"EVALSHA {sha} 1 {key}" for key in self._counters]
+        answer = yield from self.multi(WRITE, lines)
+        if answer.is_ok:
+            replies = [answer.reply] if is_error(answer.reply) else answer.reply
+            if self.is_undisturbed:
+                self._require_found(lines, replies)
+            self.require_equal(replies, "all or nothing")
+            if is_error(replies[0]):
+                return
+        self._tally.add(answer)
+
+    def _require_found(self, lines: list[str], replies: list[object]) -> None:
+        is_missing = is_error(replies) or any(map(is_error, replies))
+        self.require(not is_missing, "one script cache", f"{lines} replied {replies}")
+
+    def verify(self) -> Steps[None]:
+        return self._tally.verify(self, self._counters)
