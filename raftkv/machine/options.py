@@ -77,8 +77,13 @@ class Options:
         if is_replicable(self._type_of(name)) and not has_local_name(name):
             with suppress(ConfigError):
                 self.in_use[name] = self._encoded(name)
-        if name not in self.in_use and self._call.arguments[name] is not None:
+        if name not in self.in_use and self._has_value(name):
             self.undecided.append(name)
+
+    def _has_value(self, name: str) -> bool:
+        parameter, value = self._call.signature.parameters[name], self._call.arguments[name]
+        is_variable = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+        return bool(value) if is_variable else value is not None
 
     def _type_of(self, name: str) -> Any:
         default = self._call.signature.parameters[name].default
