@@ -203,6 +203,12 @@ RIGHTS_CHANGED: Final = _define(
 CHANGED_MEANWHILE: Final = _define(
     Reason.CONFLICT, "TRYAGAIN The users have changed meanwhile; nothing was changed, try again"
 )
+ACCESS_UNCONFIRMED: Final = _define(
+    Reason.GROUP_FAILED,
+    "UNKNOWN The change is stored, but group {group:d} has not confirmed it, and may still accept the old passwords and"
+    " permissions. It gets the change when it has a leader that reaches group 1: see `raftkv status`",
+    Certainty.UNKNOWN,
+)
 USERS_NOT_REPLICATED: Final = _define(
     Reason.NO_LEADER,
     "TRYAGAIN The users in client.users_file are not yet those of the cluster, because it has no leader. Until then,"

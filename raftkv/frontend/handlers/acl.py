@@ -2,6 +2,9 @@
 
 A change goes through the log (`group/system/users.py`). The client gets its answer when this member, and all members
 that it is connected to, use the new rules. So a new user can log in everywhere at once.
+
+A shard that is cut off goes on serving with the old rules. So a change that may take a permission away succeeds only
+when every shard has confirmed it.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from raftkv.acl.rules import (
     user_of,
     with_all_channels,
 )
-from raftkv.commands.failures import CHANGED_MEANWHILE
+from raftkv.commands.failures import ACCESS_UNCONFIRMED, CHANGED_MEANWHILE
 from raftkv.commands.refusals import Refused, wrong_words
 from raftkv.commands.replies import OK, Encoded, Error, Reply, SetReply, printable, wrong_arity
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
@@ -82,6 +85,7 @@ class ChangingUsers(InternalRequest):
 
         self._reply: Reply = OK
         self._due_ms = 0
+        self._only_adds_users = False
 
     def begin(self) -> Reply | NoReply:
         client = self.client
@@ -102,6 +106,8 @@ class ChangingUsers(InternalRequest):
             raise Refused(refusal)
         self._base, texts = frontend.shared.newest_users()
         changes, self._reply = self._compute(texts)
+        are_new = all(rules and name not in texts for name, rules in changes.items())
+        self._only_adds_users = are_new and not self._replaces_all
         if not self._base:
             # The first change only gives the cluster the users that this member knows from its file. From then on, a
             # new `client.requirepass` counts as a change of users, too, so this one cannot bring back an old password.
@@ -125,8 +131,11 @@ class ChangingUsers(InternalRequest):
             if newest == self._base and not is_late:
                 return NO_REPLY
             return self._try_again(knows_more=newest != self._base)
-        if not is_late and (newest < self._index or not frontend.shared.others_follow(self._index)):
+        behind = [] if self._only_adds_users else frontend.replica.groups.behind_on_users(self._index)
+        if not is_late and (behind or newest < self._index or not frontend.shared.others_follow(self._index)):
             return NO_REPLY
+        if behind:
+            self._reply = ACCESS_UNCONFIRMED.format(group=behind[0])
         frontend.shared.follow()
         return self._end()
 

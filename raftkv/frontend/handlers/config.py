@@ -17,11 +17,13 @@ from typing import Final
 import msgspec
 
 from raftkv import config
+from raftkv.commands.failures import ACCESS_UNCONFIRMED
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple, printable
 from raftkv.errors import ConfigError
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState, Frontend
+from raftkv.frontend.handlers.acl import FOLLOW_MS_MAX
 from raftkv.frontend.handlers.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, NOTIFY_STREAM, ConfigName
 from raftkv.frontend.handlers.config_values import BadValue, buffer_limits
 from raftkv.frontend.internal_requests import InternalRequest
@@ -238,14 +240,19 @@ class Configuring(InternalRequest):
         if client.closed:
             return self._change.make_here(client.frontend)
         index = int(replies[0][1:])  # an integer reply: the entry that has the new values
+        shared_index = client.frontend.replica.groups.shared_index
+        due_ms = client.frontend.now_ms() + FOLLOW_MS_MAX
 
         def when_followed() -> Reply | NoReply:
             replica = client.frontend.replica
             if replica.groups.number == FIRST_GROUP and replica.applied < index:  # other groups have copied it
                 return NO_REPLY
+            behind = replica.groups.behind_on_shared(shared_index) if PASSWORD in self._change.shared else []
+            if behind and client.frontend.now_ms() < due_ms:
+                return NO_REPLY
             client.frontend.shared.follow()
             self._change.make_here(client.frontend)
-            return OK
+            return ACCESS_UNCONFIRMED.format(group=behind[0]) if behind else OK
 
         reply = client.answer_when(when_followed)
         return None if isinstance(reply, NoReply) else client.answer(reply, self.resp3)
