@@ -127,6 +127,10 @@ class TlsSocket:
         """The other end's certificate, as `SSLSocket.getpeercert` describes it. None: it has shown none."""
         return self._tls.getpeercert()
 
+    def without_tls(self) -> socket.socket:
+        """Return the socket beneath, to be used instead of this one. No record may be in flight in either direction."""
+        return self._sock
+
     # ---- the methods of a socket
 
     def recv(self, count: int) -> bytes:

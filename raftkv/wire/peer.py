@@ -52,6 +52,9 @@ MACHINE_RECORD_PROTOCOL: Final = 9
 HEALTH_REPORT_PROTOCOL: Final = 9
 """The version that has `HealthReport`."""
 
+RELAY_PROTOCOL: Final = 9
+"""The version that has `Purpose.RELAY`."""
+
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
 _ALL_BITS: Final = 0xFFFFFFFF
@@ -67,6 +70,9 @@ class Purpose(enum.IntEnum):
 
     LIVENESS = 1
     """Only `LivenessHeartbeat`, in both directions. So a liveness heartbeat never waits behind a large frame."""
+
+    RELAY = 2
+    """The listener joins this connection to the member `Hello.relay_to` (`runtime/peers/relay.py`)."""
 
 
 NONCE_BYTES: Final = 32
@@ -115,6 +121,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     machine: see `StateMachine.same_everywhere`. Empty: the sender is older than this field.
     group: that of the sender. `cluster_id`, `members`, `skipped` and `history` are about this group.
     first_cluster_id: the `cluster_id` of group 1, which is that of the whole cluster. Empty in group 1 itself.
+    relay_to: see `Purpose.RELAY`. relayed_by: the member that relays this connection, or 0.
     """
 
     protocol: int
@@ -134,6 +141,8 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     machine: str = ""
     group: int = 1
     first_cluster_id: str = ""
+    relay_to: Number = 0
+    relayed_by: Number = 0
 
 
 class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17):
@@ -483,6 +492,15 @@ class KnownMoment(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=48
     wants_entry: bool = False
 
 
+class SlowCommand(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=61):
+    """The command at this `position` of a Forward was slow. `inner`: the slow one inside it, as in EXEC, or empty."""
+
+    request_id: int
+    position: Number
+    inner: list[bytes]
+    duration_ns: Number
+
+
 PeerMessage = (
     RaftMessage
     | LivenessHeartbeat
@@ -516,6 +534,7 @@ PeerMessage = (
     | SharedWanted
     | SharedState
     | KnownMoment
+    | SlowCommand
     | MachineOffer
 )
 

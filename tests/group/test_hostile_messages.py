@@ -126,6 +126,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     peer.SharedWanted: st.builds(peer.SharedWanted, number, number),
     peer.SharedState: st.builds(peer.SharedState, number, st.binary(max_size=3)),
     peer.MachineOffer: st.builds(peer.MachineOffer, st.integers(1, 2**31)),
+    peer.SlowCommand: st.builds(peer.SlowCommand, u63, number, st.just([]), number),
     peer.KnownMoment: st.builds(peer.KnownMoment, st.integers(0, 2**63 - 1), st.booleans()),
     peer.Health: st.builds(peer.Health, st.integers(0, 2**53), st.integers(0, 2**53), st.booleans()),
 }

@@ -59,6 +59,7 @@ MESSAGES: list[PeerMessage] = [
     peer.SharedState(1, b"shared"),
     peer.KnownMoment(2**62, True),
     peer.HealthReport(b"\x80"),
+    peer.SlowCommand(7, 0, [b"keys", b"*"], 20_000_000),
     peer.MachineOffer(13, True, {"limit": b"\x0a"}),
     peer.LeaderSync(5, 2, 100, True),
     peer.WaitReport(5, 2, [peer.NewWaiter(17, 2**63, 3, [b"BLPOP", b"q", b"0"], 7, 1)], [2**63 - 1]),

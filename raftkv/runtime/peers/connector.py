@@ -12,7 +12,7 @@ which connection becomes the link (`_one_handshake`).
       the socket leaves trio and becomes a `Link` in the event loop
 
 The newest membership in the log says which members to dial, and at which address. It may change at any time. So
-may the list of the other groups, whose members are dialled, too.
+may the list of the other groups, whose members are dialled, too: through a third member if necessary (`rerouting.py`).
 
 An exception closes one connection and nothing else. Unauthenticated callers cannot use up the member's resources: only
 a few of them are in the handshake at a time, the oldest is closed first, and the log has few lines about them
@@ -25,12 +25,15 @@ import random
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, Final
 
 import trio
+from msgspec.structs import replace
 
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import Fatal, ProtocolError
+from raftkv.net.dialling import open_tcp_stream
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
@@ -42,16 +45,19 @@ from raftkv.runtime.peers.handshake import Handshake, receive, send
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.peers.relay import relay
+from raftkv.runtime.peers.rerouting import Rerouting
 from raftkv.runtime.peers.streams import (
     PROBE,
     PROBE_REPLY,
     ByteStream,
     encrypted,
     first_bytes,
+    take_plain_socket,
     take_socket,
     wait_for_busy,
 )
-from raftkv.settings import Settings, join_address
+from raftkv.settings import Settings, join_address, split_address
 from raftkv.sharding.groups import Groups
 from raftkv.wire.peer import ANYBODY, PROTOCOL_VERSION, Hello, HelloReply, Knock, Purpose
 
@@ -72,6 +78,14 @@ LOOK_S = 5.0
 """How often to write the log lines that are due (`complaints.py`)."""
 
 REASON_LENGTH_MAX: Final = 500
+
+RELAYED_MAX: Final = 128
+"""How many connections a member relays at once. A link has two, and each takes two threads."""
+
+CANNOT_RELAY: Final = "this member cannot relay to that one"
+
+RELAYED_HANDSHAKES: Final = 3
+"""A relayed connection takes as long as so many handshakes: one with the relay, and one over two hops."""
 
 
 class Peers:
@@ -118,6 +132,10 @@ class Peers:
         self._complaints = Complaints(log)
         self._unproven: dict[trio.SocketStream, trio.CancelScope] = {}
         self._members_changed = trio.Event()
+        self._rerouting = Rerouting(identity.member_id, settings.raft, links, liveness, self)
+        self._relayed_count = 0
+        self._steps: dict[int, trio.CancelScope] = {}
+        """Member -> the present step of `_stay_connected`."""
 
     async def run(self, listeners: list[trio.SocketListener]) -> None:
         """Dial and accept until cancelled. Raises Removed when a quorum says that this member was removed."""
@@ -146,6 +164,7 @@ class Peers:
             if addresses.get(peer_id) != address:
                 scope.cancel()
                 del self._dialled[peer_id]
+                self._steps.pop(peer_id, None)
         for peer_id, address in addresses.items():
             if peer_id != self._identity.member_id and peer_id not in self._dialled:
                 scope = trio.CancelScope()
@@ -157,29 +176,31 @@ class Peers:
     async def _stay_connected(self, peer_id: int, address: str, scope: trio.CancelScope) -> None:
         wait_ms = self._settings.reconnect_ms_min
         with scope:
-            while True:
-                known = self._links.get(peer_id)
-                if known is not None:
-                    began_ms, pause_ms = clock.now_ms(), self._settings.reconnect_ms_max
-                    await self._keep_liveness(known, address)
-                    if self._links.get(peer_id) is None and clock.now_ms() - began_ms < pause_ms:
-                        # Perhaps the next link will break at once, too: the other member may have wrong data.
-                        await trio.sleep(pause_ms / 1000)
-                elif peer_id < self._identity.member_id:
-                    await trio.sleep(DIAL_ANYWAY_S)
-                if self._links.get(peer_id) is None:
-                    wait_ms = await self._try_to_connect(peer_id, address, wait_ms)
+            async with trio.open_nursery() as nursery:
+                if peer_id not in self._node.members:
+                    nursery.start_soon(self._rerouting.watch, peer_id, address)
+                while True:
+                    with trio.CancelScope() as self._steps[peer_id]:
+                        await self._wait_to_dial(peer_id, address)
+                        if self._links.get(peer_id) is None:
+                            wait_ms = await self._try_to_connect(peer_id, address, wait_ms)
+
+    async def _wait_to_dial(self, peer_id: int, address: str) -> None:
+        known = self._links.get(peer_id)
+        if known is not None:
+            began_ms, pause_ms = clock.now_ms(), self._settings.reconnect_ms_max
+            await self._keep_liveness(known, address)
+            if self._links.get(peer_id) is None and clock.now_ms() - began_ms < pause_ms:
+                # Perhaps the next link will break at once, too: the other member may have wrong data.
+                await trio.sleep(pause_ms / 1000)
+        elif peer_id < self._identity.member_id:
+            await trio.sleep(DIAL_ANYWAY_S)
 
     async def _try_to_connect(self, peer_id: int, address: str, wait_ms: int) -> int:
         """Dial once. After a failure, wait `wait_ms`. Returns the next waiting time."""
         settings = self._settings
         try:
-            stream, reply = await self._dial(peer_id, address)
-            if peer_id < self._identity.member_id and self._links.get(peer_id) is not None:
-                # The other member has dialled meanwhile. Keep its link: messages may be on their way there.
-                take_socket(stream).close()
-                return settings.reconnect_ms_min
-            self._add_link(stream, peer_id, reply)
+            await self.link_to(peer_id, address)
         except Fatal:
             raise
         except Exception as error:
@@ -192,6 +213,26 @@ class Peers:
             return min(wait_ms * 2, settings.reconnect_ms_max)
         return settings.reconnect_ms_min
 
+    async def link_to(self, peer_id: int, address: str, relay_id: int = 0, replaced: Link | None = None) -> None:
+        """Make a link. Takes and raises the same as `_dial`."""
+        stream, reply = await self._dial(peer_id, address, Purpose.LINK, relay_id, replaced)
+        if peer_id < self._identity.member_id and self._links.get(peer_id) is not None:
+            # The other member has dialled meanwhile. Keep its link: messages may be on their way there.
+            take_socket(stream).close()
+        else:
+            self._add_link(stream, peer_id, reply, relay_id)
+
+    async def is_reachable(self, address: str) -> bool:
+        """Whether a member proves itself at this address. That is the first half of a handshake."""
+        own_id, contexts = self._identity.member_id, self._certificates.contexts
+        try:
+            with self._handshake.time_limit(0.5):
+                stream = await self._handshake.connect(address, own_id, ANYBODY, contexts, lambda _error: None)
+            take_socket(stream).close()
+        except Exception:
+            return False
+        return True
+
     async def _keep_liveness(self, link: Link, address: str) -> None:
         """Keep a second connection for liveness heartbeats as long as `link` is open. The member with the lower id
         dials. The other one dials too if the connection is still missing after a while."""
@@ -200,7 +241,7 @@ class Peers:
         while not link.gone.is_set():
             if not waits and not self._liveness.has(peer_id):
                 try:
-                    stream, reply = await self._dial(peer_id, address, Purpose.LIVENESS)
+                    stream, reply = await self._dial(peer_id, address, Purpose.LIVENESS, link.relay)
                     self._liveness.add(peer_id, reply.instance, take_socket(stream))
                 except Fatal:
                     raise
@@ -211,19 +252,31 @@ class Peers:
             with trio.move_on_after(pause_s * self._jitter.uniform(0.5, 1.0)):
                 await link.gone.wait()
 
-    async def _dial(self, peer_id: int, address: str, purpose: Purpose = Purpose.LINK) -> tuple[ByteStream, HelloReply]:
+    async def _dial(
+        self,
+        peer_id: int,
+        address: str,
+        purpose: Purpose,
+        relay_id: int = 0,
+        replaced: Link | None = None,
+        relay_to: int = 0,
+    ) -> tuple[ByteStream, HelloReply]:
         """Return a connection to a member that has proven its identity and has let this one in. Raises Removed, or any
-        exception of the network."""
+        exception of the network.
+
+        relay_id: dial through this member. replaced: a link that may still be open. relay_to: see `Purpose.RELAY`.
+        """
 
         def on_no_tls(error: Exception) -> None:
             self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
 
-        with self._handshake.time_limit():
+        open_relayed = partial(self._open_relayed, relay_id, peer_id) if relay_id else None
+        with self._handshake.time_limit(RELAYED_HANDSHAKES if relay_id else 1):
             own_id, contexts = self._identity.member_id, self._certificates.contexts
-            stream = await self._handshake.connect(address, own_id, peer_id, contexts, on_no_tls)
+            stream = await self._handshake.connect(address, own_id, peer_id, contexts, on_no_tls, open_relayed)
             try:
-                hello = self._policy.hello(purpose)
-                with self._one_handshake(peer_id, purpose):
+                hello = replace(self._policy.hello(purpose), relay_to=relay_to, relayed_by=relay_id)
+                with self._one_handshake(peer_id, purpose, replaced):
                     await send(stream, hello)
                     reply = await receive(stream, HelloReply)
                     self._policy.check_reply(reply, peer_id)
@@ -232,8 +285,16 @@ class Peers:
                 raise
         return stream, reply
 
+    async def _open_relayed(self, relay_id: int, peer_id: int) -> trio.SocketStream:
+        """Return a connection to the peer port of `peer_id`. Raises as `_dial`."""
+        if relay_id not in self._dialled:
+            raise ProtocolError(f"the address of the relay, member {relay_id}, is not known")
+        address, _ = self._dialled[relay_id]
+        stream, _ = await self._dial(relay_id, address, Purpose.RELAY, relay_to=peer_id)
+        return trio.SocketStream(trio.socket.from_stdlib_socket(take_plain_socket(stream)))
+
     @contextmanager
-    def _one_handshake(self, peer_id: int, purpose: int) -> Iterator[None]:
+    def _one_handshake(self, peer_id: int, purpose: int, replaced: Link | None = None) -> Iterator[None]:
         """Do the handshake with a member with a higher id on one connection at a time. Raises ProtocolError if this
         is another one.
 
@@ -242,7 +303,7 @@ class Peers:
         if purpose != Purpose.LINK or peer_id < self._identity.member_id:
             yield
             return
-        if self._links.get(peer_id) is not None or peer_id in self._handshaking:
+        if self._links.get(peer_id) not in (None, replaced) or peer_id in self._handshaking:
             raise ProtocolError(CONNECTED_ALREADY)
         self._handshaking.add(peer_id)
         try:
@@ -271,14 +332,16 @@ class Peers:
                 hello = await self._answer_hello(stream, knock)
             if hello.purpose == Purpose.LIVENESS:
                 self._liveness.add(caller, hello.instance, take_socket(stream))
+            elif hello.purpose == Purpose.RELAY:
+                await self._relay(stream, hello.relay_to)
             else:
-                self._add_link(stream, caller, hello)
+                self._add_link(stream, caller, hello, hello.relayed_by)
         except Fatal:
             raise
         except Exception as error:
             if caller is None:
                 self._unauthenticated.say("stranger", "peer_handshake_failed", _reason(error))
-            elif str(error) != CONNECTED_ALREADY:
+            elif str(error) not in (CONNECTED_ALREADY, CANNOT_RELAY):
                 self._complaints.say(caller, "peer_refused", _reason(error))
 
     async def _encrypted_if_wanted(self, stream: trio.SocketStream, *, wants_tls: bool) -> ByteStream:
@@ -311,6 +374,8 @@ class Peers:
         """Return the Hello of a member that has proven its identity and may connect. Raises ProtocolError otherwise."""
         hello = await receive(stream, Hello)
         reply = self._policy.answer(knock, hello, is_in_handshake=hello.member_id in self._handshaking)
+        if reply.ok and hello.purpose == Purpose.RELAY and not self._can_relay(hello.relay_to):
+            reply = replace(reply, ok=False, reason=CANNOT_RELAY)
         if not reply.ok:
             await send(stream, reply)
             raise ProtocolError(reply.reason)
@@ -318,7 +383,26 @@ class Peers:
             await send(stream, reply)
         return hello
 
-    def _add_link(self, stream: ByteStream, peer_id: int, said: Hello | HelloReply) -> None:
+    def _can_relay(self, peer_id: int) -> bool:
+        has_room = self._relayed_count < RELAYED_MAX
+        return has_room and peer_id in self._dialled and self._rerouting.is_heard_directly(peer_id)
+
+    async def _relay(self, stream: ByteStream, peer_id: int) -> None:
+        """Join a caller to a member, until either closes. The address comes from the log, never from the caller."""
+        self._relayed_count += 1
+        try:
+            with take_plain_socket(stream) as caller:
+                address, _ = self._dialled[peer_id]
+                with self._handshake.time_limit():
+                    onward = await open_tcp_stream(*split_address(address))
+                with take_plain_socket(onward) as target:
+                    wait_for_busy(caller, self._busy_ms_max)
+                    wait_for_busy(target, self._busy_ms_max)
+                    await relay(caller, target)
+        finally:
+            self._relayed_count -= 1
+
+    def _add_link(self, stream: ByteStream, peer_id: int, said: Hello | HelloReply, relay_id: int) -> None:
         self._complaints.forget(peer_id)
         self._policy.on_linked(peer_id)
         protocol = min(said.protocol, PROTOCOL_VERSION)
@@ -326,8 +410,12 @@ class Peers:
         wait_for_busy(sock, self._busy_ms_max)
         foreign_group = 0 if said.group == self._identity.group else said.group
         self._links.add(
-            sock, peer_id, said.instance, said.client_address, said.machine_version, protocol, foreign_group
+            sock, peer_id, said.instance, said.client_address, said.machine_version, protocol, foreign_group, relay_id
         )
+        if foreign_group:  # liveness heartbeats take the route of the new link, without waiting for a dial that hangs
+            self._liveness.forget(peer_id)
+            if (step := self._steps.get(peer_id)) is not None:
+                step.cancel()
 
 
 def _reason(error: Exception) -> str:

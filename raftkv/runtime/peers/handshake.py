@@ -18,8 +18,9 @@ proof is needed. Both ends send the same messages all the same.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Final, TypeVar
 
 import trio
@@ -60,25 +61,33 @@ class Handshake:
         self._secret = secret
         self._settings = settings
 
-    def time_limit(self) -> AbstractContextManager[None]:
-        limit_s = self._settings.peer.handshake_timeout_ms / 1000
+    def time_limit(self, factor: float = 1) -> AbstractContextManager[None]:
+        limit_s = factor * self._settings.peer.handshake_timeout_ms / 1000
         return time_limit(limit_s, "no handshake (peer.handshake_timeout_ms)")
 
     async def connect(
-        self, address: str, own_id: int, peer_id: int, contexts: Contexts | None, on_no_tls: Callable[[Exception], None]
+        self,
+        address: str,
+        own_id: int,
+        peer_id: int,
+        contexts: Contexts | None,
+        on_no_tls: Callable[[Exception], None],
+        open_relayed: Callable[[], Awaitable[trio.SocketStream]] | None = None,
     ) -> ByteStream:
         """Return a connection on which both ends have proven themselves. `on_no_tls` is told why an optional TLS has
-        failed. Raises ProtocolError, OSError, and the exceptions of trio."""
+        failed. `open_relayed`: reaches `address` through a relay. Raises ProtocolError, OSError, and the exceptions of
+        trio."""
+        open_stream = open_relayed or partial(open_tcp_stream, *split_address(address))
         tls = self._settings.tls.members
         if tls != "off" and contexts is not None:
-            plain = await open_tcp_stream(*split_address(address))
+            plain = await open_stream()
             try:
                 return await self._proven(await encrypted(plain, contexts.dialling, server_side=False), own_id, peer_id)
             except (OSError, ProtocolError, trio.BrokenResourceError) as error:
                 if tls == "required":
                     raise
                 on_no_tls(error)
-        return await self._proven(await open_tcp_stream(*split_address(address)), own_id, peer_id)
+        return await self._proven(await open_stream(), own_id, peer_id)
 
     async def _proven(self, stream: ByteStream, own_id: int, peer_id: int) -> ByteStream:
         try:

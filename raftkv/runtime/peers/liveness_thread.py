@@ -129,6 +129,12 @@ class LivenessThread:
             self._thread = threading.Thread(target=self._run, name="pulses", daemon=True)
             self._thread.start()
 
+    def forget(self, peer_id: int) -> None:
+        """Close the connection to a member. Its failure must not end a link that takes another route."""
+        with self._guard:
+            self._drop(peer_id)
+            self._unreachable = [each for each in self._unreachable if each[0] != peer_id]
+
     def stop(self) -> None:
         """End the thread and close its connections."""
         if self._thread is not None:

@@ -115,3 +115,9 @@ def take_socket(stream: ByteStream) -> socket.socket | TlsSocket:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
     sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, KEEPALIVE_S * 1000)
     return sock
+
+
+def take_plain_socket(stream: ByteStream) -> socket.socket:
+    """Like `take_socket`, for a connection that goes on without its TLS."""
+    sock = take_socket(stream)
+    return sock.without_tls() if isinstance(sock, TlsSocket) else sock
