@@ -53,6 +53,9 @@ class Admission:
         self.look_at_memory: Callable[[], None] | None = None
         """Sets `memory_is_full`. Called before each entry while there is a limit."""
 
+        self.spare_bytes: Callable[[], int] | None = None
+        """Measures how much more memory may be used without any eviction or -OOM. None: there is no limit."""
+
         self.checks: list[Check] = []
         """Further checks of writes by the present state. They let everything pass that they cannot judge."""
 
@@ -154,6 +157,8 @@ class Admission:
         refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
         inner = self._system_machine.inner(argv)
         extension = self._system_machine.extension
+        if refusal is None and self._lacks_spare_memory(argv):
+            return MEMORY_FULL
         if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
         if refusal is None and self._may_refuse and (branch := extension.machine_command_in(argv)) is not None:
@@ -174,6 +179,12 @@ class Admission:
         if refusal is None and self.memory_is_full and any(map(machine.may_grow, machine.commands_in(argv))):
             return MEMORY_FULL
         return refusal
+
+    def _lacks_spare_memory(self, argv: list[bytes]) -> bool:
+        if self.spare_bytes is None:
+            return False
+        needed_bytes = self._system_machine.extension.spare_bytes_for(argv)
+        return needed_bytes > 0 and needed_bytes > self.spare_bytes()
 
     def _needs_memory(self, argv: list[bytes]) -> bool:
         machine = self._system_machine.machine

@@ -6,7 +6,7 @@ A `Member` knows no clients. `frontend/frontend.py` adds them.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from raftkv.machine.interface import obeys_maxmemory
 from raftkv.net.event_loop import EventLoop
@@ -20,6 +20,10 @@ from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
+
+SPARE_MARGIN: Final = 16
+"""One part in this many of the memory for data is never spare. Eviction begins at half of that margin, and the other
+members may use a little more than this one."""
 
 
 class Member:
@@ -105,6 +109,12 @@ class Member:
         eviction = self.replica.eviction
         return eviction.uncounted_bytes if eviction.is_on else 0
 
+    def _spare_bytes(self) -> int:
+        limit_bytes = self.settings.redis.memory_bytes_max - self.memory.withheld_bytes
+        margin_bytes = max(0, limit_bytes - PROGRAM.size_bytes) // SPARE_MARGIN
+        counted_bytes = self.memory.used_bytes() - self._uncounted_bytes()
+        return limit_bytes - margin_bytes - counted_bytes
+
     def look_at_memory(self) -> None:
         """While `redis.memory_bytes_max` is reached, have keys deleted, or refuse writes."""
         admission, eviction = self.replica.admission, self.replica.eviction
@@ -124,4 +134,5 @@ class Member:
                 else:
                     eviction.forget()
         admission.memory_is_full = self.memory.is_full and not eviction.makes_room
+        admission.spare_bytes = self._spare_bytes if limit_bytes else None
         admission.look_at_memory = self.look_at_memory if limit_bytes else None

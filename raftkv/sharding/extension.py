@@ -10,6 +10,7 @@ from raftkv.machine.interface import Context
 from raftkv.sharding.apply import execute, note_changes, on_restored, versions_of
 from raftkv.sharding.entries import OpenSession, change_with_branch, is_change
 from raftkv.sharding.moves.entries import Fill
+from raftkv.sharding.moves.room import needed_bytes
 from raftkv.sharding.state import ShardState
 from raftkv.sharding.transactions.entries import Abort, Commit, Decide
 
@@ -34,6 +35,9 @@ class ShardingExtension(ShardState):
 
     def on_machine_restored(self) -> None:
         on_restored(self)
+
+    def spare_bytes_for(self, argv: list[bytes]) -> int:
+        return needed_bytes(self.groups, argv)
 
     def adds_data(self, argv: list[bytes]) -> bool:
         return is_change(argv, Fill)

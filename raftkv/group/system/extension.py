@@ -40,6 +40,10 @@ class StateExtension:
 
     # ---- what the leader must know of a command before it enters the log
 
+    def spare_bytes_for(self, argv: list[bytes]) -> int:
+        """How much memory must be spare, because this command may cause no eviction. 0: it has no such condition."""
+        return 0
+
     def adds_data(self, argv: list[bytes]) -> bool:
         """Whether to refuse it while memory or disks are full."""
         return False

@@ -47,9 +47,12 @@ class End(msgspec.Struct, array_like=True, tag="end"):
     reason: str
 
 
-class Arrive(msgspec.Struct, array_like=True, tag="arrive"):
+class Arrive(msgspec.Struct, array_like=True, omit_defaults=True, tag="arrive"):
+    """size_mb: of all keys that have yet to move, if the source has just estimated it (`room.py`)."""
+
     move_id: Natural
     arrival: Arrival
+    size_mb: Natural = 0
 
 
 class Fill(msgspec.Struct, array_like=True, tag="fill"):

@@ -13,7 +13,7 @@ from contextlib import closing
 from itertools import count
 from typing import Final
 
-from raftkv.commands.failures import Failure, Reason
+from raftkv.commands.failures import MEMORY_FULL, Failure, Reason
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
@@ -28,6 +28,7 @@ from raftkv.sharding.moves.apply import TAKEN
 from raftkv.sharding.moves.chunks import chunks_of
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.moves.portions import SORTED_MAX, Portions
+from raftkv.sharding.moves.room import estimate_mb
 from raftkv.sharding.moves.sent_sessions import SentSessions
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import keyspace_of, shard_state
@@ -104,6 +105,9 @@ class Mover:
         self._database = self._keyspace.databases[move.database]
         self._limits = limits = group.settings.moves
         self._size = ChunkSize(limits.chunk_pieces, min(limits.chunk_bytes, group.settings.message_bytes_max // 4))
+        self._unchecked_mb = 0
+        """The size of the keys that have to move, until the target has accepted it."""
+
         self._attempts = count(1)
         self._attempt: Attempt = (move.id, self.term, 0)
         self._answered_ms = group.node.now_ms
@@ -144,16 +148,26 @@ class Mover:
 
     def _reason_to_stop(self, error: Error) -> str:
         if isinstance(error, Failure) and error.reason is Reason.FULL:
-            return f"group {self.move.target} is full: {error.text}"
+            return f"group {self.move.target} is full: {self._lack_of_room(error)}"
         if self._group.node.now_ms - self._answered_ms > PATIENCE_MS:
             return f"group {self.move.target} does not take the keys: {error.text}"
         return ""
+
+    def _lack_of_room(self, error: Failure) -> str:
+        if error != MEMORY_FULL or self._is_forced:
+            return error.text
+        size = f" (about {self._unchecked_mb} MB)" if self._unchecked_mb else ""
+        return (
+            f"the remaining keys{size} do not fit below its maxmemory. Raise that, or move fewer slots. With FORCE, the"
+            " move goes on, and the group evicts keys of any database if maxmemory-policy allows it"
+        )
 
     # ---- while clients use the keys
 
     def _move_portions(self) -> Steps:
         """Returns early if the keys have to be listed again."""
         self._check_wanted()
+        self._unchecked_mb = yield from estimate_mb(self._database, self._slots_left())
         with closing(Portions(self._database, self._slots_left())) as portions:
             yield from _working(portions.list_keys())
             self.keys, self.keys_copied = portions.total, 0
@@ -169,7 +183,8 @@ class Mover:
     def _copy(self, portions: Portions) -> Steps:
         """Copy the next portion, and give it up."""
         self._attempt = attempt = (self.move.id, self.term, next(self._attempts))
-        yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt)))
+        yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt), self._unchecked_mb))
+        self._unchecked_mb = 0
         yield from self._send_scripts()
         names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
         self._check_portion(portions)
