@@ -244,7 +244,9 @@ def _replication(group: Group, _groups: Groups) -> Iterator[Problem]:
         return
     if leader.lock_age_ms > OLD_LOCK_MS:
         awaited, age = leader.lock_waits_for_group, as_duration(leader.lock_age_ms)
-        yield _problem("old_lock", group, f"has an old lock: it has waited for group {awaited} for {age}")
+        transactions = counted(leader.prepared_transactions, "transaction")
+        facts = f"{transactions} with locks, {counted(leader.lock_requests_waiting, 'request')} waiting"
+        yield _problem("old_lock", group, f"has an old lock: it has waited for group {awaited} for {age}; {facts}")
     behind = [member for member, lag in leader.lags.items() if lag > LAG_ENTRIES_MAX]
     yield from _at_members("follower_behind", group, f"lags by over {LAG_ENTRIES_MAX:,} entries at {{}}", behind)
     if leader.resources is not None:

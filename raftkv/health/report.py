@@ -26,7 +26,7 @@ class KnownGroup(msgspec.Struct, frozen=True):
     acl_behind: bool = False
 
 
-class Archive(msgspec.Struct, frozen=True):
+class ArchiveStatus(msgspec.Struct, frozen=True):
     """safe_time: the archive has all writes up to this Unix time. member: the one that writes it."""
 
     member: int | None
@@ -49,14 +49,14 @@ class Resources(msgspec.Struct, frozen=True):
     disk_free_bytes: int = 0
     disk_reserve_bytes: int = 0
     disk_is_full: bool = False
-    archive: Archive | None = None
+    archive: ArchiveStatus | None = None
     snapshot_failed: bool = False
     diverged: tuple[int, ...] = ()
     certificate_days_left: int | None = None
     move_stalled_s: int = 0
 
 
-class Move(msgspec.Struct, frozen=True):
+class ReportedMove(msgspec.Struct, frozen=True):
     db: int
     source: int
     target: int
@@ -81,9 +81,11 @@ class MemberReport(msgspec.Struct, frozen=True):
     relays: dict[int, int] = {}
     lags: dict[int, int] = {}
     clock_offset_ms: int = 0
-    move: Move | None = None
+    move: ReportedMove | None = None
     lock_age_ms: int = 0
     lock_waits_for_group: int | None = None
+    prepared_transactions: int = 0
+    lock_requests_waiting: int = 0
     fenced: str = ""
     missed_move: str = ""
     resources: Resources | None = None
@@ -112,9 +114,11 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         relays={each.id: each.relayed_by for each in foreign if each.relayed_by},
         lags={each.id: each.lag for each in status.peers if each.lag and each.connected},
         clock_offset_ms=status.clock_offset_ms,
-        move=None if moving is None else Move(moving.db, moving.source, moving.target),
+        move=None if moving is None else ReportedMove(moving.db, moving.source, moving.target),
         lock_age_ms=status.lock_age_ms,
         lock_waits_for_group=status.lock_waits_for_group,
+        prepared_transactions=status.prepared_transactions,
+        lock_requests_waiting=status.lock_requests_waiting,
         fenced=status.fenced,
         missed_move=status.missed_move,
         resources=None if info is None else _resources(info),
@@ -140,12 +144,10 @@ def _resources(info: Info) -> Resources:
     evicts = info.get("maxmemory_policy", "noeviction") != "noeviction"
     if "shard_memory_is_full" in info:
         memory_is_full = info["shard_memory_is_full"] == "1"
-        key_counts = key_counts_in(info, "shard_")
     else:  # a member before 0.5.0
         memory_is_full = not evicts and bool(_number(info, "current_eviction_exceeded_time"))
-        key_counts = key_counts_in(info)
     return Resources(
-        key_counts=key_counts,
+        key_counts=own_key_counts(info),
         commands_per_s=_number(info, "shard_ops_per_sec"),
         cpu_percent=_number(info, "shard_cpu_percent"),
         memory_bytes=_number(info, "used_memory") or 0,
@@ -163,10 +165,10 @@ def _resources(info: Info) -> Resources:
     )
 
 
-def archive_in(info: Info) -> Archive | None:
+def archive_in(info: Info) -> ArchiveStatus | None:
     if info.get("backup_enabled") != "1":
         return None
-    return Archive(
+    return ArchiveStatus(
         member=_number(info, "backup_member") or None,
         safe_index=_number(info, "backup_safe_index") or 0,
         safe_time=_number(info, "backup_safe_time") or None,
@@ -175,14 +177,19 @@ def archive_in(info: Info) -> Archive | None:
     )
 
 
-def key_counts_in(info: Info, prefix: str = "") -> KeyCounts:
-    """Read the fields such as `db0:keys=1,expires=0` whose names begin with `prefix`."""
+def own_key_counts(info: Info) -> KeyCounts:
+    """The keys of the member's own group. Without INFO shard, INFO keyspace has no others."""
+    prefix = "shard_" if "shard_ops_per_sec" in info else ""
     counts = {}
     for field, text in info.items():
         if field.startswith(f"{prefix}db"):
             pairs = (pair.partition("=") for pair in text.split(","))
             counts[field.removeprefix(prefix)] = {name: int(value) for name, _, value in pairs if value.isdecimal()}
     return counts
+
+
+def keyspace_fields(counts: KeyCounts) -> dict[str, str]:
+    return {db: ",".join(f"{name}={count}" for name, count in each.items()) for db, each in counts.items()}
 
 
 def _number(info: Info, field: str) -> int | None:

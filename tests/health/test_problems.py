@@ -1,0 +1,123 @@
+"""The health rules, on the replies of 0.4.0 and later. Members 1 to 3 are group 1, and 4 to 6 group 2."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.client.status import read_status
+from raftkv.errors import RaftkvError
+from raftkv.health.problems import KINDS, assess
+from raftkv.health.report import report_of
+from raftkv.health.top_keys import commands_for, merge
+
+GROUPS = {1: (1, 2, 3), 2: (4, 5, 6)}
+OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0": "keys=7,expires=1"}
+INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
+MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
+
+
+def report(member, info=INFO, unlinked=(), second=None, **fields):
+    """`second` replaces fields of group 2 in the list of groups."""
+    own = 1 if member <= 3 else 2
+    listed = {
+        number: [{"id": each, "connected": each not in unlinked} for each in ids] for number, ids in GROUPS.items()
+    }
+    groups = [
+        {"group": each, "leader": GROUPS[each][0], "databases": [each], "members": listed[each]} for each in GROUPS
+    ]
+    groups[1] |= second or {}
+    leader = groups[own - 1]["leader"]
+    status = {"id": member, "group": own, "groups": groups, "voters": GROUPS[own], "leader": leader}
+    status["role"] = "leader" if member == leader else "follower"
+    status["peers"] = [each for each in listed[own] if each["id"] != member]
+    return report_of(read_status(status | fields), info)
+
+
+def everybody(*changed, without=(), **common):
+    return [*(report(each, **common) for each in range(1, 7) if each not in without), *changed]
+
+
+def with_info(**fields):
+    return everybody(report(4, INFO | fields))
+
+
+CASES = {
+    "fenced": everybody(report(5, fenced="why")),
+    "declared_lost": everybody(without=(4, 5, 6), second={"members": [], "leader": None}),
+    "no_quorum": everybody(without=(4, 5), second={"leader": None}),
+    "no_leader": everybody(second={"leader": None}),
+    "diverged": with_info(raft_state_differs="5,6"),
+    "memory_full": with_info(shard_memory_is_full="1"),
+    "disk_full": with_info(disk_is_full="1", disk_reserve_bytes="5"),
+    "archive_missing": with_info(backup_enabled="0"),
+    "archive_behind": with_info(backup_safe_age_seconds="301"),
+    "archive_failing": with_info(backup_problem="{braces}"),
+    "member_down": everybody(without=(6,), unlinked=(6,)),
+    "link_broken": everybody(report(5, unlinked=(6,)), report(6, unlinked=(5,))),
+    "acl_behind": everybody(report(1, OLD_INFO), second={"acl_behind": 1}),
+    "move_stuck": everybody(report(4, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
+    "missed_move": everybody(report(4, missed_move="why")),
+    "old_lock": everybody(report(4, lock_age_ms=6000)),
+    "memory_low": with_info(used_memory="91"),
+    "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
+    "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
+    "snapshot_failed": with_info(rdb_last_bgsave_status="err"),
+    "wrong_clock": everybody(report(5, clock_offset_ms=-1500)),
+    "certificate_expiring": with_info(tls_certificate_days_left="-1"),
+    "unchecked": everybody(report(5, None)),
+}
+HARMLESS = {
+    "a full cache": with_info(used_memory="101", maxmemory_policy="allkeys-lru"),
+    "no archive anywhere": everybody(info=INFO | {"backup_enabled": "0"}),
+    "a follower sees no progress": everybody(report(5, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
+    "one member missed a confirmation": everybody(report(2, second={"acl_behind": 1})),
+    "a deposed leader": everybody(report(5, role="leader", term=1, lock_age_ms=9000), term=2),
+    "an older release": everybody(info=OLD_INFO),
+}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_each_problem_is_reported_once_with_its_group(kind) -> None:
+    health = assess(CASES[kind])
+    [problem] = health.problems
+    assert (problem.kind, problem.group) == (kind, 2)
+    assert problem.text.startswith("group 2 ")
+    assert health.verdict == {"critical": "critical", "warning": "degraded"}[problem.severity]
+
+
+@pytest.mark.parametrize("case", HARMLESS)
+def test_what_is_no_problem(case) -> None:
+    assert assess(HARMLESS[case]).summary == "healthy: 6 members, no problems"
+
+
+def test_the_next_step_depends_on_whether_a_member_is_left() -> None:
+    assert "raftkv recover" in assess(CASES["no_quorum"]).problems[0].next_step
+    cause, effect = assess(everybody(without=(4, 5, 6), second={"leader": None}, moving=MOVE)).problems
+    assert "raftkv group remove 2 --lost" in cause.next_step
+    assert effect.text == "group 2 is stuck moving database 0 to group 1: group 2 has no leader"
+
+
+def test_a_member_whose_reports_cannot_arrive_is_up_while_it_is_linked() -> None:
+    assert assess(everybody(without=(6,))).groups[2].down == [6]
+    assert assess(everybody(without=(6,)), unheard=[6]).verdict == "healthy"
+    assert assess(everybody(without=(6,), unlinked=(6,)), unheard=[6]).groups[2].down == [6]
+
+
+def test_an_older_release_has_memory_and_keys_but_no_load() -> None:
+    health = assess(everybody(report(4, OLD_INFO | {"current_eviction_exceeded_time": "40"})))
+    assert [each.kind for each in health.problems] == ["memory_full"]
+    assert [(each.load.keys, each.load.commands_per_s) for each in health.groups.values()] == [(3, 30), (7, None)]
+
+
+def test_top_keys_add_reads_but_not_writes_and_name_their_gaps() -> None:
+    groups = assess(everybody(report(5, OLD_INFO))).groups
+    assert [member for member, command in commands_for(groups, 2000, 5).items() if "BIG" in command] == [2, 6]
+    key = {b"key": b"\x1b[2J\n\xff\\", b"db": 0, b"slot": 9}
+    sample = {b"duration_ms": 2000, b"hot": [key | {b"reads": 10, b"writes": 4}], b"big": None}
+    scan = {b"scanned": 1, b"complete": 0, b"keys": [key | {b"type": b"hash", b"size_bytes": 5}]}
+    found = merge(groups, {1: RaftkvError("NOPERM"), 4: sample, 6: sample | {b"big": scan}}, 5)
+    [hot], [big] = found.hot, found.big
+    assert (hot.group, hot.reads_per_s, hot.writes_per_s) == (2, 10, 2)
+    assert hot.key == big.key == r"\x1b[2J\n\xff\\"
+    for gap in ("NOPERM", "group 1 was not scanned", "older than 0.5.0", "only 1 of 3 keys of group 2"):
+        assert gap in str(found.gaps)
