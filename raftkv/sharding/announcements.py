@@ -33,6 +33,7 @@ class Announcements(Part):
         sync_sender.forgetting.append(self._forget)
         self._sync_sender = sync_sender
         self._told: GroupTable | None = None
+        self._told_version = 0
         self._introduced: set[int] = set()
         """The foreign members that take this one for a leader."""
 
@@ -40,8 +41,10 @@ class Announcements(Part):
         self._watched_here: Container[bytes] | None = None
 
     def _state(self) -> GroupState:
-        table = shard_state(self.group.state.system_machine).groups
-        return GroupState(True) if table is None else GroupState(True, table.owners, table.shared_index)
+        system = self.group.state.system_machine
+        if (table := shard_state(system).groups) is None:
+            return GroupState(True, version=system.version)
+        return GroupState(True, table.owners, table.shared_index, system.version)
 
     def introduce(self, member: int) -> None:
         self._introduced.add(member)
@@ -58,8 +61,10 @@ class Announcements(Part):
                 self._forget(member)
 
     def on_entry(self, context: Context) -> None:
-        if (table := shard_state(self.group.state.system_machine).groups) is not self._told:
-            self._told = table
+        system = self.group.state.system_machine
+        table = shard_state(system).groups
+        if table is not self._told or system.version != self._told_version:
+            self._told, self._told_version = table, system.version
             self._tell(self._introduced, self._state())
         if context.changed and self._watching:
             size_bytes = sum([len(key or b"") + _KEY_BYTES for key, _ in context.changed])

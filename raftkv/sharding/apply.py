@@ -23,6 +23,7 @@ from raftkv.sharding.entries import (
     CopyShared,
     InFirstGroup,
     OpenSession,
+    RaiseClusterVersion,
     RemoveGroup,
     Shared,
     StopMove,
@@ -149,6 +150,8 @@ def _in_first_group(table: GroupTable, change: InFirstGroup, index: int, databas
         return _add(table, change.number, change.members)
     if isinstance(change, RemoveGroup):
         return _remove(table, change.number, databases)
+    if isinstance(change, RaiseClusterVersion):
+        return replace(table, cluster_version=max(table.cluster_version, change.version))
     if isinstance(change, StopMove):
         return table if table.move is None else replace(table, move=replace(table.move, is_stopping=True))
     number = change.target if isinstance(change, BeginMove) else change.number
@@ -227,6 +230,8 @@ def _copy(state: ShardState, change: CopyShared, time_ms: int) -> Reply:
     owners = first.owners | ({} if first.move is None else {first.move.database: first.move.before})
     ended = before.ended if _id_of(before.ended) == _id_of(first.move) != 0 else first.ended
     table = replace(before, groups=first.groups, move=first.move, ended=ended, shared_index=first.shared_index)
+    if first.cluster_version <= state.system.version:  # a group of older members may have been added since
+        table = replace(table, cluster_version=first.cluster_version)
     if shared.libraries is not None:
         sharing.use_libraries(keyspace, shared.libraries)
         table = replace(table, libraries_index=first.libraries_index)

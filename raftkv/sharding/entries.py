@@ -68,6 +68,12 @@ class GroupReport(msgspec.Struct, array_like=True, tag="report"):
     ended: MoveEnd | None
 
 
+class RaiseClusterVersion(msgspec.Struct, array_like=True, tag="version"):
+    """All leaders have announced that this machine version is in force."""
+
+    version: Natural
+
+
 # ---- changes in any group
 
 
@@ -85,7 +91,7 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
     ttl_ms: Natural | None
 
 
-InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport
+InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport | RaiseClusterVersion
 Change = InFirstGroup | CopyShared | OpenSession | MoveChange | TransactionChange
 
 decode_change: Final[Callable[[bytes], Change]] = msgspec.msgpack.Decoder(Change).decode

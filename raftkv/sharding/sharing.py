@@ -26,7 +26,7 @@ from raftkv.raft.state import Role
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import shared_of
-from raftkv.sharding.entries import CopyShared, GroupReport, Shared, groups_command
+from raftkv.sharding.entries import CopyShared, GroupReport, RaiseClusterVersion, Shared, groups_command
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupTable
@@ -71,6 +71,14 @@ class Sharing(Part):
             self._ask()
             if (table := self._state.groups) is not None:
                 self._report_to_first(table)
+                if table.number == FIRST_GROUP and table.cluster_version < self._state.system.version:
+                    self._raise_cluster_version(table)
+
+    def _raise_cluster_version(self, table: GroupTable) -> None:
+        others = [self._routing.remote_group(number).state.version for number in table.present if number != FIRST_GROUP]
+        version = min([self._state.system.version, *others])
+        if version > max(table.cluster_version, GROUPS_SINCE):
+            self._proposer.propose_alone(groups_command(RaiseClusterVersion(version)))
 
     # ---- from group 1
 

@@ -33,11 +33,19 @@ class ShardState(StateExtension):
     def snapshot(self) -> StoredFields | None:
         if self.groups is None:
             return None
-        encode = msgspec.msgpack.encode
-        return msgspec.Raw(encode(self.groups)), msgspec.Raw(encode(self.transactions))
+        return _encoded(self.groups, last_required="has_had_keys"), _encoded(self.transactions, last_required="fence")
 
     def restore(self, fields: StoredFields | None) -> None:
         self.groups, self.transactions = _decoded(fields)
+
+
+def _encoded(table: msgspec.Struct, last_required: str) -> msgspec.Raw:
+    """Leave out the empty fields at the end that release 0.4.0 lacks. Its members compare digests with newer ones."""
+    values = list(msgspec.structs.astuple(table))
+    required = table.__struct_fields__.index(last_required) + 1
+    while len(values) > required and not values[-1]:
+        values.pop()
+    return msgspec.Raw(msgspec.msgpack.encode(values))
 
 
 def _decoded(fields: StoredFields | None) -> tuple[GroupTable | None, TransactionTable]:

@@ -82,6 +82,7 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
     shared_index: the entry of group 1 that has changed `Shared` last. libraries_index: the same for the libraries.
     has_had_keys: whether this group has ever owned a slot.
     stream_database: where this group's stream of changes is. None: the group has never had a whole database.
+    cluster_version: a machine version that is in force in all groups. 0: some may still run release 0.4.0.
     """
 
     number: int
@@ -95,6 +96,7 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
     given: Given | None = None
     arrival: Arrival | None = None
     has_had_keys: bool = False
+    cluster_version: int = 0
 
     def owner_of(self, database: int) -> DatabaseOwner:
         return self.owners.get(database, NEVER_MOVED)

@@ -438,11 +438,15 @@ class BackupPlan(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=41)
 
 
 class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42):
-    """A leader tells what its log says: see `GroupTable`. If `leads` is false, it has just stepped down."""
+    """A leader tells what its log says: see `GroupTable`. If `leads` is false, it has just stepped down.
+
+    version: the machine version that is in force in its group. A leader of release 0.4.0 leaves it out.
+    """
 
     leads: bool
     owners: dict[int, DatabaseOwner] = {}
     shared_index: Number = 0
+    version: Number = 0
 
 
 class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):

@@ -78,5 +78,8 @@ KEPT_WATCHES_SINCE: Final = 13
 CAPPED_THRESHOLDS_SINCE: Final = 13
 """Thresholds of encodings take effect only up to a cap (`thresholds.capped`)."""
 
+ROUNDS_SINCE: Final = 13
+"""Transactions across groups are committed in rounds, once this is the `GroupTable.cluster_version`."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""
