@@ -20,6 +20,7 @@ from tests.support.waiting import wait_until
 
 BASE_PORT: Final = 7951
 HEALTH: Final = "document.getElementById('health').innerText"
+PROBLEMS: Final = "document.getElementById('problems').textContent"
 HEADINGS: Final = "[...document.querySelectorAll('h3')].map((each) => each.innerText.replaceAll('\\n', ' '))"
 KEYS: Final = "document.querySelector('.tile:nth-child(3) strong').innerText"
 BUTTON: Final = "document.querySelector('#members .scroll:last-child button')"
@@ -41,7 +42,7 @@ def _check() -> None:
     redis.Redis(port=BASE_PORT).set("a", 1)
     redis.Redis(port=BASE_PORT, db=1).sadd("b", 1)
     with Browser(f"http://127.0.0.1:{BASE_PORT + 2000}/") as browser:
-        browser.wait(f"{HEALTH} === 'all 6 members are healthy' && {KEYS} === '2'")
+        browser.wait(f"{HEALTH} === 'healthy: 6 members, no problems' && {KEYS} === '2'")
         assert browser.run("document.getElementById('backup').hidden")
         first = _leader(browser)
         assert browser.run(HEADINGS)[0].startswith("Group 1 databases 0, 2\N{EN DASH}15 member")
@@ -50,9 +51,9 @@ def _check() -> None:
         second = _leader(browser, first)
         _kill(second)
         third = _leader(browser, second)
-        assert browser.run(HEALTH) == f"member {second} does not answer"
+        browser.wait(f"{HEALTH} === 'degraded: 1 problem' && {PROBLEMS}.includes('no answer from member {second}')")
         _kill(third)
-        browser.wait(f"{HEALTH}.startsWith('no leader in group 2')")
+        browser.wait(f"{PROBLEMS}.startsWith('group 2 has no quorum')")
         if sys.argv[1:]:
             browser.save_picture(Path(sys.argv[1]))
         assert not browser.errors, browser.errors

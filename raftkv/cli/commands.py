@@ -200,11 +200,11 @@ def status(
     timeout_ms: Annotated[int, typer.Option(min=1, metavar="NUMBER", help="Milliseconds to wait.")] = 2000,
     json: Json = False,
 ) -> None:
-    """Show the leader and each member's replication progress.
+    """Show the cluster's health, load and replication progress.
 
     One address is enough to discover all members. Give several in case one is down.
 
-    Exit code 0: every shard has a leader. 1: a shard has no known leader. 2: invalid input.
+    Exit code 0: every shard has a leader. 1: a shard has no known leader, or a member is fenced. 2: invalid input.
 
     \b
     Examples:
@@ -215,6 +215,28 @@ def status(
 
     named = [*(addresses or ()), *([at] if at else ())]
     raise typer.Exit(0 if show_status(named or [HERE], password, timeout_ms / 1000, as_json=json) else 1)
+
+
+@app.command("top-keys")
+def top_keys(
+    at: At = HERE,
+    password: Password = "",
+    seconds: Annotated[int, typer.Option(min=1, max=3600, metavar="NUMBER", help="How long to sample and scan.")] = 5,
+    count: Annotated[int, typer.Option(min=1, max=250, metavar="NUMBER", help="Keys in each list.")] = 10,
+    json: Json = False,
+) -> None:
+    """List the hot and big keys, with their slots and shards.
+
+    Only keys that the user may read are shown. A warning says if the time was too short to scan all keys.
+
+    \b
+    Examples:
+      raftkv top-keys
+      raftkv top-keys --seconds 60 --at :7001
+    """
+    from raftkv.cli.top_keys import show_top_keys
+
+    show_top_keys(full_address(at), password, seconds, count, as_json=json)
 
 
 @app.command(context_settings={"allow_interspersed_args": False})
@@ -450,7 +472,7 @@ app.add_typer(groups_, name="group")
 
 @groups_.command("list")
 def group_list(at: At = HERE, password: Password = "", json: Json = False) -> None:
-    """Show all shards with their members, databases and slots.
+    """Show all shards with their members, slots, load and problems.
 
     \b
     Example:

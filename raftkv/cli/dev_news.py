@@ -16,8 +16,9 @@ from raftkv.wire.visible import visible
 from raftkv.wording import counted
 
 LEVEL_STYLES: Final = {"warning": "yellow", "error": "red", "critical": "red"}
-TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delayed"}
-"""All other members warn of a member that has ended. One line says that. And other groups wait for group 1 at first."""
+TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delayed", "problem_found"}
+"""All other members warn of a member that has ended. One line says that. Other groups wait for group 1 at first. And
+every member logs each problem that the dashboard shows."""
 
 EXPLAINING: Final = ("reason", "hint", "to_do")
 """The fields of the log that have sentences."""

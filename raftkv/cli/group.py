@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
 from rich.text import Text
 
 from raftkv.cli.options import full_address
-from raftkv.cli.status import print_json
+from raftkv.cli.status import print_json, show_loads, show_verdict
+from raftkv.cli.survey import survey
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import read_group_list
@@ -15,9 +17,11 @@ from raftkv.wording import as_ranges
 
 def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
     reply = AdminClient(full_address(at), password).call("RAFT.GROUP", "LIST")
-    if as_json:
-        return print_json(reply)
     groups = read_group_list(reply)
+    health = survey([full_address(at)], password).health
+    if as_json:
+        loads = {number: msgspec.to_builtins(group.load) for number, group in health.groups.items()}
+        return print_json([{**each, "load": loads.get(each["group"])} for each in reply])
     rows = [
         (
             str(group.number),
@@ -33,6 +37,10 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
         print_line("")
         shares = [(str(db), str(group), str(count_slots(own)), as_ranges(slots_in(own))) for db, group, own in spread]
         print_table(("database", "group", "slots", "ranges"), shares, right=("database", "group", "slots"))
+    show_loads(health)
+    if health.problems:
+        print_line("")
+        show_verdict(health)
     return None
 
 

@@ -1,10 +1,7 @@
-"""``raftkv status``: ask all members for RAFT.STATUS, and show the cluster as two tables and a line on its archive.
+"""``raftkv status``: the verdict, the problems and the load of the cluster, and then the details of each group.
 
-The first table shows each member as it sees itself. The second shows the followers as the leader sees them. Members
-that the user has not named are found through the others.
-
-With several groups, each group gets these tables, below a line with its databases and slots, and a warning if it has
-an old lock.
+A group's first table shows each member as it sees itself. The second shows the followers as the leader sees them.
+A line on its archive follows.
 """
 
 from __future__ import annotations
@@ -19,43 +16,71 @@ from rich.text import Text
 
 from raftkv.archive.moments import described
 from raftkv.cli.options import explained, full_address
+from raftkv.cli.survey import survey
 from raftkv.cli.tables import Cell, print_line, print_table
-from raftkv.client.admin import AdminClient, status_by
-from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, MoveStatus, leader_of, statuses_in
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import count_slots
 from raftkv.errors import RaftkvError
+from raftkv.health.groups import Load
+from raftkv.health.problems import CRITICAL, OLD_ARCHIVE_S, ClusterHealth
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import as_ranges, counted
+from raftkv.wording import as_duration, as_ranges, as_size, counted
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
-OLD_ARCHIVE_S = 300
-"""An archive that lacks the writes of a longer time is behind. web/page.js has the same number."""
-
-OLD_LOCK_MS = 5000
-"""Healthy groups end a lock sooner, even if its member hangs. web/page.js and the alerts have the same number."""
+VERDICT_STYLES = {"healthy": "bold green", "degraded": "bold yellow", "critical": "bold red"}
+LOAD_COLUMNS = ("keys", "memory", "limit", "commands/s", "CPU")
 
 
 def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False) -> bool:
-    """Print the state of all members. Returns whether a leader of each group is known to a member."""
-    named = [full_address(address) for address in addresses]
-    admin = AdminClient(named[0], password)
-    answers = dict(admin.statuses(named, timeout_s, _status_with_archive))
-    answers |= admin.statuses(unasked(answers), timeout_s, _status_with_archive)
+    """Print the state of all members. Returns whether a leader of each group is known, and no member is fenced."""
+    answers, health = survey([full_address(address) for address in addresses], password, timeout_s)
     if as_json:
-        print_json({address: _as_json(answer) for address, answer in answers.items()})
+        print_json({address: _as_json(answer, health) for address, answer in answers.items()})
     else:
+        show_verdict(health)
+        show_loads(health)
+        typer.echo()
         show_tables(answers)
     statuses = statuses_in(answers.values())
+    if any(each.fenced for each in statuses):
+        return False
     if groups := [group for status in statuses for group in status.groups.values()]:
         return {group.number for group in groups} == {group.number for group in groups if group.leader}
     return any(each.leader for each in statuses)
 
 
-def _as_json(answer: MemberStatus | RaftkvError) -> Mapping[str, Any]:
-    return answer.fields if isinstance(answer, MemberStatus) else {"error": explained(answer)}
+def _as_json(answer: MemberStatus | RaftkvError, health: ClusterHealth) -> Mapping[str, Any]:
+    """The cluster's health is in the entry of each member, because programs take every top-level key for an address."""
+    fields = answer.fields if isinstance(answer, MemberStatus) else {"error": explained(answer)}
+    return {**fields, "health": health.as_json()}
+
+
+def show_verdict(health: ClusterHealth) -> None:
+    print_line(health.summary, VERDICT_STYLES[health.verdict])
+    for problem in health.problems:
+        print_line(f"  {problem.severity}: {problem.text}", "red" if problem.severity == CRITICAL else "yellow")
+        print_line(f"    next step: {problem.next_step}")
+
+
+def show_loads(health: ClusterHealth) -> None:
+    if any(group.load for group in health.groups.values()):
+        typer.echo()
+        rows = [(f"group {number}", *_load_cells(group.load)) for number, group in health.groups.items()]
+        print_table(("", *LOAD_COLUMNS), rows, right=LOAD_COLUMNS)
+
+
+def _load_cells(load: Load | None) -> tuple[str, ...]:
+    if load is None:
+        return ("-",) * len(LOAD_COLUMNS)
+    return (
+        f"{load.keys:,}",
+        as_size(load.memory_bytes),
+        as_size(load.memory_limit_bytes) if load.memory_limit_bytes else "unlimited",
+        "-" if load.commands_per_s is None else f"{load.commands_per_s:,}",
+        "-" if load.cpu_percent is None else f"{load.cpu_percent}%",
+    )
 
 
 def describe_move(moving: MoveStatus, groups: GroupList) -> str:
@@ -106,20 +131,11 @@ def _show_groups(answers: Answers, knowing: Sequence[MemberStatus]) -> None:
         print_line(title if number == min(newest.groups) else f"\n{title}", "bold" if is_led else "bold red")
         if own := {at: rest.pop(at) for at in answers if numbers.get(at) == number}:
             _show_group(own)
-            _show_old_lock(leader_of(own.values()))
     if rest:
         print_line("\nin no group", "bold")
         _show_members(rest)
     if moving := newest.moving:
         print_line(f"\n{describe_move(move_in(knowing, moving), newest.groups)}", "yellow")
-
-
-def _show_old_lock(leader: MemberStatus | None) -> None:
-    """Only the leader counts: a follower that is cut off keeps locks that are long gone."""
-    if leader is not None and leader.lock_age_ms > OLD_LOCK_MS:
-        age, transactions = _duration(leader.lock_age_ms), counted(leader.prepared_transactions, "transaction")
-        facts = f"{transactions} with locks, {counted(leader.lock_requests_waiting, 'request')} waiting"
-        print_line(f"old lock: it has waited for group {leader.lock_waits_for_group} for {age}; {facts}", "yellow")
 
 
 def _what_it_has(group: ListedGroup) -> str:
@@ -141,44 +157,6 @@ def _show_group(answers: Answers) -> None:
         _show_archive(archive)
 
 
-def _status_with_archive(connection: BlockingConnection) -> MemberStatus:
-    status = status_by(connection)
-    status.fields["archive"] = _fetch_archive(connection)
-    return status
-
-
-def _fetch_archive(connection: BlockingConnection) -> Mapping[str, Any] | None:
-    """What a member knows about the archive. None: it does not say. The rest of its status counts all the same."""
-    try:
-        lines = str(connection.call("INFO", "persistence")).splitlines()
-        info = {name: value for name, _, value in (line.partition(":") for line in lines)}
-        if info["backup_enabled"] == "0":
-            return {"enabled": False}
-        return {
-            "enabled": True,
-            "member": int(info["backup_member"]) or None,
-            "safe_index": int(info["backup_safe_index"]),
-            "safe_time": int(info["backup_safe_time"]) or None,
-            "safe_age_seconds": int(info["backup_safe_age_seconds"]),
-            "problem": info["backup_problem"] or None,
-        }
-    except (Unreachable, KeyError, ValueError):
-        return None
-    except RaftkvError as error:
-        return {"error": explained(error)}
-
-
-def unasked(answers: Answers) -> list[str]:
-    """Client addresses of members that the answers name, and that have not answered themselves."""
-    statuses = statuses_in(answers.values())
-    answered = {status.id for status in statuses}
-    members = [member for status in statuses for group in status.groups.values() for member in group.members]
-    peers = [peer for status in statuses for peer in status.peers]
-    named = {member.id: member.client_address for member in members if member.client_address}
-    named |= {peer.id: peer.client_address for peer in peers if peer.client_address}
-    return [address for number, address in named.items() if number not in answered and address not in answers]
-
-
 def _show_members(answers: Answers) -> None:
     columns = ("address", "id", "role", "term", "leader", "commit", "applied", "synced", "last", "uptime")
     rows: list[Sequence[Cell]] = []
@@ -189,7 +167,7 @@ def _show_members(answers: Answers) -> None:
             continue
         role = Text(answer.role, ROLE_STYLES.get(answer.role, ""))
         numbers = (answer.term, answer.leader or None, answer.commit, answer.applied, answer.synced, answer.last)
-        rows.append((address, str(answer.id), role, *map(_cell, numbers), _duration(answer.uptime_ms)))
+        rows.append((address, str(answer.id), role, *map(_cell, numbers), as_duration(answer.uptime_ms)))
     print_table(columns, rows, right=[name for name in columns if name not in ("address", "role")])
 
 
@@ -227,10 +205,4 @@ def _cell(value: object) -> str:
 def _ago(ms: int | None) -> str:
     if ms is None or ms < 0:
         return "never"
-    return f"{ms} ms ago" if ms < 1000 else f"{_duration(ms)} ago"
-
-
-def _duration(ms: int) -> str:
-    minutes, seconds = divmod(ms // 1000, 60)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s" if minutes else f"{seconds}s"
+    return f"{ms} ms ago" if ms < 1000 else f"{as_duration(ms)} ago"

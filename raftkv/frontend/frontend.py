@@ -24,6 +24,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.frontend.client_counts import ClientCounts
 from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
+from raftkv.frontend.member_reports import MemberReports
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.audit import Audit, AuditedCommand
@@ -117,6 +118,7 @@ class Frontend(Member):
         """Called for a client that begins with a TLS handshake, and with its first bytes. Set by `ClientPort`."""
 
         self.disk_watch = DiskWatch(self)
+        self.reports = MemberReports(self)
         self.shared = SharedSettings(self)
         self.stats = Stats(self)
         self.monitors = Monitors(self)

@@ -6,5 +6,5 @@
     top_keys.py   the hot and big keys of the cluster
 
 Nothing here does I/O. The command line and the dashboard query every member, which works with any release. Members
-send each other their reports.
+send each other their reports (`frontend/health_watch.py`).
 """

@@ -39,6 +39,7 @@ from raftkv.client.status import MemberStatus, read_status
 from raftkv.client.tls import context_from_variables
 from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
+from raftkv.health.report import keyspace_fields, own_key_counts, read_info
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
 
 T = TypeVar("T")
@@ -189,13 +190,13 @@ class Carrier:
         """Return INFO keyspace of all groups. That may miss keys that move. Then they are counted in another way, and
         any of them may have fields that expire. Raises as `ask`."""
         before = await self._status()
-        texts = await self._ask_groups(before, ("INFO", "keyspace"))
+        texts = list(map(_own_keyspace, await self._ask_groups(before, ("INFO", "shard", "keyspace"))))
         after = await self._status()
         if after.moving or before.groups != after.groups:
             numbers = layout_of(after.groups).firsts or self.layout.firsts
             sizes = {number: (await ask_in(self, number, [("DBSIZE",)]))[0] for number in numbers}
             texts = [f"db{number}:keys={size},subexpiry={size}" for number, size in sizes.items() if size]
-        return "\n".join(text if isinstance(text, str) else text.decode() for text in texts)
+        return "\n".join(texts)
 
     async def carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
         """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
@@ -498,3 +499,9 @@ def _refusal(reply: Any, queued: list[Any]) -> _Refusal | None:
         if isinstance(error, NotDone | OutcomeUnknown):
             raise error
     return _Refusal([error if isinstance(error, CommandError) else None for error in queued], reply)
+
+
+def _own_keyspace(reply: bytes | str) -> str:
+    """Return the lines of INFO keyspace for the keys of the group that has answered."""
+    info = read_info(reply if isinstance(reply, str) else reply.decode())
+    return "\n".join(f"{db}:{counts}" for db, counts in keyspace_fields(own_key_counts(info)).items())

@@ -29,6 +29,7 @@ from raftkv.frontend.calls import Calls
 from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
 from raftkv.frontend.frontend import Frontend
+from raftkv.frontend.health_watch import HealthWatch
 from raftkv.group.events import (
     ChosenForBackups,
     ConsistencyVerdict,
@@ -276,6 +277,7 @@ class Incarnation:
 
         self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
         self._options_log = OptionsLog(self.replica.machine_view.options, plan.log)
+        self._health_watch = HealthWatch(self.frontend)
         self._counter_log = CounterLog(self.replica, plan.log)
         self._voters = self.replica.node.membership.voters
         self._difference: StateDifference | None = None
@@ -542,6 +544,7 @@ class Incarnation:
             self._peers.on_tick()
         self._bootstrap_log.on_tick()
         self._options_log.on_tick()
+        self._health_watch.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node
         if node.leader_id is None and node.now_ms >= self._hold_due_ms:

@@ -1,4 +1,4 @@
-"""What the dashboard's page asks: the state of all members, a new leader, a backup.
+"""What the dashboard's page asks: the state of all members and their health, top keys, a new leader, a backup.
 
 The console has no rights of its own. For each page that has logged in, it connects to the members as an ordinary
 client, and sends ordinary commands::
@@ -24,7 +24,7 @@ import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import trio
@@ -35,6 +35,10 @@ from raftkv.client.status import read_status
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.frontend.access import DENIED, protects_from
 from raftkv.frontend.frontend import Frontend
+from raftkv.health import top_keys
+from raftkv.health.groups import Group
+from raftkv.health.problems import ClusterHealth, assess
+from raftkv.health.report import INFO_SECTIONS, read_info, report_of
 from raftkv.net.dialling import time_limit
 from raftkv.runtime import clock
 from raftkv.runtime.certificates import context_for_asking
@@ -61,24 +65,16 @@ CHUNK_BYTES: Final = 1 << 20
 ASKED: Final[tuple[Command, ...]] = (
     ("RAFT.STATUS",),
     ("RAFT.HISTORY",),
-    (
-        "INFO",
-        "server",
-        "clients",
-        "memory",
-        "persistence",
-        "stats",
-        "latencystats",
-        "commandstats",
-        "types",
-        "keyspace",
-    ),
+    ("INFO", *INFO_SECTIONS, "clients", "latencystats", "commandstats", "types"),
 )
 SLOW: Final[Command] = ("SLOWLOG", "GET", "30")
 """Slow commands have keys and values. Users without this right see the rest of the page."""
 
 TRANSFER: Final[Command] = ("RAFT.TRANSFER_LEADER",)
 BACKUP: Final[Command] = ("RAFT.SNAPSHOT", "NOW")
+SAMPLE_MS: Final = 5000
+SAMPLED_KEYS: Final = 10
+TOP_KEYS: Final[Command] = (top_keys.COMMAND, str(SAMPLE_MS), str(SAMPLED_KEYS))
 
 Accept = Callable[[socket.socket, str], None]
 """`ClientPort.accept_from_inside`"""
@@ -101,6 +97,14 @@ class Login(msgspec.Struct):
 
 class Transfer(msgspec.Struct):
     to: int
+
+
+class _Survey(NamedTuple):
+    """Both mappings have all members, by id."""
+
+    addresses: dict[int, str]
+    replies: dict[int, list[Any] | RaftkvError]
+    health: ClusterHealth
 
 
 class DashboardSession:
@@ -162,6 +166,8 @@ class Console:
         try:
             if path == "/api/state" and method == "GET":
                 return await self._state(session, address)
+            if path == "/api/top-keys" and method == "POST":
+                return await self._top_keys(session, address)
             if path == "/api/transfer" and method == "POST":
                 to = _decoded(body, Transfer).to
                 await self._ask(session, self._own_address, [(*TRANSFER, str(to))], address)
@@ -254,15 +260,16 @@ class Console:
         """Return the replies of the member `at`. Raises RaftkvError, also for an error reply."""
         connection = session.connections.get(at)
         if connection is None or connection.is_closed:
-            if at == self._own_address:
-                connection = self._connect_here(address)
-            else:
-                tls = context_for_asking(self._frontend.settings) or None
-                connection = await open_connection(at, tls=tls, silence_ms_max=PATIENCE_MS, calls_max=8)
-            session.connections[at] = connection
+            connection = session.connections[at] = await self._connect(at, address, PATIENCE_MS)
             assert self._nursery is not None
             await connection.log_in(self._nursery, session.hello)
         return await connection.call_all(commands)
+
+    async def _connect(self, at: str, address: str, silence_ms_max: int) -> Connection:
+        if at == self._own_address:
+            return self._connect_here(address)
+        tls = context_for_asking(self._frontend.settings) or None
+        return await open_connection(at, tls=tls, silence_ms_max=silence_ms_max, calls_max=8)
 
     def _connect_here(self, address: str) -> Connection:
         ours, theirs = socket.socketpair()
@@ -276,15 +283,25 @@ class Console:
 
     async def _state(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """What the members of all groups tell. A member that does not answer has only an address and an error."""
-        may = {
-            name: self._may(session, each)
-            for name, each in (("transfer", TRANSFER), ("backup", BACKUP), ("slow", SLOW))
-        }
+        offers = {"transfer": TRANSFER, "backup": BACKUP, "slow": SLOW, "top_keys": TOP_KEYS}
+        may = {name: self._may(session, command) for name, command in offers.items()}
         may["backup"] &= not self._frontend.replica.groups.are_several
-        asked = [*ASKED, SLOW] if may["slow"] else list(ASKED)
+        addresses, replies, health = await self._survey(session, address, [SLOW] if may["slow"] else [])
+        return {
+            "asked": self._frontend.settings.node.id,
+            "now_ms": clock.wall_ms(),
+            "may": may,
+            "health": health.as_json(),
+            "groups": [_described(group) for group in health.groups.values()],
+            "members": [{"id": each, "address": addresses[each], **_plain(replies[each])} for each in sorted(replies)],
+        }
+
+    async def _survey(self, session: DashboardSession, address: str, more: list[Command]) -> _Survey:
+        asked = [*ASKED, *more]
         own = await self._ask(session, self._own_address, asked, address)
         status = read_status(own[0])
-        members = {status.id: _plain(own)}
+        replies: dict[int, list[Any] | RaftkvError] = {status.id: own}
+        reports = [report_of(status, _info_in(own))]
         others = {peer.id: (peer.client_address, peer.address) for peer in status.peers}
         for group in status.groups.values():
             if group.number != status.group:
@@ -293,24 +310,40 @@ class Console:
         async def ask(peer_id: int, at: str | None) -> None:
             try:
                 with time_limit(PATIENCE_MS / 1000, "no answer"):
-                    replies = await self._ask(session, at or "", asked, address)
+                    replies[peer_id] = answer = await self._ask(session, at or "", asked, address)
+                reports.append(report_of(read_status(answer[0]), _info_in(answer)))
             except (RaftkvError, trio.TooSlowError) as error:
-                members[peer_id] = {"error": str(error)}
-            else:
-                members[peer_id] = _plain(replies)
+                replies[peer_id] = RaftkvError(str(error))
 
         async with trio.open_nursery() as nursery:
             for peer_id, (at, _) in others.items():
                 nursery.start_soon(ask, peer_id, at)
-        addresses = {status.id: self._own_address} | {
-            peer_id: at or peer_address for peer_id, (at, peer_address) in others.items()
-        }
-        return {
-            "asked": status.id,
-            "now_ms": clock.wall_ms(),
-            "may": may,
-            "members": [{"id": each, "address": addresses[each], **members[each]} for each in sorted(members)],
-        }
+        addresses = {peer_id: at or peer_address for peer_id, (at, peer_address) in others.items()}
+        unheard = [peer_id for peer_id, (at, _) in others.items() if not at]
+        return _Survey(addresses | {status.id: self._own_address}, replies, assess(reports, unheard))
+
+    async def _top_keys(self, session: DashboardSession, address: str) -> dict[str, Any]:
+        """A sample blocks its connection, so it does not use those through which the page refreshes."""
+        addresses, _, health = await self._survey(session, address, [])
+        replies: dict[int, object] = {}
+        patience_ms = SAMPLE_MS + PATIENCE_MS
+
+        async def ask(member: int, command: Command) -> None:
+            try:
+                with time_limit(patience_ms / 1000, "no answer"):
+                    connection = await self._connect(addresses.get(member, ""), address, patience_ms)
+                    try:
+                        await connection.log_in(nursery, session.hello)
+                        [replies[member]] = await connection.call_all([command])
+                    finally:
+                        connection.close("the sample is over")
+            except (RaftkvError, trio.TooSlowError) as error:
+                replies[member] = RaftkvError(str(error))
+
+        async with trio.open_nursery() as nursery:
+            for member, command in top_keys.commands_for(health.groups, SAMPLE_MS, SAMPLED_KEYS).items():
+                nursery.start_soon(ask, member, command)
+        return msgspec.structs.asdict(top_keys.merge(health.groups, replies, SAMPLED_KEYS))
 
     def _may(self, session: DashboardSession, command: Command) -> bool:
         """Whether the page should offer what needs this command."""
@@ -375,15 +408,31 @@ def _decoded(body: bytes, kind: type[Any]) -> Any:
         raise Refusal(400, f"the body of the request is wrong: {error}") from error
 
 
-def _plain(replies: list[Any]) -> dict[str, Any]:
+def _described(group: Group) -> dict[str, Any]:
+    leader = group.leader_report
+    return {
+        "number": group.number,
+        "members": group.members,
+        "leader": group.leader if leader is None else leader.id,
+        "load": group.load,
+        "archive": group.resources and group.resources.archive,
+    }
+
+
+def _info_in(replies: list[Any]) -> dict[str, str]:
+    return read_info(replies[2].decode("utf-8", "replace"))
+
+
+def _plain(replies: list[Any] | RaftkvError) -> dict[str, Any]:
     """One member's replies to ASKED, and perhaps to SLOW, as JSON."""
-    status, history, info = replies[: len(ASKED)]
+    if isinstance(replies, RaftkvError):
+        return {"error": str(replies)}
+    status, history = replies[:2]
     slow = replies[-1] if len(replies) > len(ASKED) else []
-    lines = (line.partition(":") for line in info.decode("utf-8", "replace").splitlines() if ":" in line)
     return {
         "status": _text(status),
         "history": history,
-        "info": {name: value for name, _, value in lines},
+        "info": _info_in(replies),
         "slow": [
             {"unix_s": each[1], "duration_us": each[2], "words": _text(each[3]), "client": _text(each[4])}
             for each in slow

@@ -87,6 +87,7 @@ _GAUGES: Final = """
 """
 _COUNTERS: Final = """
     total_commands_processed commands_received_total  Commands of this member's clients
+    shard_commands_executed commands_executed_total  Data commands that this member has executed for any client
     total_connections_received connections_total  Connections that clients have opened
     rejected_connections connections_rejected_total  Connections that were refused
     total_net_input_bytes received_bytes_total  Bytes from clients
@@ -134,10 +135,13 @@ def metrics_of(frontend: Frontend) -> str:
 
 
 def _parts(frontend: Frontend) -> Iterator[Lines]:
-    fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "raft")
+    fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "cpu", "raft", "shard")
     for metric in FROM_INFO:
         if metric.field in fields:
             yield _metric(metric.name, metric.kind, metric.about, [({}, float(str(fields[metric.field])))])
+    cpu_s = float(str(fields["used_cpu_user"])) + float(str(fields["used_cpu_sys"]))
+    yield _metric("cpu_seconds_total", "counter", "CPU time of this process", [({}, cpu_s)])
+    yield _problems(frontend)
     yield from _group(frontend)
     if frontend.replica.groups.are_several:
         yield from _several_groups(frontend)
@@ -148,6 +152,15 @@ def _parts(frontend: Frontend) -> Iterator[Lines]:
     yield _metric("keys", "gauge", "Keys", [({"db": db}, float(each["keys"])) for db, each in keys.items()])
     expiring = [({"db": db}, float(each["expires"])) for db, each in keys.items()]
     yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
+
+
+def _problems(frontend: Frontend) -> Lines:
+    """Here, the label `group` names the group that has the problem."""
+    samples: list[Sample] = []
+    for problem in frontend.reports.problems:
+        where = {"group": problem.group} if frontend.replica.groups.are_several else {}
+        samples.append(({**where, "kind": problem.kind, "severity": problem.severity}, 1))
+    return _metric("problem", "gauge", "1 for each problem that this member sees in the cluster", samples)
 
 
 def _group(frontend: Frontend) -> Iterator[Lines]:

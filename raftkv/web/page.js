@@ -1,4 +1,5 @@
 // The dashboard. It asks its own member every two seconds for the state of all members, and draws everything anew.
+// It judges nothing: the verdict and the problems come from health/problems.py.
 // Text from the server only ever becomes text nodes, so no key and no command can bring HTML into this page.
 
 const INTERVAL_MS = 2000;
@@ -6,17 +7,14 @@ const PATIENCE_MS = 5000; // a member waits up to two seconds for the others
 const SHOWN_S = [60, 120, 240, 600]; // half of each is a round time, too
 const HISTORY_S = SHOWN_S.at(-1);
 const GAP_S = 10; // a member without figures for so long was not there
-const WRONG_CLOCK_MS = 1000;
-const FAR_BEHIND = 1000;
 const SLOTS = 16384;
-const OLD_ARCHIVE_S = 300; // as in cli/status.py
-const OLD_LOCK_MS = 5000; // the same
+const COLOURS = { healthy: "good", degraded: "warn", warning: "warn", critical: "bad" }; // of verdicts and severities
 const EVENTS_SHOWN = 10;
 const SAME_EVENT_MS = 5000;
 const EVENT_KINDS = {
   role: "leader", peer_connected: "good", started: "good", archive_works_again: "good", disk_has_room: "good",
   flushed: "warn", disk_filling_up: "warn", peer_disconnected: "bad", member_restarts: "bad", archive_failed: "bad",
-  disk_full: "bad", scrub_found_damage: "bad",
+  disk_full: "bad", scrub_found_damage: "bad", move_finished: "good", move_stopped: "warn", link_relayed: "warn",
 }; // name in the log -> colour
 const OWN_COMMANDS = /^(raft\.|info$|slowlog|latency|hello$|ping$|client|command|config|cluster)/i; // of tools, not of applications
 const byId = (id) => document.getElementById(id);
@@ -64,6 +62,7 @@ async function tryWithoutPassword() {
     refresh();
   } catch {
     byId("board").hidden = byId("backup").hidden = byId("logout").hidden = true;
+    byId("top-keys").replaceChildren(); // the next user may have other permissions
     byId("login").hidden = false;
     byId("password").focus();
     setHealth("", "please log in");
@@ -156,37 +155,42 @@ function show(state) {
   byId("backup").hidden = !state.may.backup;
   byId("logout").hidden = !sessionStorage.user;
   byId("board").classList.remove("stale");
-  judge(state.members, alive, groups);
+  byId("sample").hidden = !state.may.top_keys;
+  byId("no-sample").hidden = state.may.top_keys;
+  showHealth(state.health);
   showTiles(alive, groups);
   showCharts(alive, state.now_ms / 1000);
+  showLoads(groups);
   showMembers(state, groups);
   showEvents(state.now_ms);
   if (state.may.slow) showSlow(alive, state.now_ms / 1000);
   else byId("slow").replaceChildren(empty("The slow log contains keys and values, so it requires the permission +slowlog|get."));
   showCommands([...known.values()]);
-  showTypes(sourcesOf(groups));
+  showTypes(groups.filter((group) => group.source && group.load));
 }
 
-// A cluster with one group names none, and this group has no number. `source` speaks for the group, unless all are silent.
+// `source` speaks for the group, unless all of its members are silent.
 function groupsOf(state) {
   const { status } = state.members.find((member) => member.id === state.asked);
-  const listed = status.groups?.length ? status.groups : [{ group: status.group, members: [] }];
-  const numberOf = (id) => listed.find((each) => each.members.some((member) => member.id === id))?.group ?? status.group;
   const move = state.members.map((member) => member.status?.moving).find((each) => each?.keys) ?? status.moving; // the source's leader counts keys
-  return listed.map(({ group: number, databases = [], slots = [] }) => {
-    const members = state.members.filter((member) => numberOf(member.id) === number);
+  return state.groups.map((group) => {
+    const { databases = [], slots = [] } = status.groups?.find((each) => each.group === group.number) ?? {};
+    const members = state.members.filter((member) => group.members.includes(member.id));
     const alive = members.filter((member) => member.status);
-    const leader = alive.filter((member) => member.status.role === "leader").sort((a, b) => b.status.term - a.status.term)[0];
-    const moving = move?.to === number ? move : null;
-    return { number, databases, slots, moving, members, leader, source: leader ?? alive[0], where: number ? ` in group ${number}` : "" };
+    const leader = alive.find((member) => member.id === group.leader);
+    const moving = move?.to === group.number ? move : null;
+    const problems = state.health.problems.filter((problem) => problem.group === group.number);
+    return { ...group, leaderId: group.leader, databases, slots, moving, members, leader, problems, source: leader ?? alive[0] };
   });
 }
 
-const sourcesOf = (groups) => groups.map((group) => group.source).filter(Boolean);
+// The colour of the worst problem whose kind begins with `prefix`.
+function colourOf(problems, prefix) {
+  const colours = problems.filter((problem) => problem.kind.startsWith(prefix)).map((problem) => COLOURS[problem.severity]);
+  return colours.includes("bad") ? "bad" : colours[0] ?? "";
+}
 
-// `field`: "keys" or "expires".
-const keysOf = ({ info }, field = "keys") =>
-  sum(Object.entries(info).filter(([name]) => /^db\d+$/.test(name)).map(([, value]) => Number(fields(value)[field])));
+const marked = (colour, text) => element("span", { className: colour && `badge ${colour}` }, text);
 
 function setHealth(kind, text) {
   byId("health").className = kind;
@@ -194,38 +198,24 @@ function setHealth(kind, text) {
   document.title = `${kind === "good" ? "" : "! "}raftkv`;
 }
 
-function judge(members, alive, groups) {
-  const dead = members.filter((member) => !member.status);
-  const full = alive.filter((member) => member.info.disk_is_full === "1");
-  const wrong = alive.filter((member) => Math.abs(member.status.clock_offset_ms) > WRONG_CLOCK_MS);
-  const ids = (some) => `${some.length === 1 ? "member" : "members"} ${some.map((member) => member.id).join(", ")}`;
-  const unled = groups.filter((group) => !group.leader);
-  const problems = [
-    ...unled.map(({ where }) => `no leader${where}: ${where && "its "}writes wait`),
-    full.length && `disk full: ${ids(full)}`,
-    dead.length && `${ids(dead)} ${dead.length === 1 ? "does" : "do"} not answer`,
-    wrong.length && `wrong clock: ${ids(wrong)}`,
-    ...groups.filter(({ leader }) => leader?.status.lock_age_ms > OLD_LOCK_MS).map(({ leader: { status }, where }) =>
-      `old lock${where}: it has waited for group ${status.lock_waits_for_group} for ${age(status.lock_age_ms / 1000)}`),
-    ...groups.filter(({ source }) => source && backupTrouble(source.info)).map(({ source: { info }, where }) =>
-      `${backupTrouble(info)}${where}${info.backup_problem ? `: ${info.backup_problem}` : ""}`),
-  ].filter(Boolean);
-  if (problems.length) setHealth(unled.length || full.length ? "bad" : "warn", problems.join(" · "));
-  else setHealth("good", members.length === 1 ? "healthy" : `all ${members.length} members are healthy`);
+function showHealth({ verdict, summary, problems }) {
+  setHealth(COLOURS[verdict], summary);
+  const items = problems.map((problem) => element("li", { className: COLOURS[problem.severity] },
+    element("strong", {}, problem.text), element("p", {}, ...withCode(problem.next_step))));
+  const list = byId("problems");
+  list.hidden = !problems.length;
+  const hasChanged = list.textContent !== items.map((item) => item.textContent).join("");
+  if (hasChanged) list.replaceChildren(...items); // otherwise, a selected command stays selected
 }
 
-function backupTrouble(info) {
-  if (info.backup_problem) return "backups fail";
-  return Number(info.backup_safe_age_seconds) > OLD_ARCHIVE_S ? "backups are behind" : "";
-}
+const withCode = (text) => text.split("`").map((part, place) => (place % 2 ? element("code", {}, part) : part));
 
 function showTiles(alive, groups) {
-  const sources = sourcesOf(groups);
-  const total = (name) => sum(sources.map((member) => Number(member.info[name])));
-  const keys = sum(sources.map((member) => keysOf(member)));
-  const expiring = sum(sources.map((member) => keysOf(member, "expires")));
-  const limit = sources.every((member) => Number(member.info.maxmemory)) && total("maxmemory");
-  const silent = groups.filter((group) => !group.source).map((group) => `without group ${group.number}`).join(", ");
+  const sources = groups.map((group) => group.source).filter(Boolean);
+  const total = (name) => sum(groups.map((group) => group.load?.[name] ?? 0));
+  const [keys, expiring] = [total("keys"), total("keys_expiring")];
+  const problems = groups.flatMap((group) => group.problems);
+  const silent = groups.filter((group) => !group.load).map((group) => `without group ${group.number}`).join(", ");
   const hits = sum(alive.map((member) => Number(member.info.keyspace_hits)));
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
   const tiles = [
@@ -233,22 +223,32 @@ function showTiles(alive, groups) {
       `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, including this page`],
     ["p99 write latency", time(Math.max(...sources.map((member) => member.history.at(-1)?.[2] ?? 0))), "until commit"],
     ["Keys", short(keys), silent || (expiring ? counted(expiring, "has a TTL", "have a TTL") : "none has a TTL")],
-    ["Memory", bytes(total("used_memory")), silent || (limit ? `of ${bytes(limit)}` : "no limit")],
+    ["Memory", bytes(total("memory_bytes")), silent || aboutLimit(groups), colourOf(problems, "memory_")],
     ["Hit ratio", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
   ];
-  const archiving = sources.filter((member) => member.info.backup_enabled === "1");
-  const [source] = archiving.sort((a, b) => a.info.backup_safe_time - b.info.backup_safe_time); // the group that is furthest behind
-  if (source) {
-    const safeS = Number(source.info.backup_safe_time);
-    const trouble = backupTrouble(source.info);
-    const writer = Number(source.info.backup_member) ? `, by member ${source.info.backup_member}` : "";
-    const about = safeS ? `${age(Number(source.info.backup_safe_age_seconds))} ago${writer}` : "no backup yet";
-    const until = safeS ? new Date(1000 * safeS).toLocaleTimeString("en-GB") : "–";
-    tiles.push(["Backed up until", until, trouble ? `${about}; ${trouble}` : about, trouble && "warn"]);
-  }
+  if (groups.some((group) => group.archive)) tiles.push(["Backed up until", ...aboutArchive(groups), colourOf(problems, "archive_")]);
   byId("tiles").replaceChildren(...tiles.map(([name, value, about, kind = ""]) =>
     element("div", { className: `tile ${kind}` }, element("span", {}, name), element("strong", {}, value), element("small", {}, about)),
   ));
+}
+
+// Each group has the limit for itself, so a sum would hide a full group.
+function aboutLimit(groups) {
+  const share = ({ load }) => load.memory_bytes / load.memory_limit_bytes;
+  const [fullest] = groups.filter(({ load }) => load.memory_limit_bytes).sort((a, b) => share(b) - share(a));
+  if (!fullest) return "no limit";
+  if (groups.length === 1) return `of ${bytes(fullest.load.memory_limit_bytes)}`;
+  return `group ${fullest.number} is ${Math.round(100 * share(fullest))} % full`;
+}
+
+// The cluster is backed up as far as its slowest group.
+function aboutArchive(groups) {
+  const without = groups.find((group) => !group.archive);
+  if (without) return ["–", `group ${without.number} ${without.load ? "has no archive" : "does not answer"}`];
+  const [slowest] = groups.map((group) => group.archive).sort((a, b) => a.safe_time - b.safe_time);
+  if (!slowest.safe_time) return ["–", "no backup yet"];
+  const writer = slowest.member ? `, by member ${slowest.member}` : "";
+  return [new Date(1000 * slowest.safe_time).toLocaleTimeString("en-GB"), `${age(slowest.safe_age_seconds)} ago${writer}`];
 }
 
 // ---- charts
@@ -342,17 +342,34 @@ function point(chart, event, lines, x, spell, width) {
 
 // ---- members
 
-function showMembers(state, groups) {
-  byId("members").replaceChildren(...groups.flatMap((group) => [...(group.number ? [heading(group)] : []), membersTable(state, group)]));
+// Members before 0.5.0 do not report their load.
+const figure = (value, unit) => (value === undefined || value === null ? "–" : `${short(Number(value))}${unit}`);
+
+function showLoads(groups) {
+  const rows = groups.map(({ number, load, problems }) => [
+    element("b", {}, `Group ${number}`),
+    figure(load?.commands_per_s, "/s"),
+    figure(load?.cpu_percent, " %"),
+    figure(load?.keys, ""),
+    load ? marked(colourOf(problems, "memory_"), bytes(load.memory_bytes)) : "–",
+    load?.memory_limit_bytes ? bytes(load.memory_limit_bytes) : "–",
+  ]);
+  const figures = ["Executed commands", "CPU, busiest member", "Keys", "Memory", "Limit"];
+  byId("sharding").hidden = groups.length === 1;
+  byId("loads").replaceChildren(table([column(""), ...figures.map((text) => column(text, true))], rows));
 }
 
-function heading({ number, databases, slots, moving, leader }) {
+function showMembers(state, groups) {
+  byId("members").replaceChildren(...groups.flatMap((group) => [...(groups.length > 1 ? [heading(group)] : []), membersTable(state, group)]));
+}
+
+function heading({ number, databases, slots, moving, leaderId }) {
   const owned = [
     databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
     ...slots.map((each) => `${sum(each.ranges.map(([first, last]) => last + 1 - first))} of ${SLOTS} slots of database ${each.db}`),
   ].filter(Boolean).join("; ") || "no database";
   return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
-    leader ? element("span", { className: "soft" }, `member ${leader.id} leads`) : element("span", { className: "badge bad" }, "no leader"),
+    leaderId ? element("span", { className: "soft" }, `member ${leaderId} leads`) : element("span", { className: "badge bad" }, "no leader"),
     moving && element("span", { className: "badge warn" }, `database ${moving.db} comes from group ${moving.from}: ${percentOf(moving)} %`));
 }
 
@@ -367,7 +384,7 @@ function ranges(numbers) {
   return numbers.filter((each) => !all.has(each - 1)).map((first, place) => (first === ends[place] ? first : `${first}–${ends[place]}`)).join(", ");
 }
 
-function membersTable(state, { members, leader }) {
+function membersTable(state, { members, leader, problems }) {
   const seen = new Map((leader?.status.peers ?? []).map((peer) => [peer.id, peer]));
   const versions = state.members.map((member) => member.info?.raftkv_version).filter(Boolean);
   const newest = versions.sort((a, b) => a.localeCompare(b, "en", { numeric: true })).at(-1);
@@ -377,29 +394,32 @@ function membersTable(state, { members, leader }) {
     const isUnknown = !member.status && !peer?.match; // a new leader has never heard of this member
     const lag = member === leader ? 0 : isUnknown ? undefined : peer?.lag;
     const behind = lag === undefined || lag === null ? "–" : lag ? counted(lag, "entry", "entries") : "none";
-    const lagging = element("span", { className: lag > FAR_BEHIND ? "badge warn" : "" }, behind);
+    const own = problems.filter((problem) => problem.members.includes(member.id));
+    const lagging = marked(colourOf(own, "follower_behind"), behind);
     if (!member.status) {
       const silent = element("span", { className: "badge bad", title: member.error }, "does not answer");
-      return [name, silent, "–", lagging, "–", "–", "–", "–", "–", ""];
+      return [name, silent, "–", lagging, "–", "–", "–", "–", "–", "–", "–", ""];
     }
     const { status, info } = member;
     const isVoter = status.voters.includes(member.id);
     const role = isVoter || status.role === "leader" ? status.role.replace("pre-", "") : "learner";
-    const clock = Math.abs(status.clock_offset_ms) > WRONG_CLOCK_MS;
     return [
       name,
       element("span", { className: `badge ${role}` }, role),
       element("span", info.raftkv_version === newest ? {} : { className: "badge warn", title: `others have ${newest}` }, info.raftkv_version),
       lagging,
-      `${short(Number(info.instantaneous_ops_per_sec))}/s`,
-      bytes(Number(info.used_memory)),
-      element("span", { className: info.disk_is_full === "1" ? "badge bad" : "" }, info.disk_free_bytes ? bytes(Number(info.disk_free_bytes)) : "–"),
-      element("span", { className: clock ? "badge warn" : "" }, `${status.clock_offset_ms} ms`),
+      figure(info.instantaneous_ops_per_sec, "/s"),
+      figure(info.shard_ops_per_sec, "/s"),
+      figure(info.shard_cpu_percent, " %"),
+      marked(colourOf(own, "memory_"), bytes(Number(info.used_memory))),
+      marked(colourOf(own, "disk_"), info.disk_free_bytes ? bytes(Number(info.disk_free_bytes)) : "–"),
+      marked(colourOf(own, "wrong_clock"), `${status.clock_offset_ms} ms`),
       age(status.uptime_ms / 1000),
       state.may.transfer && leader && member !== leader && isVoter ? leadButton(member.id) : "",
     ];
   });
-  const heads = [column("Member"), column(""), column("Version"), column("Lag", true), column("Commands", true),
+  const heads = [column("Member"), column(""), column("Version"), column("Lag", true), column("Received", true),
+    column("Executed", true), column("CPU", true),
     column("Memory", true), column("Free disk", true), column("Clock offset", true), column("Uptime", true), column("", true)];
   return table(heads, rows);
 }
@@ -465,13 +485,13 @@ function showCommands(alive) {
   byId("commands").replaceChildren(rows.length ? table(heads, rows) : empty("No commands yet."));
 }
 
-function showTypes(sources) {
+function showTypes(groups) {
   const totals = new Map();
   let looked = 0;
-  for (const member of sources) { // each has looked at some of its keys
+  for (const { source: member, load } of groups) { // each has looked at some of its keys
     const counts = Object.entries(member.info).filter(([name]) => name.startsWith("type_")).map(([name, count]) => [name.slice(5), Number(count)]);
     const seen = sum(counts.map(([, count]) => count));
-    for (const [name, count] of counts) totals.set(name, (totals.get(name) ?? 0) + count * Math.max(1, keysOf(member) / seen));
+    for (const [name, count] of counts) totals.set(name, (totals.get(name) ?? 0) + count * Math.max(1, load.keys / seen));
     looked = Math.max(looked, seen);
   }
   const types = [...totals];
@@ -483,9 +503,35 @@ function showTypes(sources) {
     bar.style.width = `${(100 * count) / all}%`;
     return element("p", { className: "share" }, `${name} `, element("span", { className: "soft" }, `${shares[place] || "< 1"} %`), element("meter-bar", {}, bar));
   });
-  if (looked >= 2000) lines.push(empty(`Estimated from 2,000 keys${sources.length > 1 ? " of each group" : ""}.`));
+  if (looked >= 2000) lines.push(empty(`Estimated from 2,000 keys${groups.length > 1 ? " of each group" : ""}.`));
   byId("types").replaceChildren(...(lines.length ? lines : [empty("There are no keys.")]));
 }
+
+function showTopKeys({ hot, big, gaps }) {
+  const list = (title, keys, figures, cells) => {
+    const heads = [column(title), ...["Group", "Database", "Slot", ...figures].map((text) => column(text, true))];
+    const rows = keys.map((each) => [element("code", {}, each.key), each.group, each.db, each.slot, ...cells(each)]);
+    return rows.length ? table(heads, rows) : empty(`${title}: none found.`);
+  };
+  const rate = (value) => `${value && value < 10 ? value.toFixed(1) : short(value)}/s`;
+  byId("top-keys").replaceChildren(
+    element("div", { className: "columns" },
+      list("Hot keys", hot, ["Reads", "Writes"], (each) => [rate(each.reads_per_s), rate(each.writes_per_s)]),
+      list("Big keys", big, ["Type", "Size"], (each) => [each.type, bytes(each.size_bytes)])),
+    ...gaps.map((gap) => element("p", { className: "empty" }, "Incomplete: ", ...withCode(gap))),
+    empty(`Sampled at ${new Date().toLocaleTimeString("en-GB")}.`));
+}
+
+byId("sample").addEventListener("click", async () => {
+  byId("sample").disabled = true;
+  try {
+    showTopKeys(await ask("top-keys", {}));
+  } catch (error) {
+    byId("top-keys").replaceChildren(empty(`The sample failed: ${error.message}`));
+  } finally {
+    byId("sample").disabled = false;
+  }
+});
 
 // ---- actions
 

@@ -93,7 +93,7 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
-        *("serve", "dev", "status", "call", "transfer", "move", "spread", "member", "group", "password"),
+        *("serve", "dev", "status", "top-keys", "call", "transfer", "move", "spread", "member", "group", "password"),
         *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "kubernetes"),
         *("help", "settings"),
     ]

@@ -136,7 +136,7 @@ def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):
     assert "lock" not in cluster.run("status")
     cluster.locks[1]["lock_age_ms"] = 72_000
     warning = "old lock: it has waited for group 3 for 1m12s; 1 transaction with locks, 2 requests waiting"
-    assert f"{warning}\n\ngroup 2" in cluster.run("status")
+    assert f"warning: group 1 has an {warning}\n" in cluster.run("status")
 
 
 def test_many_ranges_go_in_several_commands(cluster):

@@ -87,7 +87,7 @@ def test_an_address_is_never_cut_into_pieces(columns: int, monkeypatch: pytest.M
     monkeypatch.setenv("COLUMNS", str(columns))
     with member({"HELLO": HELLO, "RAFT.STATUS": status(1, leader=1)}) as address:
         _, output = run(address)
-    first, second = (re.sub("\x1b.*?m", "", line) for line in output.splitlines())
+    first, second = (re.sub("\x1b.*?m", "", line) for line in output.splitlines()[-2:])
     assert second.startswith(f"{address} ")
     assert len(first) == len(second) <= 80
 

@@ -5,7 +5,6 @@ The steps last a few milliseconds. To hit them, the two shards run in turns, and
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -13,6 +12,7 @@ from contextlib import closing
 from itertools import product
 
 from raftkv.commands.keys import SLOTS
+from raftkv.health.report import own_key_counts, read_info
 from tests.faults.failures import paused
 from tests.faults.testbed import Testbed
 from tests.integration.cluster import Member
@@ -78,7 +78,8 @@ def _even_ranges(bed: Testbed) -> list[tuple[int, Slots]]:
 
 def _keys_at(member: Member) -> int:
     with member.client(PATIENCE_S) as client:
-        return sum(map(int, re.findall(rb"db0:keys=(\d+)", client("INFO", "keyspace"))))
+        info = read_info(client("INFO", "shard", "keyspace").decode())
+    return own_key_counts(info).get("db0", {}).get("keys", 0)
 
 
 def _kill_at_each_step(bed: Testbed, source: int, target: int, slots: Slots) -> None:

@@ -40,7 +40,7 @@ from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
-from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage
+from raftkv.wire.peer import FOR_SUBSCRIBERS, PROTOCOL_VERSION, HealthReport, PeerMessage
 from tests.support.redis_server import encode_command, read_reply
 
 M = TypeVar("M", bound=PeerMessage)
@@ -74,7 +74,9 @@ class FakeLinks:
         self.client_addresses = {peer: f"127.0.0.1:{7000 + peer}" for peer in cluster.replicas if peer != own_id}
 
     def get(self, peer: int) -> Any:
-        return None if peer in self._cluster.cut_off else SimpleNamespace(heard_ms=self._cluster.now_ms)
+        if peer in self._cluster.cut_off:
+            return None
+        return SimpleNamespace(heard_ms=self._cluster.now_ms, protocol=PROTOCOL_VERSION)
 
     def relay_of(self, peer: int) -> int | None:
         return None
@@ -312,12 +314,13 @@ class Cluster:
         for peer, message in sends:
             if self.cut_off & {sender, peer}:
                 continue
-            if type(message) not in FOR_SUBSCRIBERS:
+            if type(message) not in FOR_SUBSCRIBERS and type(message) is not HealthReport:
                 replica, is_foreign = self.replicas[peer], self._group_of(sender) != self._group_of(peer)
                 (replica.groups.on_message if is_foreign else replica.on_message)(sender, message)
             elif peer in self._links:
                 for user in self._links[peer].users:
-                    user.on_message(sender, message)
+                    if type(message) in user.receives:
+                        user.on_message(sender, message)
 
     def advance(self, ms: int, step_ms: int = 10) -> None:
         """Let time pass in steps of `step_ms`."""

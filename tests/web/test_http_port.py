@@ -142,6 +142,24 @@ async def test_the_page_gets_the_members_of_all_groups_and_no_backup_of_one(tmp_
             assert (refused.status, "raftkv backup" in refused.json["error"]) == (409, True)
 
 
+async def test_the_page_gets_the_verdict_and_the_keys_that_its_user_may_read(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("raftkv.web.console.SAMPLE_MS", 1)
+    monkeypatch.setattr("raftkv.web.console.PATIENCE_MS", 20_000)
+    async with member(tmp_path) as (server, ask):
+        await command(server, "MSET app:<b> 1 secret 2")
+        await command(server, "ACL SETUSER ops on >p +@all ~app:*")
+        assert (await ask("/api/top-keys", "POST", {})).status == 401
+        token = await log_in(ask, "p", "ops")
+        assert [each["key"] for each in (await ask("/api/top-keys", "POST", {}, **token)).json["big"]] == ["app:<b>"]
+        await command(server, "CONFIG SET maxmemory 1mb")
+
+        async def is_full() -> bool:
+            health = (await ask("/api/state", **token)).json["health"]
+            return health["verdict"] == "critical" and health["problems"][0]["kind"] == "memory_full"
+
+        await let_run_until("the page names the full memory", is_full)
+
+
 async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> None:
     async with member(tmp_path, client_requirepass="secret") as (server, ask):
         with redis.Redis(port=server.port or 0, password="secret") as admin:
@@ -149,7 +167,9 @@ async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> 
             await trio.to_thread.run_sync(admin.execute_command, "ACL", "SETUSER", "viewer", *rules)
         answer = await ask("/api/login", "POST", {"user": "viewer", "password": "p"})
         token = {"X_Raftkv_Token": answer.json["token"]}
-        assert (await ask("/api/state", **token)).json["may"] == {"transfer": False, "backup": False, "slow": True}
+        may = (await ask("/api/state", **token)).json["may"]
+        assert may == {"transfer": False, "backup": False, "slow": True, "top_keys": False}
+        assert "NOPERM" in (await ask("/api/top-keys", "POST", {}, **token)).json["gaps"][0]
         refused = await ask("/api/backup", "POST", {}, **token)
         assert refused.status != 200
         assert "NOPERM" in refused.json["error"]
@@ -160,7 +180,7 @@ async def test_a_wrong_password_is_refused_if_the_default_user_needs_none(tmp_pa
         wrong = await ask("/api/login", "POST", {"user": "operator", "password": "wrong"})
         assert (wrong.status, wrong.json["error"].split()[0]) == (401, "WRONGPASS")
         state = (await ask("/api/state", **await log_in(ask))).json
-        assert state["may"] == {"transfer": True, "backup": True, "slow": True}
+        assert state["may"] == {"transfer": True, "backup": True, "slow": True, "top_keys": True}
 
 
 async def test_who_may_not_see_the_state_has_to_log_in_as_somebody_else(tmp_path: Path) -> None:

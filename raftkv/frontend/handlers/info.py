@@ -36,13 +36,14 @@ from raftkv.frontend.parts.limits import clients_max
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
+from raftkv.health.report import keyspace_fields, own_key_counts
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
 
 command: Final = LocalSpecs("server")
 
 
-NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types"})
+NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types", "shard"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
 
@@ -73,8 +74,8 @@ def fields_of(frontend: Frontend, *sections: str) -> Fields:
 
 
 def databases_of(frontend: Frontend) -> dict[str, dict[str, str]]:
-    """Return the fields of each database that has keys, such as {"db0": {"keys": "1", "expires": "0"}}."""
-    keyspace = fields_of(frontend, "keyspace")
+    """Return the fields of each database that has keys in this group, such as {"db0": {"keys": "1"}}."""
+    keyspace = frontend.replica.machine_view.info("Keyspace")
     return {name: dict(pair.split("=") for pair in str(value).split(",")) for name, value in keyspace.items()}
 
 
@@ -110,7 +111,7 @@ def _frontend(frontend: Frontend) -> Fields:
             f"{frontend.cluster_id} {frontend.settings.node.id} {os.getpid()} {frontend.started_ms}"
         ),
         "tcp_port": frontend.settings.client.port,
-        **({} if (days := frontend.certificates.days_left) is None else {"tls_certificate_days_left": days}),
+        **_certificate(frontend),
         "server_time_usec": frontend.date_us(),
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _SECONDS_PER_DAY,
@@ -122,6 +123,11 @@ def _frontend(frontend: Frontend) -> Fields:
         "listener0": f"name=tcp,bind={frontend.settings.client.host},port={frontend.settings.client.port}",
         **({"availability_zone": zone} if (zone := value_of(ZONE, frontend.unused_settings)) else {}),
     }
+
+
+def _certificate(frontend: Frontend) -> Fields:
+    days = frontend.certificates.days_left
+    return {} if days is None else {"tls_certificate_days_left": days}
 
 
 def _clients(frontend: Frontend) -> Fields:
@@ -439,7 +445,51 @@ def _verified(status: GroupStatus) -> Fields:
 
 
 def _keyspace(frontend: Frontend) -> Fields:
-    return frontend.replica.machine_view.info("Keyspace")
+    """A member that calls itself standalone serves the keys of all groups, so it counts them all."""
+    own = frontend.replica.machine_view.info("Keyspace")
+    if is_cluster(frontend) or not frontend.replica.groups.are_several:
+        return own
+    return keyspace_fields(frontend.reports.add_other_groups(own_key_counts(own)))
+
+
+def _shard(frontend: Frontend) -> Fields:
+    """This member's work for its shard, and the keys of that shard."""
+    keyspace = frontend.replica.machine_view.info("Keyspace")
+    return {**_shard_work(frontend), **{f"shard_{db}": counts for db, counts in keyspace.items()}}
+
+
+def _shard_work(frontend: Frontend) -> Fields:
+    reports = frontend.reports
+    return {
+        "shard_commands_executed": executed_commands(frontend),
+        "shard_ops_per_sec": reports.commands_per_s,
+        "shard_cpu_percent": reports.cpu_percent,
+        "shard_memory_is_full": int(frontend.replica.memory_is_full),
+        "shard_move_stalled_seconds": reports.move_stalled_s,
+    }
+
+
+def executed_commands(frontend: Frontend) -> int:
+    """The state machine's commands. Each counts at one member of the group that has its keys."""
+    meter, known = frontend.meter, frontend.replica.machine_view.commands
+    names = (name for name in meter.commands if name == "raft.once" or name.partition("|")[0].encode() in known)
+    return meter.calls_of(names)
+
+
+def health_fields(frontend: Frontend) -> Fields:
+    """The fields that a health report needs. Whole sections would take longer, and call a custom machine's `info`."""
+    replica, status = frontend.replica, frontend.replica.status()
+    return {
+        "used_memory": frontend.memory.used_bytes(),
+        "maxmemory": frontend.settings.redis.memory_bytes_max,
+        "maxmemory_policy": frontend.settings.redis.eviction_policy,
+        "rdb_last_bgsave_status": "err" if replica.snapshots.last_failed else "ok",
+        **_certificate(frontend),
+        **_disk(frontend),
+        **_backups(frontend, status),
+        **_verified(status),
+        **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
+    }
 
 
 def _types(frontend: Frontend) -> Fields:
@@ -461,6 +511,7 @@ SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
     "latencystats": _latencystats,
     "cluster": _cluster,
     "raft": _raft,
+    "shard": _shard,
     "keyspace": _keyspace,
     "types": _types,
 }

@@ -12,7 +12,9 @@ from typing import Any, Final
 from raftkv.commands.replies import OK, Reply, Verbatim
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.info import databases_of, fields_of, human, overhead
+from raftkv.frontend.health_watch import own_report
 from raftkv.frontend.specs import LocalSpecs
+from raftkv.health.problems import NEARLY_FULL
 from raftkv.runtime.memory import PROGRAM
 
 command: Final = LocalSpecs("server")
@@ -22,7 +24,6 @@ MUCH_BYTES: Final = 64 * 1024 * 1024
 MUCH_SHARE: Final = 0.1
 """DOCTOR finds it worth a remark if something other than data takes this many bytes, and this share of all memory."""
 
-NEARLY_FULL: Final = 0.9
 SYSTEM_SHARE_MAX: Final = 0.8
 """With more of the machine's memory, the system may run out of memory and kill the member."""
 
@@ -89,10 +90,26 @@ def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     used, program = human(sizes["used_memory"]), human(PROGRAM.size_bytes)
     lines = [f"This member uses {used} of memory: {program} for the program, and the rest mostly for its data.", ""]
     found = list(findings(sizes, evicts=frontend.settings.redis.eviction_policy != "noeviction"))
+    if frontend.replica.groups.are_several:
+        found += _findings_of_groups(frontend)
     for number, (finding, advice) in enumerate(found, 1):
         lines += [f"{number}. {finding}", f"   {advice}"]
-    lines += ["" if found else "Nothing is wrong.", "To find large keys: redis-cli --memkeys"]
+    lines += ["" if found else "Nothing is wrong.", "To find large keys: raftkv top-keys, or redis-cli --memkeys"]
     return Verbatim("\n".join([*lines, ""]).encode())
+
+
+def _findings_of_groups(frontend: Frontend) -> Iterator[tuple[str, str]]:
+    """Clients of this member get -OOM from any group that is full."""
+    health = frontend.reports.assess(own_report(frontend))
+    for problem in health.problems:
+        if problem.kind in ("memory_full", "memory_low"):
+            yield f"In this cluster, {problem.text}.", f"{problem.next_step}."
+    for group in health.groups.values():
+        if group.resources is None:
+            yield (
+                f"The memory usage of {group.name} is unknown here: it is unreachable, or older than 0.5.0.",
+                "`raftkv status` asks its members directly.",
+            )
 
 
 def findings(sizes: Mapping[str, int], *, evicts: bool) -> Iterator[tuple[str, str]]:

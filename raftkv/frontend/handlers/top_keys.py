@@ -66,7 +66,7 @@ def _number(name: str, text: bytes, highest: int) -> int:
     return number
 
 
-def _described(key: KeyName) -> dict[Reply, Reply]:
+def _described(key: KeyName) -> dict[bytes, Reply]:
     return {b"key": key.name, b"db": key.db, b"slot": key.slot}
 
 

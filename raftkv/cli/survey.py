@@ -1,0 +1,62 @@
+"""Asks every member for RAFT.STATUS and INFO, and assesses the cluster. Members that the user has not named are found
+through the others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raftkv.cli.options import explained
+from raftkv.client.admin import REACH_S, AdminClient, status_by
+from raftkv.client.blocking import BlockingConnection
+from raftkv.client.protocol import Unreachable
+from raftkv.client.status import Answers, MemberStatus, statuses_in
+from raftkv.errors import RaftkvError
+from raftkv.health.problems import ClusterHealth, assess
+from raftkv.health.report import INFO_SECTIONS, Info, MemberReport, archive_in, read_info, report_of
+
+
+class Survey(NamedTuple):
+    """Each status has the additional field `archive`, which is None if the member does not tell."""
+
+    answers: Answers
+    health: ClusterHealth
+
+
+def survey(addresses: Sequence[str], password: str, timeout_s: float = REACH_S) -> Survey:
+    reports: list[MemberReport] = []
+
+    def ask(connection: BlockingConnection) -> MemberStatus:
+        status, info = status_by(connection), None
+        try:
+            info = read_info(str(connection.call("INFO", *INFO_SECTIONS)))
+            status.fields["archive"] = _archive_fields(info)
+        except RaftkvError as error:
+            status.fields["archive"] = None if isinstance(error, Unreachable) else {"error": explained(error)}
+        reports.append(report_of(status, info))
+        return status
+
+    admin = AdminClient(addresses[0], password)
+    answers = dict(admin.statuses(addresses, timeout_s, ask))
+    while more := unasked(answers):  # a member with a broken link may not know every address
+        answers |= admin.statuses(more, timeout_s, ask)
+    return Survey(answers, assess(reports))
+
+
+def _archive_fields(info: Info) -> Mapping[str, Any] | None:
+    if archive := archive_in(info):
+        return {"enabled": True, **msgspec.structs.asdict(archive)}
+    return {"enabled": False} if "backup_enabled" in info else None
+
+
+def unasked(answers: Answers) -> list[str]:
+    """Client addresses of members that the answers name, and that have not answered themselves."""
+    statuses = statuses_in(answers.values())
+    answered = {status.id for status in statuses}
+    members = [member for status in statuses for group in status.groups.values() for member in group.members]
+    peers = [peer for status in statuses for peer in status.peers]
+    named = {member.id: member.client_address for member in members if member.client_address}
+    named |= {peer.id: peer.client_address for peer in peers if peer.client_address}
+    return [address for number, address in named.items() if number not in answered and address not in answers]

@@ -1,0 +1,77 @@
+"""`raftkv status`, `group list` and `top-keys` with real members, during and after an upgrade from 0.4.0."""
+
+from __future__ import annotations
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+from typer.testing import CliRunner
+
+from raftkv.cli.commands import app
+from tests.faults.topology import check_out
+from tests.integration.cluster import Member, ReplyError, wait_until
+from tests.integration.groups import PATIENCE_S, GroupedCluster
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+def run(member: Member, line: str) -> str:
+    words = line.split()
+    at = 2 if words[0] == "group" else 1
+    return CliRunner().invoke(app, [*words[:at], "--at", f":{member.port}", *words[at:]], catch_exceptions=False).output
+
+
+def wait_for(member: Member, line: str, *texts: str) -> None:
+    def shows_all() -> bool:
+        output = run(member, line)
+        print(output)
+        return all(text in output for text in texts)
+
+    wait_until(f"`{line}` shows {texts}", shows_all, PATIENCE_S)
+
+
+def upgrade(cluster: GroupedCluster, member: Member, *flags: str) -> None:
+    member.terminate()
+    member.checkout = None
+    member.start(*flags)
+    cluster.wait_whole()
+
+
+def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path) -> None:
+    cluster, archive = GroupedCluster(tmp_path, (1, 1)), tmp_path / "archive"
+    archive.mkdir()
+    first, second = cluster
+    first.checkout = second.checkout = check_out("46b5b564", tmp_path)
+    problems = ("critical: group 2 is out of memory", "critical: group 2 has no archive")
+    with cluster:
+        cluster.move_slots(2, 8192, 16383)
+        wait_for(first, "call MSET a 1 b 1", "OK")
+        wait_for(first, "status", "healthy: 2 members")
+        wait_for(first, "call CONFIG SET maxmemory 1mb", "OK")
+
+        upgrade(cluster, first, "--backup-directory", str(archive))
+        wait_for(first, "status", *problems)
+        wait_for(first, "group list", *problems, "1.0 MiB")
+        wait_for(first, "top-keys --seconds 1", "3300  b\n", "member 2 of group 2 was not sampled: it is older")
+        wait_for(first, "call MEMORY DOCTOR", "memory usage of group 2 is unknown")
+        assert "bad frame" not in second.log_text()
+
+        upgrade(cluster, second)
+        wait_for(first, "call MEMORY DOCTOR", "group 2 is out of memory")
+        wait_for(first, "call INFO keyspace", "db0:keys=2,")
+        wait_for(first, "status --json", '"kind": "archive_missing"')
+        wait_for(first, "group list --json", '"memory_limit_bytes": 1048576')
+        [hot] = wait_until("a key is hot", lambda: hot_keys_while_reading(first), PATIENCE_S)
+        assert (hot["key"], hot["slot"], hot["group"]) == ("a", 15495, 2)
+        wait_until("the log names the problem", lambda: "group 2 has no archive" in first.log_text(), PATIENCE_S)
+
+
+def hot_keys_while_reading(member: Member) -> list[dict[str, object]]:
+    with ThreadPoolExecutor() as pool, member.client(PATIENCE_S) as client:
+        sample = pool.submit(run, member, "top-keys --seconds 1 --json")
+        while not sample.done():
+            with suppress(ReplyError):
+                client("GET", "a")
+    return json.loads(sample.result())["hot"]
