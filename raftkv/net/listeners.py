@@ -52,7 +52,7 @@ class Listeners:
             for name in ("client", "peer", "http"):
                 section = getattr(settings, name)
                 is_wanted = name != "http" or section.port
-                opened.append(await _listen(section.host, section.port, f"{name}.port") if is_wanted else [])
+                opened.append(await listen(section.host, section.port, f"{name}.port") if is_wanted else [])
         except BaseException:
             for listeners in opened:
                 _close(listeners)
@@ -88,9 +88,10 @@ class Listeners:
         _close(self._http)
 
 
-async def _listen(host: str, port: int, key: str) -> list[trio.SocketListener]:
+async def listen(host: str, port: int, key: str) -> list[trio.SocketListener]:
+    """The host "*" means all addresses of IPv4 and IPv6, as far as the system has them. `key`: the port's setting."""
     try:
-        return await trio.open_tcp_listeners(port, host=host, backlog=BACKLOG)
+        return await trio.open_tcp_listeners(port, host=None if host == "*" else host, backlog=BACKLOG)
     except OSError as error:
         wrong = ConfigError if error.errno == errno.EACCES else Unavailable
         raise wrong("settings", key, f"{host}:{port}", f"cannot listen there: {error.strerror}") from error

@@ -6,12 +6,13 @@ import errno
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
 import trio
 
-from raftkv.net.listeners import accept_clients
+from raftkv.net.listeners import accept_clients, listen
 from raftkv.runtime.logs import library_log
 from tests.support.waiting import let_run_until
 
@@ -87,3 +88,14 @@ async def test_without_descriptors_it_waits_a_moment(
     listener.failures = [errno.EMFILE, errno.EMFILE]
     assert await let_in(listener, 2) == []
     assert listener.failures == []
+
+
+async def test_a_star_means_every_address_family_of_the_system() -> None:
+    hosts = set()
+    for each in await listen("*", 0, "client.port"):
+        async with each:
+            hosts.add(each.socket.getsockname()[0])
+    expected = {"0.0.0.0"}
+    with suppress(OSError), socket.socket(socket.AF_INET6):
+        expected.add("::")
+    assert hosts == expected
