@@ -12,23 +12,23 @@ import yaml
 
 from raftkv import config
 from raftkv.settings import AUTO_ID, DEFAULTS
+from tests.support.charts import CHART, write_parent_chart
 from tests.support.server_programs import helm_program
 
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parent.parent
-CHART = ROOT / "deploy" / "helm"
 
 
-def helm(*argv, **values):
+def helm(*argv, chart=CHART, **values):
     given = json.dumps({"image": {"repository": "raftkv"}, **values})
-    argv = [helm_program(), *argv, CHART, "--namespace", "shop", "--values", "-"]
+    argv = [helm_program(), *argv, chart, "--namespace", "shop", "--values", "-"]
     return subprocess.run(argv, input=given, capture_output=True, text=True, check=False)
 
 
-def objects(**values):
+def objects(release="db", **values):
     """(Kind, name) -> object."""
-    done = helm("template", "db", **values)
+    done = helm("template", release, **values)
     assert done.returncode == 0, done.stderr
     return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
 
@@ -65,6 +65,7 @@ def test_the_default_settings():
     assert settings.peer.advertise == "db-2.db-members.shop.svc:8001"
     assert settings.peer.advertise in settings.cluster.join.split(",")
     assert settings.client.requirepass
+    assert settings.client.host == settings.peer.host == settings.http.host == "*"
     assert settings.raft.stall_ms_max == DEFAULTS.raft.stall_ms_max
 
 
@@ -85,10 +86,11 @@ def groups_1_and_3():
 def test_a_further_group_changes_no_pod_of_group_1(groups_1_and_3):
     alone = objects(metrics=True)
     changed = {kind for (kind, name), each in alone.items() if groups_1_and_3[kind, name] != each}
-    assert changed == {"Service", "NetworkPolicy", "PodMonitor", "Role"}
+    assert changed == {"Service", "NetworkPolicy", "PodMonitor", "Role", "Job"}
     added = {(kind, "db-group3") for kind in ("StatefulSet", "PodDisruptionBudget", "ConfigMap")}
     assert groups_1_and_3.keys() - alone.keys() == added
-    assert [rule["resourceNames"] for rule in groups_1_and_3["Role", "db"]["rules"]] == 2 * [["db", "db-group3"]]
+    names = [rule["resourceNames"] for rule in groups_1_and_3["Role", "db"]["rules"]]
+    assert names == [["db"], ["db", "db-group3"], ["db", "db-group3"]]
 
 
 def test_a_further_group_joins_by_group_1_and_by_its_own_pods(groups_1_and_3):
@@ -96,7 +98,8 @@ def test_a_further_group_joins_by_group_1_and_by_its_own_pods(groups_1_and_3):
     settings = settings_of(pod["containers"][0], "db-group3-2")
     assert (settings.cluster.group, settings.peer.advertise) == (3, "db-group3-2.db-members.shop.svc:8001")
     assert {"db-1.db-members.shop.svc:8001", settings.peer.advertise} <= {*settings.cluster.join.split(",")}
-    assert pod["initContainers"][0]["env"] == [{"name": "SECRET", "value": "db"}]
+    variables = {each["name"]: each["value"] for each in pod["initContainers"][0]["env"]}
+    assert variables == {"SECRET": "db", "RAFTKV_CLUSTER_GROUP": "3"}
 
 
 def test_the_groups_share_the_network_and_keep_only_their_own_pods_apart(groups_1_and_3):
@@ -152,6 +155,10 @@ def test_probes_outlast_a_busy_member(given):
         ({"backup": {"url": "/backups"}}, "url"),
         ({"settings": {"maxmemory": "1"}}, "maxmemory"),
         ({"settings": {"node.id": 1}}, "the chart sets node.id itself"),
+        ({"groups": 2, "settings": {"machine.class": "seats:Seats"}}, "seats:Seats cannot be sharded"),
+        ({"extensions": ["shop"]}, "extensions"),
+        ({"userId": 0}, "userId"),
+        ({"tls": {"caBundle": "both.crt"}}, "caBundle"),
     ],
 )
 def test_wrong_values_are_refused(values, named):
@@ -160,12 +167,70 @@ def test_wrong_values_are_refused(values, named):
     assert named in done.stderr
 
 
+@pytest.mark.parametrize(
+    ("in_cluster", "dropped"), [("", None), ("1", None), ("1 3", None), ("1 2 3", 2), ("1 13", 13)]
+)
+def test_a_rollback_drops_no_group(groups_1_and_3, in_cluster, dropped):
+    [hook] = groups_1_and_3["Job", "db-rollback"]["spec"]["template"]["spec"]["containers"]
+    done = subprocess.run(
+        hook["command"], env={"CLUSTER_GROUPS": in_cluster}, capture_output=True, text=True, check=False
+    )
+    assert bool(done.returncode) == (f"raftkv group remove {dropped} " in done.stdout) == bool(dropped)
+
+
+@pytest.mark.parametrize(("given", "user"), [(None, 999), (1_000_680_000, 1_000_680_000), ("auto", None)])
+def test_the_user_id(given, user):
+    found = objects(userId=given)
+    for key in (("StatefulSet", "db"), ("Job", "db-rollback")):
+        context = found[key]["spec"]["template"]["spec"]["securityContext"]
+        assert [context.get(name) for name in ("runAsUser", "runAsGroup", "fsGroup")] == 3 * [user]
+        assert context["runAsNonRoot"]
+
+
+def test_additions_to_the_pod():
+    volume, mount = {"name": "s3", "configMap": {"name": "ca"}}, {"name": "s3", "mountPath": "/s3"}
+    variable = {"name": "AWS_CA_BUNDLE", "value": "/s3/ca.crt"}
+    extras = {"extraVolumes": [volume], "extraVolumeMounts": [mount], "extraEnv": [variable]}
+    pod = rendered(podAnnotations={"a": "1"}, priorityClassName="high", **extras)["StatefulSet"]["spec"]["template"]
+    [member] = pod["spec"]["containers"]
+    assert (pod["metadata"]["annotations"]["a"], pod["spec"]["priorityClassName"]) == ("1", "high")
+    assert (pod["spec"]["volumes"][-1], member["volumeMounts"][-1], member["env"][-1]) == (volume, mount, variable)
+
+
+def test_extensions_are_passed_on():
+    variables = container(extensions=["shop.stock:stock", "bloom:bloom"])["env"]
+    assert {"name": "RAFTKV_REDIS_EXTENSIONS", "value": "shop.stock:stock,bloom:bloom"} in variables
+
+
+def test_names_stay_text():
+    def named(name):
+        values = {"storage": {"className": name}, "backup": {"existingSecret": name}, "existingSecret": name}
+        return json.dumps([*objects(name, groups=2, metrics=True, **values).values()])
+
+    assert named("off") == named("plain").replace("plain", "off")
+
+
+@pytest.mark.parametrize("values", [{"existingSecret": "db"}, {"tls": {"existingSecret": "db"}}])
+def test_the_users_secret_may_have_the_name_of_the_release(values):
+    found = objects(**values)
+    assert [name for kind, name in found if kind == "Secret"] == ["db-generated"]
+    assert found["Role", "db"]["rules"][0]["resourceNames"] == ["db-generated"]
+
+
+def test_a_subchart_shares_no_name_or_label_with_its_parent(tmp_path):
+    write_parent_chart(tmp_path)
+    values = {"image": {"repository": "raftkv"}, "groups": 2, "alerts": True}
+    own = values | {"enabled": True, "fullnameOverride": "db"}
+    assert objects("parent", chart=tmp_path, raftkv=own) == objects(**values)
+    assert objects("parent", chart=tmp_path, raftkv={"enabled": False}) == {}
+
+
 def test_each_alert_looks_only_at_its_own_release():
     assert "PodMonitor" not in rendered()
     assert {"PodMonitor", "PrometheusRule"} & rendered(metrics=True).keys() == {"PodMonitor"}
     [group] = rendered(alerts=True)["PrometheusRule"]["spec"]["groups"]
     [original] = yaml.safe_load((ROOT / "deploy" / "prometheus" / "alerts.yml").read_text())["groups"]
     for rule, written in zip(group["rules"], original["rules"], strict=True):
-        assert '{job="shop/db"}' in rule["expr"]
+        assert '{job="shop/db"' in rule["expr"]
         assert "}{" not in rule["expr"]
         assert rule | {"expr": ""} == written | {"expr": ""}

@@ -22,7 +22,7 @@ resources:
   limits: {memory: 1Gi}
 
 storage:
-  # Six times the data, and 2 GB more.
+  # Six times the data, and 2 GB more. If you raise it later, Helm prints the commands that expand the volumes.
   size: 8Gi
   # Empty: the default class.
   className: ""
@@ -35,6 +35,8 @@ tls:
   clients: optional
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. Empty: the pods make a certificate.
   existingSecret: ""
+  # PEM certificates that the pods trust instead of ca.crt. While you change the CA, give the old and the new one.
+  caBundle: ""
 
 backup:
   # The archive, such as s3://backups/shop. Empty: there is none.
@@ -48,14 +50,32 @@ backup:
 metrics: false
 alerts: false
 
+# Extensions to load, such as [shop:stock]. Their modules must be in the image.
+extensions: []
+
 # Any setting of conf/raftkv.toml, such as {redis.eviction_policy: allkeys-lru}.
 settings: {}
 
 # Labels for all objects, such as the one that your Prometheus selects.
 labels: {}
 serviceAccountAnnotations: {}
+podAnnotations: {}
 
 # False lets pods share a node. Use that only to try raftkv.
 onePodPerNode: true
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+
+# The pods' user, group and fsGroup. "auto" leaves them to the platform, as OpenShift requires.
+userId: 999
+
+# Additions to the member's container, in the syntax of a pod. For example, the CA of a private S3 server.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# Replaces the release's name in all names and labels. Set it in a subchart. Changing it starts a new, empty cluster.
+fullnameOverride: ""
+# Only for the `condition` of a parent chart.
+enabled: true

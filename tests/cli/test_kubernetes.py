@@ -5,13 +5,17 @@ from __future__ import annotations
 
 import base64
 import os
+import ssl
+from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 import trio
+import trustme
 
 from raftkv import config
-from raftkv.cli.kubernetes import api, begin, secrets, start, stop
+from raftkv.cli.kubernetes import api, begin, copies, secrets, start, stop
 from raftkv.cli.kubernetes import pod as pods
 from raftkv.client.status import read_status
 from raftkv.datadir import data_directory
@@ -44,6 +48,7 @@ class Pod(pods.Pod):
     def __init__(self):
         super().__init__()
         self.api, self.answers, self.ready, self.sent = Api(), {2: EMPTY, 3: EMPTY}, set(), []
+        self.secret_api = self.api
 
     async def statuses(self, ordinals):
         return {ordinal: read_status(self.answers[ordinal]) for ordinal in ordinals if ordinal in self.answers}
@@ -116,16 +121,24 @@ def test_no_new_cluster_begins_beside_other_groups(make_pod, monkeypatch, group)
     assert pod.stored() is None
 
 
-async def test_the_leader_notes_the_groups_only_if_there_have_been_several(make_pod, monkeypatch, autojump_clock):
+@pytest.fixture
+def look_once(monkeypatch, autojump_clock):
     async def at_once(work):
         return work()
 
-    monkeypatch.setattr(start, "_in_thread", at_once)
-    pod, noted = make_pod(), []
-    for fields in ({}, {"groups": [{"group": 1}, {"group": 2}]}, {}):
+    async def look(pod, **fields):
         status = {"role": "leader", "leader": 1, "cluster_id": "c", "peers": [], **fields}
         with trio.move_on_after(1.5 * start.LOOK_S):
             await start._look_after(pod, SimpleNamespace(inspect=status.copy), pod.log)
+
+    monkeypatch.setattr(start, "_in_thread", at_once)
+    return look
+
+
+async def test_the_leader_notes_the_groups_only_if_there_have_been_several(make_pod, look_once):
+    pod, noted = make_pod(), []
+    for fields in ({}, {"groups": [{"group": 1}, {"group": 2}]}, {}):
+        await look_once(pod, **fields)
         noted.append(pod.api.objects["configmaps"].get("groups"))
     assert noted == [None, "1 2", "1"]
 
@@ -195,9 +208,17 @@ async def test_pod_3_stops_only_when_the_others_do_not_need_it(
     assert ("waits" if waiting.cancelled_caught else "leaves" if pod.sent else "stops") == outcome
 
 
-def test_the_secret_is_filled_once_with_a_certificate_that_members_can_use(tmp_path, monkeypatch):
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    """The API server, as the init container of pod 1 sees it."""
     server = Api()
     monkeypatch.setattr(secrets, "Api", lambda _name: server)
+    monkeypatch.setattr(secrets, "DATA_DIR", str(tmp_path / "data"))
+    monkeypatch.setattr(secrets.socket, "gethostname", lambda: "db-1")
+    return server
+
+
+def test_the_secret_is_filled_once_with_a_certificate_that_members_can_use(tmp_path, server):
     secrets.fill_secret(tmp_path, True, "*.db-members.default.svc,db")
     first = dict(server.objects["secrets"])
     secrets.fill_secret(tmp_path, True, "db")
@@ -209,3 +230,77 @@ def test_the_secret_is_filled_once_with_a_certificate_that_members_can_use(tmp_p
     files = {"cert_file": "tls.crt", "key_file": "tls.key", "ca_cert_file": "ca.crt"}
     values = {f"tls.{name}": str(tmp_path / file) for name, file in files.items()} | {"tls.members": "required"}
     assert make_contexts(config.with_values(values, "test").tls) is not None
+
+
+def test_a_starting_pod_restores_an_erased_secret(tmp_path, server):
+    secrets.fill_secret(tmp_path, True, "db")
+    first, server.objects["secrets"] = server.objects["secrets"], {}
+    secrets.fill_secret(tmp_path, True, "db")
+    assert server.objects["secrets"] == first
+
+
+def test_a_pod_with_data_generates_no_password(tmp_path, server, make_pod, monkeypatch):
+    monkeypatch.setattr(secrets, "WRITE_BACK_S", 0)
+    prepare(make_pod())
+    with pytest.raises(YourFault, match="kubectl patch secret db"):
+        secrets.fill_secret(tmp_path, True, "db")
+    assert server.objects["secrets"] == {}
+
+
+def test_a_new_pod_waits_for_the_others_to_restore_the_secret(tmp_path, server, monkeypatch):
+    def another_pod_writes(_seconds):
+        server.objects["secrets"].setdefault("password", "old")
+
+    monkeypatch.setattr(secrets.socket, "gethostname", lambda: "db-4")
+    monkeypatch.setattr(secrets, "time", SimpleNamespace(monotonic=lambda: 0, sleep=another_pod_writes))
+    secrets.fill_secret(tmp_path, True, "")
+    assert server.objects["secrets"] == {"password": "old"}
+
+
+async def test_a_running_pod_restores_the_latest_entries(tmp_path, make_pod, look_once):
+    pod, record = make_pod(), {"cluster": "c", "groups": "1 2", "given-up": "7 b"}
+    (tmp_path / "secrets.json").write_text("corrupt")
+    for configmap, secret in ((record, {"password": "old"}), (record, {"password": "new"}), ({}, {})):
+        pod.api.objects = {"configmaps": dict(configmap), "secrets": secret}
+        await look_once(pod, role="follower")
+    assert pod.api.objects == {"configmaps": record, "secrets": {"password": "new"}}
+
+
+@pytest.mark.parametrize("order", [("old", "new"), ("new", "old")])
+def test_an_outdated_copy_revives_no_cluster_that_was_given_up(tmp_path, order):
+    server = Api()
+    for cluster in ("old", "new"):
+        (tmp_path / cluster).mkdir()
+        server.note_new_beginning(cluster, [])
+        copies.sync_record(server, f"{tmp_path}/{cluster}/data")
+    server.objects["configmaps"].clear()
+    for cluster in order:
+        copies.sync_record(server, f"{tmp_path}/{cluster}/data")
+    assert server.record() == api.Record("new", ["old"], [1])
+
+
+async def test_a_pod_with_another_ca_offers_no_recovery(tmp_path, make_pod, monkeypatch, nursery):
+    async def shake_hands(stream):
+        with suppress(trio.BrokenResourceError):
+            await stream.do_handshake()
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    trustme.CA().issue_cert("db").configure_cert(context)
+    [listener] = await nursery.start(partial(trio.serve_ssl_over_tcp, shake_hands, 0, context, host="127.0.0.1"))
+    port = listener.transport_listener.socket.getsockname()[1]
+    make_pod(3)
+    own = tmp_path / "own.pem"
+    own.write_bytes(b"".join(secrets.new_certificate(["db"]).values()))
+    for name, value in {"CERT_FILE": own, "CA_CERT_FILE": own, "MEMBERS": "required"}.items():
+        monkeypatch.setenv(f"RAFTKV_TLS_{name}", str(value))
+    monkeypatch.setenv("RAFTKV_PEER_HANDSHAKE_TIMEOUT_MS", "60000")
+    monkeypatch.setattr(pods, "ANSWER_S_MAX", 60)
+    monkeypatch.setattr(pods, "Api", lambda _name: Api())
+    monkeypatch.setattr(pods.Pod, "_address_of", lambda *_: f"127.0.0.1:{port}")
+
+    with pytest.raises(NotDone, match=r"TLS handshake fails with db-1 \(no authority"):
+        await trio.to_thread.run_sync(begin.anew, "", "", None, True)
+    pod, events = pods.Pod(), []
+    pod.log = SimpleNamespace(error=lambda event, **_: events.append(event))
+    await start._explain_no_leader(pod, False)
+    assert events == ["handshake_failed"]

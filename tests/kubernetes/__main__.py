@@ -1,7 +1,8 @@
 """``make test-kubernetes [ARGS="STEP..."]``: the chart in a real Kubernetes. This program runs in the lab's network.
 
 The release "db" goes through daily life, while one client writes through its Service. The release "lost" loses most of
-its volumes, again and again. It has an encrypted archive in S3, and a certificate from outside.
+its volumes, again and again. It has an encrypted archive in S3, and a certificate from outside. The release "old" has
+the steps of `maintenance.py`, and "n" is a subchart.
 """
 
 from __future__ import annotations
@@ -13,13 +14,17 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from pathlib import Path
 
 import pyrage
 import pytest
 import redis
 import trustme
 
-from tests.kubernetes.release import Release, Writer, get, kubectl, put_secret, run, wait
+from tests.kubernetes.maintenance import MAINTENANCE, upgrade_from_release
+from tests.kubernetes.release import Release, Writer, get, kubectl, put_certificate, put_secret, run, wait
+from tests.support.charts import write_parent_chart
 from tests.support.s3 import S3Server
 
 NODE = "10.244.0.1"
@@ -162,6 +167,23 @@ def second_group(db, writer):
 DAILY = (install, lost_volumes, scaling, eviction, rolling_update, all_pods_deleted, second_group, full_memory)
 
 
+# ---- as a subchart
+
+
+def subchart(db, writer):
+    """YAML reads the release's name as false, the user's Secret has that name, and the image does not know the user."""
+    put_secret(db.name, {"password": "from the parent"})
+    with tempfile.TemporaryDirectory() as directory:
+        write_parent_chart(Path(directory))
+        values = db.values | {"enabled": True, "existingSecret": db.name, "userId": 1_000_680_000}
+        db.helm("install", chart=directory, raftkv=values)
+    db.wait_whole()
+    assert list(get("secret", db.name)["data"]) == ["password"]
+    assert "leader" in db.exec(2, "status", "localhost:6379").stdout
+    db.delete_pods(1)
+    db.wait_whole()
+
+
 # ---- most volumes lost
 
 
@@ -176,9 +198,7 @@ class Lost(Release):
         self.helm("install")
 
     def put_certificate(self):
-        leaf = self._authority.issue_cert("*.lost-members.default.svc")
-        pems = {"ca.crt": self._authority.cert_pem, "tls.crt": leaf.cert_chain_pems[0], "tls.key": leaf.private_key_pem}
-        put_secret("certificate", {name: pem.bytes().decode() for name, pem in pems.items()})
+        put_certificate("certificate", self._authority, self.name)
 
     def command(self, *argv):
         def answered():
@@ -266,10 +286,10 @@ def timed(step, *arguments, report=lambda: "passed"):
     print(f"{step.__name__} ({time.monotonic() - began:.0f} s): {report()}", flush=True)
 
 
-def live(steps):
-    db = Release("db", {"resources": MEMORY})
+def live(name, first_step, steps):
+    db = Release(name, {"resources": MEMORY})
     writer = Writer(db)
-    for step in dict.fromkeys([install, *steps]):
+    for step in dict.fromkeys([first_step, *steps]):
         timed(step, db, writer, report=writer.report)
     writer.stop()
     timed(uninstall, db)
@@ -288,12 +308,18 @@ def lose(steps):
 
 
 def main(names):
-    known = [step.__name__ for step in DAILY + DISASTERS]
+    stories = {
+        DAILY: partial(live, "db", install),
+        MAINTENANCE: partial(live, "old", upgrade_from_release),
+        (subchart,): partial(live, "n", subchart),
+        DISASTERS: lose,
+    }
+    known = [step.__name__ for steps in stories for step in steps]
     if set(names) - set(known):
         sys.exit(f"the steps are: {' '.join(known)}")
     kubectl("label", "--overwrite", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
     try:
-        for go_through, steps in ((live, DAILY), (lose, DISASTERS)):
+        for steps, go_through in stories.items():
             if chosen := [step for step in steps if step.__name__ in (names or known)]:
                 go_through(chosen)
     except Exception:

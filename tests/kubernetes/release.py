@@ -11,16 +11,16 @@ import threading
 import time
 from collections import Counter
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from tests.support.charts import CHART
 from tests.support.waiting import wait_until
 
-CHART = Path(__file__).parents[2] / "deploy" / "helm"
 PATIENCE_S = 400
+PROBE_INTERVAL_S = 0.5
 
 
 def run(*argv, stdin="", check=True):
@@ -38,12 +38,20 @@ def get(*what):
 
 
 def wait(what, probe):
-    return wait_until(what, probe, PATIENCE_S)
+    """Most probes start kubectl, so frequent ones would take the CPU from the pods."""
+    return wait_until(what, lambda: probe() or time.sleep(PROBE_INTERVAL_S), PATIENCE_S)
 
 
 def put_secret(name, entries):
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": entries}
     kubectl("apply", "--filename", "-", stdin=json.dumps(secret))
+
+
+def put_certificate(secret, authority, release):
+    """Write a Secret as cert-manager does."""
+    leaf = authority.issue_cert(f"*.{release}-members.default.svc", release, "localhost")
+    pems = {"ca.crt": authority.cert_pem, "tls.crt": leaf.cert_chain_pems[0], "tls.key": leaf.private_key_pem}
+    put_secret(secret, {name: pem.bytes().decode() for name, pem in pems.items()})
 
 
 class Release:
@@ -58,10 +66,10 @@ class Release:
     def group(self, number):
         return Release(self.name, self.values, number)
 
-    def helm(self, verb, *flags, **values):
+    def helm(self, verb, *flags, chart=CHART, **values):
         values = self.values | values
         flags = ("--wait", "--timeout", f"{PATIENCE_S}s", "--values", "-", *flags)
-        done = run("helm", verb, self.name, CHART, *flags, stdin=json.dumps(values))
+        done = run("helm", verb, self.name, chart, *flags, stdin=json.dumps(values))
         self.values = values
         return done.stdout
 

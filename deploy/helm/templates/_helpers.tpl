@@ -1,3 +1,28 @@
+{{/* After `helm upgrade --reuse-values`, values that the previous chart lacked are nil, whatever values.yaml says. */}}
+
+{{- define "raftkv.release" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
+{{/* The Secret that the pods fill. It has another name if the user's own Secret has the release's. */}}
+{{- define "raftkv.generatedSecret" -}}
+{{- $name := include "raftkv.release" . }}
+{{- $live := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- $isOurs := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $live) "raftkv" }}
+{{- $isTaken := and (has $name (list .Values.existingSecret .Values.tls.existingSecret .Values.backup.existingSecret)) (not $isOurs) }}
+{{- $other := printf "%s-generated" $name }}
+{{- $wasTaken := eq (lookup "v1" "Secret" .Release.Namespace $other | dig "metadata" "labels" "app.kubernetes.io/instance" "") $name }}
+{{- if or $isTaken $wasTaken }}{{ $other }}{{ else }}{{ $name }}{{ end }}
+{{- end }}
+
+{{- define "raftkv.passwordSecret" -}}
+{{ .Values.existingSecret | default (include "raftkv.generatedSecret" .) }}
+{{- end }}
+
+{{- define "raftkv.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (include "raftkv.generatedSecret" .) }}
+{{- end }}
+
 {{/* The numbers of the groups, with spaces between them. In the templates below, .group is one of them; without it, 1. */}}
 {{- define "raftkv.groups" -}}
 {{- $removed := toStrings (.Values.removedGroups | default list) }}
@@ -16,13 +41,13 @@
 {{- end }}
 
 {{- define "raftkv.name" -}}
-{{ .Release.Name }}{{ include "raftkv.suffix" . }}
+{{ include "raftkv.release" . }}{{ include "raftkv.suffix" . }}
 {{- end }}
 
 {{/* The pods of one group. A further label would not do: group 1's selector cannot change, and would match all pods. */}}
 {{- define "raftkv.selector" -}}
 app.kubernetes.io/name: raftkv{{ include "raftkv.suffix" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "raftkv.release" . | quote }}
 {{- end }}
 
 {{/* The pods of all groups, for a Service, which can only compare labels. */}}
@@ -30,7 +55,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if eq (include "raftkv.groups" .) "1" -}}
 {{ include "raftkv.selector" . }}
 {{- else -}}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "raftkv.release" . | quote }}
 {{- end }}
 {{- end }}
 
@@ -56,21 +81,21 @@ matchExpressions:
 {{- end }}
 {{- end }}
 
-{{/* All objects have the name of the release, or of their group. Only the headless Service has another one. */}}
+{{/* For an object with the name of the release, or of its group. */}}
 {{- define "raftkv.metadata" -}}
-name: {{ include "raftkv.name" . }}
-namespace: {{ .Release.Namespace }}
+name: {{ include "raftkv.name" . | quote }}
+namespace: {{ .Release.Namespace | quote }}
 labels:
   {{- include "raftkv.labels" . | nindent 2 }}
 {{- end }}
 
 {{- define "raftkv.domain" -}}
-{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc
+{{ include "raftkv.release" . }}-members.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{/* The label "job" of the metrics. */}}
 {{- define "raftkv.job" -}}
-{{ .Release.Namespace }}/{{ .Release.Name }}
+{{ .Release.Namespace }}/{{ include "raftkv.release" . }}
 {{- end }}
 
 {{/* A value as text. Helm reads numbers as floats, and would write large ones with an exponent. */}}
@@ -78,11 +103,11 @@ labels:
 {{ kindIs "float64" . | ternary (int64 .) . }}
 {{- end }}
 
-{{/* Half of a quantity such as 1.5Gi, in bytes. */}}
-{{- define "raftkv.half" -}}
+{{/* A quantity such as 1.5Gi, in bytes. */}}
+{{- define "raftkv.bytes" -}}
 {{- $text := include "raftkv.text" . }}
-{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
-{{- mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[A-Za-z]*$" $text)) 0.5 | int64 }}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[A-Za-z]*$" $text)) | int64 }}
 {{- end }}
 
 {{/* The settings of the members, as YAML. */}}
@@ -90,7 +115,7 @@ labels:
 {{- $domain := include "raftkv.domain" . }}
 {{- /* A majority of nine pods has one of the first five. The list does not follow replicas, so scaling restarts no pod. */}}
 {{- $join := list }}
-{{- range $name := uniq (list .Release.Name (include "raftkv.name" .)) }}
+{{- range $name := uniq (list (include "raftkv.release" .) (include "raftkv.name" .)) }}
 {{- range untilStep 1 6 1 }}
 {{- $join = append $join (printf "%s-%d.%s:8001" $name . $domain) }}
 {{- end }}
@@ -101,20 +126,23 @@ cluster.join: {{ join "," $join }}
 {{- if ne .group "1" }}
 cluster.group: {{ .group }}
 {{- end }}
-client.host: 0.0.0.0
+client.host: "*"
 client.port: 6379
 client.advertise: $(POD).{{ $domain }}:6379
-peer.host: 0.0.0.0
+peer.host: "*"
 peer.port: 8001
 peer.advertise: $(POD).{{ $domain }}:8001
-http.host: 0.0.0.0
+http.host: "*"
 http.port: 9001
+{{- with .Values.extensions }}
+redis.extensions: {{ join "," . | quote }}
+{{- end }}
 tls.members: required
 tls.member_names: "*.{{ $domain }},*.{{ $domain }}.*"
 tls.clients: {{ .Values.tls.clients }}
 tls.cert_file: /tls/tls.crt
 tls.key_file: /tls/tls.key
-tls.ca_cert_file: /tls/ca.crt
+tls.ca_cert_file: {{ if .Values.tls.caBundle }}/ca-bundle{{ else }}/tls{{ end }}/ca.crt
 {{- end }}
 
 {{/* Settings that the value "settings" may change. */}}
@@ -125,15 +153,40 @@ raft.stall_ms_max: 30000
 backup.directory: {{ .Values.backup.url | quote }}
 backup.encrypt_to: {{ .Values.backup.encryptTo | quote }}
 {{- with dig "limits" "memory" "" .Values.resources }}
-redis.memory_bytes_max: {{ include "raftkv.half" . | quote }}
+redis.memory_bytes_max: {{ div (include "raftkv.bytes" .) 2 | quote }}
 {{- end }}
+{{- end }}
+
+{{/* What the members' pods share with the pod of the rollback hook. */}}
+{{- define "raftkv.pod" -}}
+serviceAccountName: {{ include "raftkv.release" . | quote }}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  {{- $user := include "raftkv.text" (.Values.userId | default 999) }}
+  {{- if ne $user "auto" }}
+  runAsUser: {{ $user }}
+  runAsGroup: {{ $user }}
+  fsGroup: {{ $user }}
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
 {{- end }}
 
 {{- define "raftkv.container" -}}
 image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-resources:
-  {{- toYaml .Values.resources | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -18,7 +18,7 @@ spec:
 {{- $own := printf "{job=%q}" $job }}
 {{- $alerts := .Files.Get "alerts.yml" | fromYaml }}
 {{- range (first $alerts.groups).rules }}
-{{- $_ := set . "expr" (regexReplaceAll `\braftkv_\w+` (.expr | replace `{job="raftkv"}` $own) (printf "${0}%s" $own)) }}
+{{- $_ := set . "expr" (regexReplaceAll `\braftkv_\w+` (.expr | replace `{job="raftkv"}` $own) (printf "${0}%s" $own) | replace "}{" ",") }}
 {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1

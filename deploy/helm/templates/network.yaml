@@ -3,6 +3,7 @@ kind: Service
 metadata:
   {{- include "raftkv.metadata" . | nindent 2 }}
 spec:
+  ipFamilyPolicy: PreferDualStack
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: http, port: 9001, targetPort: http}
@@ -13,8 +14,8 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-members
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "raftkv.release" . }}-members
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "raftkv.labels" . | nindent 4 }}
 spec:

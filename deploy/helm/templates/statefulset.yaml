@@ -1,20 +1,15 @@
-{{- $groups := splitList " " (include "raftkv.groups" .) }}
-{{- /* Group 1's leader notes the cluster's groups in its ConfigMap. `helm template` cannot read it. */}}
-{{- range lookup "v1" "ConfigMap" .Release.Namespace .Release.Name | dig "data" "groups" "1" | splitList " " }}
-{{- if not (has . $groups) }}
-{{- fail (printf "groups: the cluster has group %s, and its keys would be out of reach. First move them away, and run: kubectl exec %s-1 -- raftkv group remove %s --at localhost:6379" . $.Release.Name .) }}
-{{- end }}
-{{- end }}
-{{- range $groups }}
+{{- include "raftkv.checkGroups" . }}
+{{- $name := include "raftkv.release" . }}
+{{- $generated := include "raftkv.generatedSecret" . }}
+{{- $passwordSecret := include "raftkv.passwordSecret" . }}
+{{- $tlsSecret := include "raftkv.tlsSecret" . }}
+{{- range splitList " " (include "raftkv.groups" .) }}
 {{- with set (omit $) "group" . }}
-{{- $name := .Release.Name }}
+{{- include "raftkv.checkSettings" . }}
+{{- include "raftkv.checkTrust" . }}
+{{- include "raftkv.checkStorage" . }}
 {{- $domain := include "raftkv.domain" . }}
 {{- $settings := include "raftkv.settings" . | fromYaml }}
-{{- range $key, $value := .Values.settings }}
-{{- if or (hasKey $settings $key) (has $key (list "client.requirepass" "cluster.group" "cluster.members" "cluster.rebuild")) }}
-{{- fail (printf "settings: the chart sets %s itself. See values.yaml for the value that changes it, if any" $key) }}
-{{- end }}
-{{- end }}
 {{- $settings = mergeOverwrite (include "raftkv.defaults" . | fromYaml) .Values.settings $settings }}
 {{- $stall := div (get $settings "raft.stall_ms_max" | int64) 1000 | add1 }}
 ---
@@ -37,26 +32,17 @@ spec:
         {{- include "raftkv.labels" . | nindent 8 }}
       annotations:
         kubectl.kubernetes.io/default-container: raftkv
+        {{- with .Values.tls.caBundle }}
+        # As an annotation, a new bundle restarts the pods. So it is in force when `helm upgrade --wait` returns.
+        raftkv/ca-bundle: {{ quote . }}
+        {{- end }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
-      serviceAccountName: {{ $name }}
-      enableServiceLinks: false
+      {{- include "raftkv.pod" . | nindent 6 }}
       # So long a pod waits while the others need it.
       terminationGracePeriodSeconds: 300
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
-      {{- end }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
       {{- if .Values.onePodPerNode }}
       affinity:
         podAntiAffinity:
@@ -76,6 +62,7 @@ spec:
       initContainers:
         - name: secrets
           {{- include "raftkv.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args:
             - kubernetes
             - secrets
@@ -87,30 +74,37 @@ spec:
             {{- $service := printf "%s.%s" $name .Release.Namespace }}
             - --certificate=*.{{ $domain }},{{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.cluster.local,localhost
             {{- end }}
-          {{- if ne .group "1" }}
           env:
-            - {name: SECRET, value: {{ $name | quote }}}
-          {{- end }}
+            - {name: SECRET, value: {{ quote $generated }}}
+            {{- if ne .group "1" }}
+            - {name: RAFTKV_CLUSTER_GROUP, value: {{ quote .group }}}
+            {{- end }}
           volumeMounts:
+            - {name: data, mountPath: /data}
             - {name: own, mountPath: /own, readOnly: true}
       containers:
         - name: raftkv
           {{- include "raftkv.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
           args: [kubernetes, start]
           {{- with .Values.backup.existingSecret }}
           envFrom:
-            - secretRef: {name: {{ . }}}
+            - secretRef: {name: {{ quote . }}}
           {{- end }}
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SECRET, value: {{ quote $generated }}}
             # A restore keeps copies of the archive's files there.
             - {name: TMPDIR, value: /data}
             - name: RAFTKV_CLIENT_REQUIREPASS
-              valueFrom: {secretKeyRef: {name: {{ .Values.existingSecret | default $name }}, key: password}}
+              valueFrom: {secretKeyRef: {name: {{ quote $passwordSecret }}, key: password}}
             {{- range $key, $value := $settings }}
             - name: RAFTKV_{{ $key | replace "." "_" | upper }}
               value: {{ include "raftkv.text" $value | quote }}
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
             {{- end }}
           ports:
             - {name: redis, containerPort: 6379}
@@ -134,11 +128,25 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- if .Values.tls.caBundle }}
+            - {name: ca-bundle, mountPath: /ca-bundle, readOnly: true}
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: own
-          secret: {secretName: {{ $name }}, defaultMode: 288}  # 0440
+          secret: {secretName: {{ quote $generated }}, defaultMode: 288}  # 0440
         - name: tls
-          secret: {secretName: {{ .Values.tls.existingSecret | default $name }}, defaultMode: 288}
+          secret: {secretName: {{ quote $tlsSecret }}, defaultMode: 288}
+        {{- if .Values.tls.caBundle }}
+        - name: ca-bundle
+          downwardAPI:
+            items: [{path: ca.crt, fieldRef: {fieldPath: "metadata.annotations['raftkv/ca-bundle']"}}]
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -146,7 +154,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests: {storage: {{ include "raftkv.text" .Values.storage.size | quote }}}

@@ -1,5 +1,5 @@
-"""The Secret, the ConfigMap and the scale of the StatefulSet. All three have the same name, except that further
-groups use the Secret of group 1."""
+"""The Secret, the ConfigMap and the scale of the StatefulSet. All three have the same name, unless the variable
+SECRET names the Secret, which all groups share."""
 
 from __future__ import annotations
 
@@ -64,34 +64,33 @@ class Api:
 
     def note_cluster(self, cluster_id: str) -> None:
         """Name the cluster, unless the ConfigMap names one."""
-        self._change("configmaps", lambda data: {} if data.get("cluster") else {"cluster": cluster_id})
+        self.change("configmaps", lambda data: {} if data.get("cluster") else {"cluster": cluster_id})
 
     def note_groups(self, groups: list[int]) -> None:
         text = " ".join(map(str, groups))
-        self._change("configmaps", lambda data: {} if _groups_in(data) == groups else {"groups": text})
+        self.change("configmaps", lambda data: {} if _groups_in(data) == groups else {"groups": text})
 
     def note_new_beginning(self, cluster_id: str, given_up: list[str]) -> None:
         def changed(data: Data) -> Data:
             words = {*data.get("given-up", "").split(), data.get("cluster", ""), *given_up} - {"", cluster_id}
             return {"cluster": cluster_id, "given-up": " ".join(sorted(words))}
 
-        self._change("configmaps", changed)
+        self.change("configmaps", changed)
 
-    def change_secret(self, change: Callable[[Data], Data]) -> None:
-        self._change("secrets", change)
-
-    def _change(self, kind: str, change: Callable[[Data], Data]) -> None:
-        """Write the entries that `change` returns for the present ones, unless these have changed meanwhile."""
+    def change(self, kind: str, change: Callable[[Data], Data]) -> Data:
+        """Write the entries that `change` returns for the present ones, unless these have changed meanwhile. Return
+        all entries."""
         path = f"{kind}/{self._name}"
         for _ in range(TRIES_MAX):
             found = self._ask("api/v1", path)
-            data, version = change(found.get("data", {})), found["metadata"]["resourceVersion"]
+            present: Data = found.get("data", {})
+            data, version = change(present), found["metadata"]["resourceVersion"]
             try:
                 if data:
                     self._ask("api/v1", path, {"metadata": {"resourceVersion": version}, "data": data})
             except _Conflict:
                 continue
-            return
+            return present | data
         raise NotDone(f"{path} changes all the time")
 
     def _ask(self, group: str, path: str, patch: object = None) -> Any:

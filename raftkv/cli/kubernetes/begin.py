@@ -111,7 +111,7 @@ def _replacing(pod: Pod, given_up: list[str]) -> Iterator[None]:
 
 
 def _statuses_without_leader(pod: Pod) -> dict[int, MemberStatus]:
-    """Ordinal -> RAFT.STATUS. Raises YourFault if the cluster works, and NotDone without the API server."""
+    """Ordinal -> RAFT.STATUS. Raises YourFault if the cluster works, and NotDone if that is unknown."""
     ordinals = range(1, pod.api.replicas() + 1)
     statuses = trio.run(pod.statuses, ordinals)
     for ordinal, status in statuses.items():

@@ -17,7 +17,7 @@ from raftkv.cli.kubernetes.api import Api, open_directly
 from raftkv.client.status import MemberStatus, read_status
 from raftkv.datadir import auto_id
 from raftkv.datadir.auto_id import Stored
-from raftkv.errors import RaftkvError, YourFault
+from raftkv.errors import NotDone, ProtocolError, RaftkvError, YourFault
 from raftkv.net.dialling import time_limit
 from raftkv.runtime.joining import ANSWER_S_MAX
 from raftkv.runtime.logs import open_log
@@ -27,6 +27,10 @@ from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
 _ADDRESS: Final = re.compile(r"(?P<name>[^.]+)-(?P<ordinal>\d+)(?P<rest>\..+)")
+
+
+class HandshakeFailed(NotDone):
+    """A pod runs, but cannot be asked. It may have data, and may be the leader."""
 
 
 class Pod:
@@ -40,6 +44,8 @@ class Pod:
         self.set_name, self.ordinal, self._rest = parts["name"], int(parts["ordinal"]), parts["rest"]
         self.is_in_first_group = settings.cluster.group == FIRST_GROUP
         self.api = Api(self.set_name)
+        first_set = self.set_name.removesuffix(f"-group{settings.cluster.group}")
+        self.secret_api = Api(os.environ.get("SECRET", first_set))
         self.log = open_log(settings.log, AUTO_ID)
 
     def stored(self) -> Stored | None:
@@ -55,17 +61,27 @@ class Pod:
         return parts is not None and is_ours and 0 < replicas < int(parts["ordinal"])
 
     async def statuses(self, ordinals: Iterable[int]) -> dict[int, MemberStatus]:
-        """Ordinal -> RAFT.STATUS, of those pods that answer."""
+        """Ordinal -> RAFT.STATUS, of those pods that answer. Raises HandshakeFailed."""
         found: dict[int, MemberStatus] = {}
+        failures: list[str] = []
 
         async def ask(ordinal: int) -> None:
-            with suppress(RaftkvError, trio.TooSlowError), time_limit(ANSWER_S_MAX, "no answer"):
-                async with connect_to_peer(self.settings, self._address_of(ordinal), self.log) as member:
-                    found[ordinal] = read_status(await member.call("RAFT.STATUS"))
+            try:
+                with time_limit(ANSWER_S_MAX, "no answer"):
+                    async with connect_to_peer(self.settings, self._address_of(ordinal), self.log) as member:
+                        found[ordinal] = read_status(await member.call("RAFT.STATUS"))
+            except (RaftkvError, trio.TooSlowError) as error:
+                if isinstance(error.__cause__, ProtocolError):
+                    failures.append(f"{self.name_of(ordinal)} ({error.__cause__})")
 
         async with trio.open_nursery() as nursery:
             for ordinal in ordinals:
                 nursery.start_soon(ask, ordinal)
+        if failures:
+            raise HandshakeFailed(
+                f"the TLS handshake fails with {', '.join(sorted(failures))}. This is not a loss of data. Check the"
+                " certificates. If the CA has changed, undo that, and see docs/operations/kubernetes.md#change-the-ca"
+            )
         return found
 
     def _address_of(self, ordinal: int) -> str:

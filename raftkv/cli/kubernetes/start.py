@@ -7,6 +7,7 @@ further group only join: group 1's list of groups decides which of them begins t
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,11 +18,13 @@ import trio
 
 from raftkv import config
 from raftkv.cli.kubernetes.begin import begin_empty, ways_on
-from raftkv.cli.kubernetes.pod import Pod
+from raftkv.cli.kubernetes.copies import sync_record, sync_secret
+from raftkv.cli.kubernetes.pod import HandshakeFailed, Pod
 from raftkv.client.status import ListedPeer, read_status
 from raftkv.datadir.data_directory import set_aside_once
 from raftkv.datadir.hold import held, is_held
 from raftkv.errors import NotDone, RaftkvError, ServerStopped
+from raftkv.net.listeners import listen
 from raftkv.server import app
 from raftkv.server.handle import EmbeddedServer
 from raftkv.settings import FIRST_GROUP
@@ -34,6 +37,9 @@ RETRY_S: Final = 1.0
 LOOK_S: Final = 3.0
 LOOKS_TO_WARN: Final = 5
 LOOKS_BETWEEN_WARNINGS: Final = 20
+LOOKS_BETWEEN_SYNCS: Final = 5
+FIRST_ORDINALS: Final = range(1, 6)
+"""Every majority of up to nine pods includes one of these."""
 
 T = TypeVar("T")
 
@@ -49,7 +55,7 @@ def start() -> int:
 async def _prepare(pod: Pod) -> bool:
     """Do what must come before the member starts. Returns whether it was removed, and is to come back."""
     http, said = pod.settings.http, ""
-    listeners = await trio.open_tcp_listeners(http.port, host=http.host)
+    listeners = await listen(http.host, http.port, "http.port")
     with health_checks(listeners, "this pod waits before its member starts: see its log", pod.log):
         while True:
             try:
@@ -106,29 +112,23 @@ def _set_aside_if_given_up(pod: Pod) -> None:
 
 
 async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
-    """Do what needs the API server while the member runs. With a leader and all members, it is not asked."""
+    """Do what needs the API server while the member runs."""
     pod.log, looks_without_leader, said = log, 0, ""
-    noted: tuple[str, list[int]] | None = None
-    while True:
+    for look in itertools.count():
         await trio.sleep(LOOK_S)
         try:
             status = read_status(server.inspect())
             looks_without_leader = 0 if status.leader else looks_without_leader + 1
             if looks_without_leader % LOOKS_BETWEEN_WARNINGS == LOOKS_TO_WARN:
-                reason = (
-                    "no pod leads. If pods are only down or starting, wait. If most volumes are lost, choose a way on"
-                )
-                log.error("cluster_down", reason=reason, to_do=ways_on(pod, status.is_sharded))
+                await _explain_no_leader(pod, status.is_sharded)
             if looks_without_leader:
                 await _in_thread(partial(_set_aside_if_given_up, pod))
-            if not status.is_leader:
-                noted = None  # another leader may note something else
-            else:
+            if status.is_leader:
+                await _in_thread(partial(_note, pod, status.cluster_id, list(status.groups) or [FIRST_GROUP]))
                 await _remove_lost_pods(pod, status.peers)
-                cluster = status.cluster_id, list(status.groups) or [FIRST_GROUP]
-                if cluster != noted:
-                    await _in_thread(partial(_note, pod, *cluster))
-                    noted = cluster
+            if status.is_leader or look % LOOKS_BETWEEN_SYNCS == 0:
+                await _in_thread(partial(sync_record, pod.api, pod.data_dir))
+                await _in_thread(partial(sync_secret, pod.secret_api, pod.data_dir))
         except ServerStopped:
             pass
         except Exception as error:
@@ -137,10 +137,22 @@ async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
             said = str(error)
 
 
+async def _explain_no_leader(pod: Pod, is_sharded: bool) -> None:
+    try:
+        await pod.statuses(FIRST_ORDINALS)
+    except HandshakeFailed as error:
+        pod.log.error("handshake_failed", reason=str(error))  # noqa: TRY400 (no traceback)
+    else:
+        reason = "no pod leads. If pods are only down or starting, wait. If most volumes are lost, choose a way on"
+        pod.log.error("cluster_down", reason=reason, to_do=ways_on(pod, is_sharded))
+
+
 def _note(pod: Pod, cluster_id: str, groups: list[int]) -> None:
-    pod.api.note_cluster(cluster_id)  # the release may have been made anew
-    if pod.is_in_first_group:
+    record = pod.api.record()
+    if pod.is_in_first_group and record.groups != groups:
         pod.api.note_groups(groups)
+    if not record.cluster_id:  # the release may have been made anew
+        pod.api.note_cluster(cluster_id)
 
 
 async def _remove_lost_pods(pod: Pod, peers: tuple[ListedPeer, ...]) -> None:

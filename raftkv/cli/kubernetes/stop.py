@@ -13,7 +13,7 @@ from typing import Final
 import trio
 
 from raftkv.cli.kubernetes.api import Gone
-from raftkv.cli.kubernetes.pod import Pod
+from raftkv.cli.kubernetes.pod import HandshakeFailed, Pod
 from raftkv.client.status import MemberStatus
 from raftkv.errors import NotDone, RaftkvError
 
@@ -36,7 +36,9 @@ async def _wait(pod: Pod) -> None:
             return
         except NotDone:
             pass
-        status = (await pod.statuses([pod.ordinal])).get(pod.ordinal)
+        status = None
+        with suppress(HandshakeFailed):
+            status = (await pod.statuses([pod.ordinal])).get(pod.ordinal)
         if replicas == 0 or (status is not None and not status.cluster_id):
             return
         if status is not None and status.leader:

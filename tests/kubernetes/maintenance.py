@@ -1,0 +1,129 @@
+"""Steps for a release installed with the chart of 0.4.0: upgrades, a change of CA, a rollback and larger volumes."""
+
+from __future__ import annotations
+
+import base64
+import json
+import tempfile
+
+import pytest
+import trustme
+
+from tests.kubernetes.release import get, kubectl, put_certificate, run, wait
+from tests.support.charts import CHART
+
+RELEASED = "46b5b564"
+"""The Makefile builds an image of this commit."""
+
+FORCE = ("--force-replace", "--server-side=false")
+
+
+def upgrade_from_release(db, writer):
+    image, root = db.values["image"], CHART.parents[1]
+    with tempfile.NamedTemporaryFile(suffix=".tgz") as chart:
+        archive = ("archive", "--prefix=raftkv/", "--output", chart.name, f"{RELEASED}:deploy/helm")
+        run("git", "-C", root, "-c", f"safe.directory={root}", *archive)
+        db.helm("install", chart=chart.name, image=image | {"tag": RELEASED})
+    db.wait_whole()
+    writer.go_on()
+    before = _state(db)
+    db.helm("upgrade", "--reuse-values", image=image)
+    db.wait_whole()
+    assert _state(db) == before
+
+
+def _state(db):
+    return [get(kind, db.name).get("data") for kind in ("secret", "configmap")]
+
+
+def forced_upgrade(db, writer):
+    """First running pods restore the Secret and the ConfigMap, then starting pods."""
+    before = _state(db)
+    db.helm("upgrade", *FORCE)
+    db.delete_pods(1)
+    db.wait_whole()
+    wait("both are restored", lambda: _state(db) == before)
+    print(f"  while the pods run: {writer.report()}", flush=True)
+
+    db.helm("upgrade", replicas=0)
+    wait("the pods have ended", lambda: not db.pods())
+    db.helm("upgrade", *FORCE)
+    assert _state(db) == [None, None]
+    db.helm("upgrade", replicas=3)
+    db.wait_whole()
+    wait("both are restored", lambda: _state(db) == before)
+    for ordinal in (1, 2, 3):
+        wait("it accepts the password", lambda ordinal=ordinal: db.status(ordinal))
+
+
+def changed_ca(db, writer):
+    put_certificate("issued", trustme.CA(), db.name)
+    with pytest.raises(AssertionError, match="would not trust each other"):
+        db.helm("upgrade", tls={"existingSecret": "issued"})
+
+    _mount_certificate(db, "issued")
+    wait("pod 3 names the problem", lambda: "the TLS handshake fails" in db.log(3))
+    assert "kubernetes begin" not in db.log(3)
+    assert "the TLS handshake fails" in db.exec(3, "kubernetes", "begin", "--this-member", "--yes", check=False).stderr
+    _mount_certificate(db, db.name)
+    db.wait_whole()
+
+    both = "".join(base64.b64decode(get("secret", name)["data"]["ca.crt"]).decode() for name in (db.name, "issued"))
+    for tls in ({"caBundle": both}, {"caBundle": both, "existingSecret": "issued"}, {"existingSecret": "issued"}):
+        db.helm("upgrade", tls=tls)
+        db.wait_whole()
+
+
+def _mount_certificate(db, secret):
+    """Change the Secret without the chart's check, as a tool that uses `helm template` does."""
+    patch = {"spec": {"template": {"spec": {"volumes": [{"name": "tls", "secret": {"secretName": secret}}]}}}}
+    kubectl("patch", "statefulset", db.name, "--field-manager=helm", "--patch", json.dumps(patch))
+
+
+def changed_user(db, writer):
+    db.helm("upgrade", userId=1_000_680_000)
+    db.wait_whole()
+    assert kubectl("exec", f"{db.name}-1", "--", "id", "-u").stdout == "1000680000\n"
+
+
+def rollback(db, writer):
+    one_group = _revision(db)
+    db.helm("upgrade", groups=2)
+    two_groups, second = _revision(db), db.group(2)
+    second.wait_whole()
+    db.exec(1, "move", "--db", 0, "--to", 2, "--at", "localhost:6379")
+    wait("the group is noted", lambda: get("configmap", db.name)["data"].get("groups") == "1 2")
+    before = _uids(second)
+    with pytest.raises(AssertionError, match="the cluster has group 2"):
+        run("helm", "rollback", db.name, one_group, "--wait")
+    run("helm", "rollback", db.name, two_groups, "--wait")
+    assert _uids(second) == before
+
+
+def _revision(db):
+    return json.loads(run("helm", "status", db.name, "--output", "json").stdout)["version"]
+
+
+def _uids(db):
+    return [pod["metadata"]["uid"] for pod in db.pods().values()]
+
+
+def larger_volumes(db, writer):
+    """Runs the commands in the error. The lab's volumes are folders, so only the claims change."""
+    before = _uids(db)
+    with pytest.raises(AssertionError, match="cannot shrink"):
+        db.helm("upgrade", storage={"size": "4Gi"})
+    with pytest.raises(AssertionError, match="cannot expand volumes from 8Gi") as refusal:
+        db.helm("upgrade", storage={"size": "20.5Gi"})
+    for line in str(refusal.value).splitlines():
+        if line.startswith("  kubectl"):
+            run("sh", "-c", line)
+    db.helm("upgrade", storage={"size": "20.5Gi"})
+    db.helm("upgrade")  # the API server has changed the unit
+    claims = get("pvc", f"--selector=app.kubernetes.io/instance={db.name}")["items"]
+    assert {claim["spec"]["resources"]["requests"]["storage"] for claim in claims} == {"20992Mi"}
+    db.wait_whole()
+    assert _uids(db) == before
+
+
+MAINTENANCE = (upgrade_from_release, forced_upgrade, changed_ca, changed_user, rollback, larger_volumes)
