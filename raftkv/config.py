@@ -364,7 +364,7 @@ def _broken_addresses(settings: Settings) -> Iterator[tuple[tuple[str, ...], str
         reason = _address_fault(address) if address else None
         if reason is not None:
             yield (name,), reason
-    everywhere = {"0.0.0.0", "::"}
+    everywhere = {"0.0.0.0", "::", "*"}
     overlap = client.host == peer.host or client.host in everywhere or peer.host in everywhere
     if client.port == peer.port != 0 and overlap:
         yield ("peer.port", "client.port"), "client.port and peer.port must differ"

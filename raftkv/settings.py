@@ -118,7 +118,8 @@ class ClientSettings:
 
     host: str = _setting(
         "127.0.0.1",
-        "Address to listen on. 0.0.0.0 means all network interfaces: set it to serve clients on other machines.",
+        "Address to listen on. 0.0.0.0 means all network interfaces: set it to serve clients on other machines."
+        " * also includes IPv6.",
         pattern=".",
     )
     port: int = _setting(7001, "Port to listen on. 0: the system chooses one.", ge=0, le=65535, alias="port")
