@@ -16,13 +16,14 @@ import msgspec
 
 from raftkv.archive.replay import ArchivedEntry, Replay
 from raftkv.archive.search import Sent, moves_keys, writes_in
-from raftkv.archive.transactions import changes_in
+from raftkv.archive.transactions import branch_of, changes_in
 from raftkv.group.moments import US_PER_MS
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.entries import Commit, Decide
+from raftkv.sharding.transactions.entries import Commit, DecideRound
+from raftkv.sharding.transactions.unbatched.entries import Decide
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
@@ -81,12 +82,12 @@ def _apply(replay: Replay, archived: ArchivedEntry) -> tuple[Context, Iterator[S
     """Apply an entry. Also return its writes, with those of the branches that it has executed."""
     table, waiting, decided = shard_state(replay.state.system_machine).transactions, {}, {}
     for position, change in changes_in(archived):
-        if isinstance(change, Commit) and change.id in table.prepared:
-            waiting[change.id] = position, table.prepared[change.id].prepare.branch
+        if isinstance(change, Commit | DecideRound) and change.id in table.prepared:
+            waiting[change.id] = position, branch_of(table.prepared[change.id].prepare, change.left_out)
         elif isinstance(change, Decide):
             decided[change.id] = position, change.branch
     context = replay.apply(archived)
-    executed = [each for id_, each in waiting.items() if id_ not in table.prepared]
+    executed = [each for id_, each in waiting.items() if id_ not in table.prepared or id_ in table.executed]
     executed += [each for id_, each in decided.items() if id_ in table.committed]
     return context, writes_in(archived, replay.machine, dict(executed))
 

@@ -13,7 +13,7 @@ Each group has a running time of its own. So the times in keys are shifted, and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -29,6 +29,7 @@ from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.group.system.state import SystemState
 from raftkv.redis.engine.values import later
+from raftkv.redis.engine.versions import ROUNDS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.snapshot import Record, ShortStrings, SnapshotEnd, SnapshotHead, ValuePieces, WatchedKeys, records_in
@@ -37,7 +38,7 @@ from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import groups_in, shard_state, transactions_in
 from raftkv.sharding.table import GroupMembers, GroupTable
-from raftkv.sharding.transactions.entries import TransactionTable
+from raftkv.sharding.transactions.entries import Decisions, TransactionTable
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
@@ -68,7 +69,7 @@ class GroupSnapshot(NamedTuple):
     def deciders(self, listed: Mapping[int, GroupMembers]) -> dict[int, str]:
         """The groups whose notes say what becomes of the prepared writes, each with its `cluster_id` if it is listed. A
         group that was removed has no notes."""
-        numbers = {each.prepare.decider for each in self.transactions.prepared.values() if each.prepare.branch.writes}
+        numbers = {each.prepare.decider for each in self.transactions.prepared.values() if each.prepare.writes}
         return {
             number: listed[number].cluster_id if number in listed else ""
             for number in sorted(numbers)
@@ -108,7 +109,8 @@ def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
 def in_transactions(table: GroupTable) -> set[int]:
     """The groups that may take part in transactions across groups. A move may have made a database spread by now."""
     moving = () if table.move is None else (table.move.source, table.move.target)
-    return {*moving, *(group for owner in table.owners.values() if owner.is_spread for group in owner.groups)}
+    groups = {*moving, *(group for owner in table.owners.values() if owner.is_spread for group in owner.groups)}
+    return groups | {FIRST_GROUP} if groups and table.cluster_version >= ROUNDS_SINCE else groups
 
 
 def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
@@ -123,10 +125,12 @@ def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
     found, owners, listed = _all_groups(first, fetch)
     deciders = {number: id_ for each in found.values() for number, id_ in each.deciders(listed).items()}
     tables = ((found.get(number) or fetch(number, id_)).transactions for number, id_ in deciders.items())
-    return _merged(first, found, owners, {id_ for table in tables for id_ in table.committed})
+    return _merged(
+        first, found, owners, {id_: left_out for table in tables for id_, left_out in table.decisions.items()}
+    )
 
 
-def merge_alone(snapshot: GroupSnapshot, committed: Container[int]) -> tuple[SnapshotMeta, Slices]:
+def merge_alone(snapshot: GroupSnapshot, committed: Decisions) -> tuple[SnapshotMeta, Slices]:
     """The same without the keys of other groups. `committed`: the notes of its `deciders`."""
     assert snapshot.table is not None
     return _merged(snapshot, {snapshot.table.number: snapshot}, snapshot.table.owners, committed)
@@ -136,7 +140,7 @@ def _merged(
     first: GroupSnapshot,
     found: Mapping[int, GroupSnapshot],
     owners: Mapping[int, DatabaseOwner],
-    committed: Container[int],
+    committed: Decisions,
 ) -> tuple[SnapshotMeta, Slices]:
     table = first.table
     assert table is not None

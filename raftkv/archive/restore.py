@@ -246,11 +246,11 @@ def _check_reaches(archive: Archive, date_ms: int) -> None:
 
 def alone(snapshot: GroupSnapshot, reporter: Reporter, fetch: Fetch | None = None) -> tuple[SnapshotMeta, Slices]:
     """Return one group as a cluster of its own. `fetch` is asked for the deciders of its open transactions."""
-    committed: set[int] = set()
+    committed: dict[int, list[int]] = {}
     for number, cluster_id in snapshot.deciders(snapshot.table.groups if snapshot.table else {}).items():
         with suppress(YourFault, StorageCorrupt):
             if fetch is not None:
-                committed.update(fetch(number, cluster_id).transactions.committed)
+                committed.update(fetch(number, cluster_id).transactions.decisions)
                 continue
         reporter.warn(
             f"Some transactions across groups were open, and only group {number} knows whether they took effect. Its"

@@ -19,7 +19,7 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
-from raftkv.sharding.transactions.entries import Branch
+from raftkv.sharding.transactions.unbatched.entries import Branch
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 

@@ -6,8 +6,9 @@ A branch is committed if its decider has the note at the same moment, and aborte
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
+from itertools import count
 
 from raftkv.group.snapshots.slices import MACHINE, Slices, all_slices, restore
 from raftkv.group.system.machine import SystemMachine
@@ -18,11 +19,11 @@ from raftkv.redis.types.registry import Registry
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions import apply as transaction_changes
-from raftkv.sharding.transactions.entries import Abort, Commit
+from raftkv.sharding.transactions.entries import Abort, Commit, Decisions
 from raftkv.storage.interface import SnapshotMeta
 
 
-def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Container[int], registry: Registry) -> Slices:
+def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Decisions, registry: Registry) -> Slices:
     """Yield the snapshot without prepared branches. Its state is in memory from the first slice to the last."""
     head = records_in(next(data for kind, data in slices() if kind == MACHINE))[0]
     assert isinstance(head, SnapshotHead)
@@ -31,8 +32,10 @@ def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Contain
     restore(meta.index, slices(), system, machine)
     system.extension.on_machine_restored()
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)
-    for index, id_ in enumerate(list(shard_state(system).transactions.prepared), meta.index + 1):
-        change = Commit(id_) if id_ in committed else Abort(id_)
-        transaction_changes.execute(shard_state(system).transactions, machine, context(index=index, seed=id_), change)
+    state, indexes = shard_state(system), count(meta.index + 1)
+    decisions = {**committed, **state.transactions.decisions}
+    while (id_ := next(iter(state.transactions.prepared), None)) is not None:  # a round may take several entries
+        change = Commit(id_, decisions[id_]) if id_ in decisions else Abort(id_)
+        transaction_changes.execute(state, machine, context(index=next(indexes), seed=id_), change)
     yield from all_slices(system.snapshot(), machine.snapshot())
     machine.restore(RedisMachine(head.databases).snapshot())  # this frees the keys before the next group is loaded

@@ -2,12 +2,13 @@
 
 All logs are read backwards, in the order of their moments. So a transaction shows its `Commit` or `Abort` first, then
 its `Decide`, and last the branches of the other groups. If the archives end before it is aborted, it counts.
+A round counts as one transaction.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from heapq import merge
 from typing import Final, NamedTuple
@@ -19,10 +20,12 @@ from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.internal_commands import GROUPS
+from raftkv.machine.internal_commands import GROUPS, commands_in, exec_command
+from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.entries import decode_change
-from raftkv.sharding.transactions.entries import Abort, Branch, Commit, Decide, Prepare, TransactionChange
+from raftkv.sharding.transactions.entries import Abort, Commit, DecideRound, PrepareRound, TransactionChange
+from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 
@@ -31,10 +34,10 @@ ABORT_LATER_MS_MAX: Final = 30_000
 
 
 class PastTransaction(NamedTuple):
-    """decision: its `Decide`, or a `Prepare` if no archive has that. archive, archived, position: where this stands.
-    branches: by group."""
+    """decision: the change that has committed it, or one that has prepared it if no archive has that.
+    archive, archived, position: where this stands. branches: by group."""
 
-    decision: Decide | Prepare
+    decision: DecideRound | PrepareRound | Decide | Prepare
     archive: Archive
     archived: ArchivedEntry
     position: int
@@ -42,8 +45,7 @@ class PastTransaction(NamedTuple):
 
     def is_complete(self, groups: Container[int]) -> bool:
         """Whether it has all its branches in these groups."""
-        others = self.decision.others if isinstance(self.decision, Decide) else ()
-        return all(group in self.branches for group in others if group in groups)
+        return all(group in self.branches for group in _participants(self.decision) if group in groups)
 
     def writes(self, machine: StateMachine) -> list[Sent]:
         """The writes of all groups, as if they stood at the decision."""
@@ -58,6 +60,22 @@ class PastTransaction(NamedTuple):
             keys[sent.argv[0].upper()] += sent.argv[1:]
         joined = [msgspec.structs.replace(writes[0], argv=[name, *args]) for name, args in keys.items()]
         return next((sent for sent in reversed(writes + joined) if matches(sent.argv)), None)
+
+
+def _participants(decision: TransactionChange) -> list[int]:
+    if isinstance(decision, DecideRound):
+        return decision.groups
+    return decision.others if isinstance(decision, Decide) else []
+
+
+def branch_of(change: PrepareRound | Prepare | Decide, left_out: Iterable[int]) -> Branch:
+    """Return all that a group executes of a round or a transaction."""
+    if not isinstance(change, PrepareRound):
+        return change.branch
+    commands = [
+        each for branch in change.work.branches({*left_out}) for argv in branch.commands for each in commands_in(argv)
+    ]
+    return Branch(KeySet(change.database), exec_command(commands, {}, []), [], change.writes, is_pipeline=False)
 
 
 def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:
@@ -87,31 +105,61 @@ def has_changes_after(files: Files, archive: Archive, moment_us: int) -> bool:
     return any(changes_in(archived) for archived, _ in _backwards(files, archive, moment_us + 1, NEVER))
 
 
+class _Search:
+    """Takes the changes of all groups, the newest first. All its tables are by the id of a transaction."""
+
+    def __init__(self) -> None:
+        self.found: dict[int, PastTransaction] = {}
+        self._executed_in = defaultdict[int, set[int]](set)
+        self._aborted_in = defaultdict[int, set[int]](set)
+        self._left_out: dict[int, list[int]] = {}
+
+    def on_end(self, group: int, change: Commit | Abort) -> None:
+        """A group that has voted too late aborts a round that the others commit."""
+        if isinstance(change, Commit):
+            self._note_left_out(change)
+            self._executed_in[change.id].add(group)
+            self._aborted_in.pop(change.id, None)  # a late Abort has no effect
+            return
+        self._aborted_in[change.id].add(group)
+        if change.id in self.found and group in _participants(self.found[change.id].decision):
+            del self.found[change.id]
+
+    def on_step(self, step: PastTransaction, *, is_wanted: bool) -> None:
+        change, group = step.decision, step.archive.group
+        if isinstance(change, DecideRound | Decide):
+            self._executed_in.pop(change.id, None)
+            is_decision = self._aborted_in.pop(change.id, set()).isdisjoint(_participants(change))
+        else:
+            is_decision = group in self._executed_in.get(change.id, ())
+        if is_decision and is_wanted:
+            self.found[change.id] = step
+        if isinstance(change, DecideRound):
+            self._note_left_out(change)
+        elif change.id in self.found:
+            self.found[change.id].branches[group] = branch_of(change, self._left_out.get(change.id, ()))
+
+    def _note_left_out(self, change: Commit | DecideRound) -> None:
+        if change.left_out:
+            self._left_out[change.id] = change.left_out
+
+
 def committed_between(
     files: Files, archives: Mapping[int, Archive], first_us: int, last_us: int
 ) -> Iterator[PastTransaction]:
     """Yield the transactions that have taken effect between two moments, the newest first."""
     logs = (_backwards(files, each, 0, last_us + ABORT_LATER_MS_MAX * US_PER_MS) for each in archives.values())
-    aborted, found = set[int](), dict[int, PastTransaction]()
-    executed_in = defaultdict[int, set[int]](set)
+    search = _Search()
+    found = search.found
     for archived, archive in merge(*logs, key=lambda each: each[0].moment_us, reverse=True):
         if archived.moment_us < first_us and not found:
             return
         for position, change in reversed(changes_in(archived)):
-            if isinstance(change, Commit):
-                executed_in[change.id].add(archive.group)
-                aborted.discard(change.id)  # a late Abort has no effect
-            elif isinstance(change, Abort):
-                aborted.add(change.id)
-                found.pop(change.id, None)
-            elif isinstance(change, Prepare | Decide):
-                is_decision = isinstance(change, Decide) or archive.group in executed_in.get(change.id, ())
-                if is_decision and change.id not in aborted and first_us <= archived.moment_us <= last_us:
-                    found[change.id] = PastTransaction(change, archive, archived, position, {})
-                if isinstance(change, Decide):
-                    executed_in.pop(change.id, None)
-                if change.id in found:
-                    found[change.id].branches[archive.group] = change.branch
+            if isinstance(change, Commit | Abort):
+                search.on_end(archive.group, change)
+            elif isinstance(change, DecideRound | PrepareRound | Decide | Prepare):
+                step = PastTransaction(change, archive, archived, position, {})
+                search.on_step(step, is_wanted=first_us <= archived.moment_us <= last_us)
         while found and (newest := next(iter(found.values()))).is_complete(archives):
             yield found.pop(newest.decision.id)
     yield from found.values()
@@ -124,10 +172,10 @@ def oldest_executed_at(
     changes = (
         each for archived, _ in _backwards(files, archive, moment_us, moment_us) for each in changes_in(archived)
     )
-    ids, oldest = {change.id for _, change in changes if isinstance(change, Commit)}, None
+    ids, oldest = {change.id for _, change in changes if isinstance(change, Commit | DecideRound)}, None
     transactions = committed_between(files, archives, 0, moment_us)
     while ids and (each := next(transactions, None)):
-        if each.decision.id in ids and each.decision.branch.writes:
+        if each.decision.id in ids and any(branch.writes for branch in each.branches.values()):
             oldest = each
         ids.discard(each.decision.id)
     return oldest

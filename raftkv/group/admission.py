@@ -162,7 +162,7 @@ class Admission:
         if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
         if refusal is None and self._may_refuse and (branch := extension.machine_command_in(argv)) is not None:
-            return self._branch_refusal(request.kind, branch)
+            return self.branch_refusal(request.kind, branch)
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.
@@ -171,7 +171,7 @@ class Admission:
             request.kind, inner, by_state=self._is_settled() and self._system_machine.is_new(argv)
         )
 
-    def _branch_refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
+    def branch_refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
         """Why this group's part of a cross-shard transaction may not be executed. It must not run out of memory after
         other groups have committed, so it is refused if it might. A pipeline is then sent command by command."""
         machine = self._system_machine.machine

@@ -214,7 +214,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def is_too_long(self, argv: list[bytes], units_max: int) -> bool:
         """Whether an internal EXEC would be more work than this. All members find the same."""
-        return _is_too_long(self.keyspace, argv, units_max)
+        return work_of(self.keyspace, argv, units_max) is None
 
     def free_memory(self) -> bool:
         last_change.forget_old(self.keyspace)
@@ -509,12 +509,14 @@ def _with_origins(handlers: _Handlers) -> _Handlers:
     return handlers | _internal(internal_commands.ON_BEHALF, on_behalf, -3)
 
 
-def _is_too_long(keyspace: Keyspace, argv: list[bytes], units_max: int) -> bool:
+def work_of(keyspace: Keyspace, argv: list[bytes], units_max: int) -> int | None:
+    """Return the cost units of an internal EXEC, or None if they exceed this limit. All members find the same."""
+    budget = Budget(units_max)
     try:
-        _spend_ahead(keyspace.databases, *internal_commands.prepared_in(argv), Budget(units_max))
+        _spend_ahead(keyspace.databases, *internal_commands.prepared_in(argv), budget)
     except Refused:
-        return True
-    return False
+        return None
+    return budget.units
 
 
 def _spend_ahead(
@@ -578,7 +580,7 @@ def _last_change(db: Database, argv: list[bytes]) -> Reply:
     if index is None or not argv[1]:
         return index
     transaction = [internal_commands.EXEC, argv[1]]
-    if _is_too_long(db.keyspace, transaction, ENTRY_COST_MAX):
+    if work_of(db.keyspace, transaction, ENTRY_COST_MAX) is None:
         return None
     return [index, *_run(_table(db.keyspace.registry, Use(is_entry=False)), db.keyspace, [transaction], {})]
 

@@ -111,7 +111,7 @@ class Serving:
 
 def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
     """Whether a transaction across groups has locked a key that this client may use."""
-    if waiter.database not in keyspace.locks:
+    if not keyspace.locks or waiter.database not in keyspace.spread:
         return False
     used = keyspace.registry.keys.keys_used([waiter.command], {0: waiter.database}, [waiter.database])
     return any(map(keyspace.locks.overlap, used))

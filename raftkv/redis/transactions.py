@@ -44,7 +44,8 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
         return NULL_ARRAY
     keyspace.budget.spend(0)
     try:
-        check_work(keyspace.databases, transaction.commands, transaction.databases)
+        if not keyspace.is_committing:  # otherwise this group has checked it, and other groups execute their parts
+            check_work(keyspace.databases, transaction.commands, transaction.databases)
     except Refused:
         return TRANSACTION_TOO_LONG
     whole, whole_reading = keyspace.budget, keyspace.reading_budget

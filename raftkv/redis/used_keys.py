@@ -29,6 +29,7 @@ class CommandKeys:
         self.commands = commands
         self._slots = SlotFinder(commands)
         self.with_one_key = self._slots.with_one_key
+        self.only_reading = frozenset(name for name, spec in commands.items() if spec.kind is not WRITE)
 
     def spec_of(self, argv: list[bytes]) -> Command | None:
         """Return the spec of a command, or that of its subcommand."""
@@ -68,11 +69,17 @@ class CommandKeys:
         return True
 
     def keys_used(
-        self, commands: list[list[bytes]], databases: Mapping[int, int], spread: Iterable[int]
+        self,
+        commands: list[list[bytes]],
+        databases: Mapping[int, int],
+        spread: Iterable[int],
+        *,
+        only_written: bool = False,
     ) -> list[KeySet]:
-        """Return what commands use in the `spread` databases, transactions and FLUSHALL included."""
+        """Return what commands use in the `spread` databases, transactions and FLUSHALL included.
+        `only_written`: without what they only read or watch."""
         used = {number: KeySet(number) for number in spread}
-        self._add_all(commands, databases, used, (EXEC,))
+        self._add_all(commands, databases, used, (EXEC,), only_written)
         return [each for each in used.values() if each.keys or each.slots]
 
     def _add_all(
@@ -81,10 +88,11 @@ class CommandKeys:
         databases: Mapping[int, int],
         used: Mapping[int, KeySet],
         opened: Container[bytes],
+        only_written: bool,
     ) -> None:
         for position, command in enumerate(commands):
             own = used.get(databases.get(position, 0))
-            if not command:
+            if not command or (only_written and as_sent(command)[0] in self.only_reading):
                 continue
             if command[0] in self.with_one_key:
                 if own is not None:
@@ -92,7 +100,7 @@ class CommandKeys:
                 continue
             argv = unwrapped(command)
             if argv[0] in opened and len(argv) == 2:
-                self._add_transaction(argv[1], used)
+                self._add_transaction(argv[1], used, only_written)
             elif self.writes_all_keys(argv):
                 for each in used.values():
                     if each is own or self.scope_of(argv) == "all databases":
@@ -100,12 +108,12 @@ class CommandKeys:
             elif own is not None:
                 self.add_keys_of(argv, own)
 
-    def _add_transaction(self, packed: bytes, used: Mapping[int, KeySet]) -> None:
+    def _add_transaction(self, packed: bytes, used: Mapping[int, KeySet], only_written: bool) -> None:
         try:
             transaction = decode_transaction(packed)
         except msgspec.DecodeError:
             return
         for database, key, _ in transaction.watched:
-            if database in used:
+            if database in used and not only_written:
                 used[database].keys.append(key)
-        self._add_all(transaction.commands, transaction.databases, used, ())
+        self._add_all(transaction.commands, transaction.databases, used, (), only_written)

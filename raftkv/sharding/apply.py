@@ -14,7 +14,7 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
-from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.redis.engine.versions import GROUPS_SINCE, ROUNDS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
 from raftkv.sharding.entries import (
@@ -34,7 +34,7 @@ from raftkv.sharding.moves.entries import Arrive, Done, End, Give, MoveChange
 from raftkv.sharding.state import ShardState, keyspace_of
 from raftkv.sharding.table import GroupMembers, GroupTable, Move, MoveEnd
 from raftkv.sharding.transactions import apply as transaction_changes
-from raftkv.sharding.transactions.entries import TransactionChange
+from raftkv.sharding.transactions.entries import RoundChange, TransactionChange
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
@@ -82,7 +82,7 @@ def on_restored(state: ShardState) -> None:
     """Tell the machine what follows from raftkv's own state."""
     tell_machine(state)
     for prepared in state.transactions.prepared.values():
-        transaction_changes.lock(keyspace_of(state), prepared.prepare.branch)
+        transaction_changes.lock(keyspace_of(state), prepared)
 
 
 def execute(state: ShardState, context: Context, position: int, argv: list[bytes]) -> Reply:
@@ -95,10 +95,9 @@ def execute(state: ShardState, context: Context, position: int, argv: list[bytes
         return MALFORMED
     table = state.groups
     if isinstance(change, TransactionChange):
-        own = context.part(position, position + 1)
-        return (
-            MALFORMED if table is None else transaction_changes.execute(state.transactions, state.machine, own, change)
-        )
+        if table is None or (isinstance(change, RoundChange) and context.version < ROUNDS_SINCE):
+            return MALFORMED
+        return transaction_changes.execute(state, state.machine, context.part(position, position + 1), change)
     if isinstance(change, CopyShared):
         return _copy(state, change, context.time_ms)
     if isinstance(change, OpenSession):

@@ -9,7 +9,7 @@ other groups copy it into their logs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 import msgspec
 
@@ -18,7 +18,8 @@ from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
 from raftkv.sharding.moves.entries import MoveChange
 from raftkv.sharding.table import GroupMembers, GroupTable, MoveEnd, Natural
-from raftkv.sharding.transactions.entries import Decide, Prepare, TransactionChange
+from raftkv.sharding.transactions.entries import TransactionChange
+from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
 
 class Shared(msgspec.Struct, array_like=True, frozen=True):
@@ -94,6 +95,8 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
 InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport | RaiseClusterVersion
 Change = InFirstGroup | CopyShared | OpenSession | MoveChange | TransactionChange
 
+_Kind = TypeVar("_Kind", bound=msgspec.Struct)
+
 decode_change: Final[Callable[[bytes], Change]] = msgspec.msgpack.Decoder(Change).decode
 
 
@@ -101,17 +104,20 @@ def groups_command(change: Change) -> list[bytes]:
     return [GROUPS, msgspec.msgpack.encode(change)]
 
 
-def is_change(argv: list[bytes], kind: type[Change]) -> bool:
+def is_change(argv: list[bytes], kind: type[msgspec.Struct]) -> bool:
     """Whether a command is a change of this kind. Its tag follows the one byte with which an array begins."""
-    tag = msgspec.msgpack.encode(kind.__struct_config__.tag)
-    return len(argv) == 2 and argv[0] == GROUPS and argv[1].startswith(tag, 1)
+    if len(argv) != 2 or argv[0] != GROUPS:
+        return False
+    return argv[1].startswith(msgspec.msgpack.encode(kind.__struct_config__.tag), 1)
+
+
+def change_in(argv: list[bytes], kind: type[_Kind]) -> _Kind | None:
+    """Return the change in a command, if it is of this kind."""
+    try:
+        return cast(_Kind, decode_change(argv[1])) if is_change(argv, kind) else None
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return None
 
 
 def change_with_branch(argv: list[bytes]) -> Prepare | Decide | None:
-    """Return the change in a command, if it is one of these."""
-    if argv[0] != GROUPS or not (is_change(argv, Prepare) or is_change(argv, Decide)):
-        return None
-    try:
-        return cast(Prepare | Decide, decode_change(argv[1]))
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return None
+    return change_in(argv, Prepare) or change_in(argv, Decide)

@@ -12,7 +12,8 @@ from raftkv.sharding.entries import OpenSession, change_with_branch, is_change
 from raftkv.sharding.moves.entries import Fill
 from raftkv.sharding.moves.room import needed_bytes
 from raftkv.sharding.state import ShardState
-from raftkv.sharding.transactions.entries import Abort, Commit, Decide
+from raftkv.sharding.transactions.entries import Abort, Commit, DecideRound
+from raftkv.sharding.transactions.unbatched.entries import Decide
 
 _System = TypeVar("_System", bound=SystemState)
 
@@ -50,4 +51,4 @@ class ShardingExtension(ShardState):
         return is_change(argv, OpenSession)
 
     def may_serve_waiters(self, argv: list[bytes]) -> bool:
-        return any(is_change(argv, kind) for kind in (Decide, Commit, Abort))
+        return any(is_change(argv, kind) for kind in (Commit, DecideRound, Decide, Abort))

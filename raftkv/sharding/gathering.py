@@ -47,6 +47,13 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
                 replies[group, missing[group]] = reply
 
 
+def needs_round(routes: Routes, request: Request) -> bool:
+    """Whether this is a flush that could cut a transaction across groups. It then has to be one itself."""
+    placement = routes.placement
+    is_flush = placement.keys.writes_all_keys(unwrapped(request.commands[0]))
+    return is_flush and bool(placement.spread) and len(_groups_to_ask(routes, request)) > 1
+
+
 def _groups_to_ask(routes: Routes, request: Request) -> list[int]:
     """With `client.routing = "redirect"`, database 0 is a Redis Cluster, whose clients ask each group themselves."""
     is_own_client = any(sender.name == OWN_CLIENT_NAME for sender in request.senders)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from typing import Final
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Encoded, Reply
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.errors import ProtocolError
 from raftkv.group.events import MembersChanged
@@ -34,9 +34,11 @@ from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.resolver import Resolver
+from raftkv.sharding.transactions.sequencer import Sequencer
 from raftkv.wire.peer import (
     ChangesWanted,
     Forward,
+    GroupOutcome,
     GroupState,
     KnownMoment,
     LeaderSync,
@@ -221,12 +223,15 @@ class Groups(Part):
         self._outcomes = Outcomes(group, self._sync_sender)
         self._sharing = Sharing(group, self._proposer, routing)
         self._moves = moves = Moves(group, self._proposer, routing)
+        sequencer = Sequencer(routing, self._proposer, self._sync_sender)
+        routing.ownership.take_batches = sequencer.take_batches
         self._parts = (
             self._announcements,
             self._outcomes,
             self._sharing,
             moves,
             Resolver(group, routing),
+            sequencer,
             locking,
             routing,
         )
@@ -256,8 +261,12 @@ class Groups(Part):
         if self.table is not self._seen:
             self.follow_state()
         self._announcements.on_entry(context)
-        if batch.origins or context.served:
-            self._outcomes.on_entry(batch, context, replies)
+        results = shard_state(self.group.state.system_machine).results_of(context.index)
+        if batch.origins or context.served or results:
+            self._outcomes.on_entry(batch, context, replies, results)
+        for address, start, own in results:
+            assert self.routing is not None
+            self.routing.batches.on_replies(self.number, address.batch, start, own)
 
     # ---- links to foreign members
 
@@ -295,6 +304,9 @@ class Groups(Part):
             group.handlers[kind](sender, message)
         elif not routing.remote[number].on_message(sender, message):
             raise ProtocolError(f"a {kind.__name__} does not belong on a link between groups")
+        if isinstance(message, GroupOutcome):
+            for batch, start, replies in message.replies:
+                routing.batches.on_replies(number, batch, start, map(Encoded, replies))
         if kind is LeaderSync and number == FIRST_GROUP:
             self._sharing.on_first_leader()
         if kind is GroupState or kind is LeaderSync:

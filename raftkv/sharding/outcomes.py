@@ -32,6 +32,7 @@ from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.request import with_errors
 from raftkv.group.system.stored_replies import is_longer, pack
 from raftkv.machine.interface import Batch, Context
+from raftkv.sharding.state import BatchResults
 from raftkv.wire.peer import GroupOutcome
 
 INTERVAL_MS: Final = 1000
@@ -74,7 +75,7 @@ class Outcomes(Part):
         self._kept_after = self.group.state.applied
         """Like `_Kept.after`, for all members."""
 
-    def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
+    def on_entry(self, batch: Batch, context: Context, replies: list[Reply], results: list[BatchResults]) -> None:
         """Keep what an entry has done for foreign members. The leader also sends it."""
         outcomes: dict[int, list[GroupOutcome]] = {}
         for origin in batch.origins:
@@ -83,6 +84,11 @@ class Outcomes(Part):
                 own = replies[origin.start : foreign.stop]
                 own = with_errors(origin.errors, own) if origin.refusals else own
                 outcomes.setdefault(foreign.member, []).extend(self._of_replies(origin.number, own, foreign.resp3))
+        for address, start, own in results:
+            if address.received is not None:
+                self._on_received(address.member, address.received)
+                messages = outcomes.setdefault(address.member, [])
+                messages += self._of_replies(address.batch, own, address.resp3, start)
         if context.served:
             members = {waiter.ticket: waiter.member for waiter in batch.waiters}
             for ticket, reply in context.served:
@@ -96,8 +102,8 @@ class Outcomes(Part):
             if self._sync_sender.serves(member):
                 self._send(member, messages)
 
-    def _of_replies(self, number: int, replies: list[Reply], resp3: bool) -> Iterator[GroupOutcome]:
-        start, bytes_max = 0, self.group.settings.message_bytes_max
+    def _of_replies(self, number: int, replies: list[Reply], resp3: bool, start: int = 0) -> Iterator[GroupOutcome]:
+        bytes_max = self.group.settings.message_bytes_max
         for part in in_parts(encoded_for_member(replies, resp3, bytes_max), bytes_max):
             yield GroupOutcome(0, [(number, start, part)])
             start += len(part)

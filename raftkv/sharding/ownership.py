@@ -8,7 +8,7 @@ tries again when it hears of other owners, or a moment later. So clients see a p
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.commands.replies import Error
@@ -21,6 +21,7 @@ from raftkv.sharding.placement import Placement
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable
 from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.transactions.voting import admit_rounds
 
 PAUSE_MS_MIN: Final = 5
 PAUSE_MS_MAX: Final = 50
@@ -32,6 +33,9 @@ class Ownership:
 
     def __init__(self, group: ReplicaContext, locking: Locking, retries: Retries) -> None:
         self.number = group.settings.group
+        self.take_batches: Callable[[list[Request]], None] = lambda _: None
+        """That of the `Sequencer`."""
+
         self._group = group
         self._locking = locking
         self._retries = retries
@@ -79,8 +83,10 @@ class Ownership:
     # ---- the hook
 
     def check_writes(self, requests: list[Request]) -> None:
+        self.take_batches(requests)
         self._locking.hold_back_writes(requests)
         self.send_back(requests)
+        admit_rounds(self._group.admission, requests)
 
     def check_reads(self, requests: list[Request]) -> None:
         self.send_back(requests)

@@ -2,7 +2,7 @@
 
 A pipeline keeps its order, so each part waits for the replies to the one before. In a spread database, the group
 changes with nearly every command. Such a run of commands goes as one transaction across groups instead
-(`transactions/coordinator.py`).
+(`transactions/`).
 """
 
 from __future__ import annotations

@@ -11,7 +11,6 @@ has them all, so that a move breaks no application.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from hashlib import sha256
 from itertools import chain
 from typing import Final
 
@@ -30,7 +29,7 @@ from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
-from raftkv.sharding.table import NEVER_MOVED
+from raftkv.sharding.table import NEVER_MOVED, share_digest
 
 ALL_GROUPS: Final = -1
 """The client's member sends the command to each group, and each one takes it."""
@@ -40,7 +39,7 @@ ALL_OWNERS: Final = -2
 (`gathering.py`)."""
 
 SEVERAL_GROUPS: Final = -3
-"""The keys that the command names are in several groups (`transactions/coordinator.py`)."""
+"""The keys that the command names are in several groups (`transactions/`)."""
 
 _FEW: Final = 8
 """So many commands are quicker one by one than all at once."""
@@ -161,11 +160,13 @@ class Placement:
         return self.with_databases if database is None else self.holders.get(database, [FIRST_GROUP])
 
     def share_of(self, group: int, request: Request) -> bytes:
-        """Return a digest of the slots that `group` has of the databases that the command is about."""
-        database = self._database_of(request)
+        """Return the `share_digest` of `group` for the databases that the command is about."""
+        return self.share(group, self._database_of(request))
+
+    def share(self, group: int, database: int | None) -> bytes:
         if (group, database) not in self._shares:
-            slots = [owner.slots_of(group) for number, owner in self._owners.items() if database in (None, number)]
-            self._shares[group, database] = sha256(msgspec.msgpack.encode(slots)).digest()
+            owners = (owner for number, owner in self._owners.items() if database in (None, number))
+            self._shares[group, database] = share_digest(owners, group)
         return self._shares[group, database]
 
     def _database_of(self, request: Request) -> int | None:

@@ -67,6 +67,9 @@ class RemoteGroup:
         self.wants_changes = False
         """Whether clients of this member have to hear of changed keys of this group."""
 
+        self.gap_ms = 0
+        """When a leader has last said that outcomes may be missing."""
+
         self._has_asked_changes = False
         self._links = own.links
         self._users = users
@@ -152,6 +155,7 @@ class RemoteGroup:
         if leader_sync.term < self.term:
             return
         if leader_sync.kept_after > self.applied:
+            self.gap_ms = self.context.node.now_ms
             self.forwarder.on_state_replaced()
             self.waiting.on_restored()
         self._syncer, self.term, self.applied = sender, leader_sync.term, leader_sync.index
@@ -201,15 +205,13 @@ class RemoteGroup:
 
     def on_tick(self, tick: Tick) -> None:
         context, leader_id = self.context, self.leader_id
-        since_ms = tick.timed_out_ms
         if self._had_leader:
             self._leaderless_ms = tick.now_ms
         self._had_leader = leader_id is not None
         if leader_id is not None:
             self._led_ms = self._links.heard_ms[leader_id]
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
-        if self._led_ms >= since_ms:
-            since_ms -= 2 * context.settings.stall_ms_max
+        since_ms = self.timed_out_ms(tick)
         self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
         context.pending.requeue(self.forwarder.give_up_older_than(since_ms))
         if leader_id is None or self._users.index < self._users_needed:
@@ -219,6 +221,11 @@ class RemoteGroup:
                 request.responder.on_not_done(failed.named(NO_LEADER))
         if self.is_down:
             self._on_down(tick)
+
+    def timed_out_ms(self, tick: Tick) -> int:
+        """Like `Tick.timed_out_ms`, for what this group has to answer."""
+        may_be_busy = self._led_ms >= tick.timed_out_ms
+        return tick.timed_out_ms - (2 * self.context.settings.stall_ms_max if may_be_busy else 0)
 
     def _on_down(self, tick: Tick) -> None:
         if self._leaderless_ms < tick.leaderless_ms:

@@ -33,15 +33,17 @@ from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
 from raftkv.sharding.entries import Change, groups_command
-from raftkv.sharding.gathering import gather
+from raftkv.sharding.gathering import gather, needs_round
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.pipelines import in_order, joining, stops_of
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
-from raftkv.sharding.transactions.coordinator import Coordinator, watch_in_groups
+from raftkv.sharding.transactions.batches import Batches
+from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.transactions.splitting import SplitRequest, watch_in_groups
 from raftkv.sharding.waiting import WaitingRouter
 from raftkv.wire.resp_values import error_in
 
@@ -56,8 +58,9 @@ class Routing(Part):
         self.waiting = WaitingRouter(self, self.ownership, self._waiting_in)
         self.remote: dict[int, RemoteGroup] = {}
         self.fences: dict[int, int] = {}
-        """Group -> its fence, as it has last told (`sharding/transactions/entries.py`)."""
+        """Group -> its fence, as it has last told (`transactions/unbatched/`)."""
 
+        self.batches = Batches(self)
         self._replica = replica
         self._users = replica.users
         self._node = group.node
@@ -97,6 +100,9 @@ class Routing(Part):
     def _wake_group(self, number: int) -> None:
         self._busy[self.remote[number]] = None
         self.wake()
+
+    def has_leader(self, number: int) -> bool:
+        return (self._node if number == self.number else self.remote_group(number)).leader_id is not None
 
     def is_down(self, number: int) -> bool:
         if number != self.number:
@@ -160,7 +166,9 @@ class Routing(Part):
         """Submit a change of the groups to the group with this number. `then` gets the reply, or the error."""
 
         def plan() -> Plan[None]:
-            replies = yield {group: step_of(system_request(groups_command(change)), Step(group=group))}
+            step = step_of(system_request(groups_command(change)), Step(group=group))
+            step.goes_alone = isinstance(change, PrepareRound)  # it may have to wait for locks
+            replies = yield {group: step}
             then(replies[group][0])
 
         run_plan(self, plan())
@@ -175,6 +183,10 @@ class Routing(Part):
             each.refusals, each.goes_alone = None, True
             heappush(self._later, (self.ownership.next_attempt_ms(each.since_ms), next(self._places), each))
         self.wake()
+
+    def _route_all(self) -> None:
+        while self._soon:
+            self._route(self._soon.popleft())
 
     def _route(self, request: Request) -> None:
         if not request.commands:
@@ -207,7 +219,7 @@ class Routing(Part):
         if len(stops) > 1:
             run_plan(self, in_order(request, stops, keys))
         elif len(one_by_one) > 1:
-            run_plan(self, Coordinator(self, request, in_order(request, one_by_one, keys)).plan())
+            self.batches.add(SplitRequest(self, request, in_order(request, one_by_one, keys)))
         elif isinstance(groups[0], Error):
             request.responder.on_replies([groups[0]], 0, 1)
         else:
@@ -218,8 +230,12 @@ class Routing(Part):
         name = unwrapped(request.commands[0])[0]
         if request.system:
             self._renewals.on_request(request)
-        if group == SEVERAL_GROUPS:
-            run_plan(self, watch_in_groups(self, request) if name == WATCH else Coordinator(self, request).plan())
+        if group == SEVERAL_GROUPS and name == WATCH:
+            run_plan(self, watch_in_groups(self, request))
+        elif group == SEVERAL_GROUPS or (
+            group == ALL_OWNERS and self.batches.has_rounds and needs_round(self, request)
+        ):
+            self.batches.add(SplitRequest(self, request))
         elif group == ALL_OWNERS:
             run_plan(self, gather(self, request))
         elif name == GROUPS or any(
@@ -265,6 +281,7 @@ class Routing(Part):
         self._soon = deque(rest)
         self._later = [each for each in self._later if each[2].since_ms >= since_ms]
         heapify(self._later)
+        taken += self.batches.take_older_than(since_ms)
         return taken + [each for remote in self._busy for each in remote.context.pending.give_up_older_than(since_ms)]
 
     # ---- changes of what all groups share
@@ -305,14 +322,18 @@ class Routing(Part):
                 request.responder.on_not_done(error)
             else:
                 self._soon.append(request)
-        while self._soon:
-            self._route(self._soon.popleft())
+        self._route_all()
+        if self.batches.is_busy and not self._users.have_changed:
+            self.batches.poll()
+            self._route_all()
         if self.waiting.unplaced and self._table is not None:
             self.waiting.poll()
         for remote in list(self._busy):
             if not remote.poll():
                 del self._busy[remote]
-        return bool(self._busy or self._soon or self._later or self.waiting.unplaced or self._unshared)
+        return self.batches.is_busy or bool(
+            self._busy or self._soon or self._later or self.waiting.unplaced or self._unshared
+        )
 
     def _held_up(self, request: Request) -> Failure | None:
         """Return the error for a request that has come back for too long, if a portion of its database is given and not
@@ -332,6 +353,7 @@ class Routing(Part):
             self._led_ms = tick.now_ms
         for remote in self.remote.values():
             remote.on_tick(tick)
+        self.batches.on_tick(tick)
         if self._table is None:
             error, since_ms = self.group.named(NO_LEADER), tick.leaderless_ms
             for request in self.take_older_than(since_ms):

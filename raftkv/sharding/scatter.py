@@ -25,6 +25,7 @@ from raftkv.group.retries import Retries
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.sharding.entries import Change
 from raftkv.sharding.placement import Placement
+from raftkv.sharding.remote_group import RemoteGroup
 
 _T = TypeVar("_T")
 
@@ -59,7 +60,11 @@ class Routes(Protocol):
 
     def ask(self, group: int, change: Change, then: Callable[[Reply], None]) -> None: ...
 
+    def has_leader(self, number: int) -> bool: ...
+
     def is_down(self, number: int) -> bool: ...
+
+    def remote_group(self, number: int) -> RemoteGroup: ...
 
     def groups_that_are_up(self) -> list[int]: ...
 
@@ -91,10 +96,10 @@ def run_plan(routes: Routes, plan: Plan[None], replies: dict[int, list[Reply]] |
             run_plan(routes, plan, gathered)
 
     for key, step in steps.items():
-        routes.start(replace(step, responder=_StepResponder(step, partial(on_replies, key))))
+        routes.start(replace(step, responder=StepResponder(step, partial(on_replies, key))))
 
 
-class _StepResponder(OwnResponder):
+class StepResponder(OwnResponder):
     def __init__(self, step: Request, then: Callable[[list[Reply]], None]) -> None:
         self.resp3, self.readonly = step.responder.resp3, step.responder.readonly
         self._count = len(step.commands)

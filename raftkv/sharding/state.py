@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
+from raftkv.commands.replies import Reply
 from raftkv.group.system.extension import StateExtension, StoredFields
 from raftkv.group.system.state import SystemState, extension_in
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable
-from raftkv.sharding.transactions.entries import TransactionTable
+from raftkv.sharding.transactions.entries import ReplyAddress, TransactionTable
+
+
+class BatchResults(NamedTuple):
+    """The replies to a batch's commands in this group, from position `start` on."""
+
+    address: ReplyAddress
+    start: int
+    replies: list[Reply]
 
 
 class ShardState(StateExtension):
@@ -19,6 +30,13 @@ class ShardState(StateExtension):
         self.machine = system.machine
         self.groups = None
         self.transactions = TransactionTable()
+        self._results: tuple[int, list[BatchResults]] = 0, []
+
+    def results_of(self, index: int) -> list[BatchResults]:
+        """What the entry that is being applied has executed of rounds. This is no part of the state."""
+        if self._results[0] != index:
+            self._results = index, []
+        return self._results[1]
 
     @property
     def groups(self) -> GroupTable | None:

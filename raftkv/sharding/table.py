@@ -5,6 +5,8 @@ Each group's log says which databases and slots it has (`DatabaseOwner`). A data
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from hashlib import sha256
 from typing import Annotated, Final
 
 import msgspec
@@ -15,6 +17,11 @@ from raftkv.settings import FIRST_GROUP
 Natural = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 
 NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)
+
+
+def share_digest(owners: Iterable[DatabaseOwner], group: int) -> bytes:
+    """Return a digest of the slots that `group` has of these databases."""
+    return sha256(msgspec.msgpack.encode([owner.slots_of(group) for owner in owners])).digest()
 
 
 class GroupMembers(msgspec.Struct, array_like=True, frozen=True):

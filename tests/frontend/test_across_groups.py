@@ -21,11 +21,14 @@ from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.sharding.entries import groups_command, is_change
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.coordinator import TOO_LARGE, Coordinator
-from raftkv.sharding.transactions.entries import Branch, Commit, Decide, Prepare
+from raftkv.sharding.transactions.batches import Batches
+from raftkv.sharding.transactions.entries import Commit
+from raftkv.sharding.transactions.splitting import TOO_LARGE
+from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
 from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
 from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
+from tests.support.unbatched import without_rounds
 
 pytestmark = pytest.mark.slow
 
@@ -40,6 +43,13 @@ def three(make_cluster) -> Cluster:
     assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 5000 9999") == OK
     assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 3 SLOTS 10000 16383") == OK
     return cluster
+
+
+@pytest.fixture(params=["rounds", "unbatched"])
+def protocol(request, monkeypatch) -> str:
+    if request.param == "unbatched":
+        without_rounds(monkeypatch)
+    return request.param
 
 
 class Gate:
@@ -69,6 +79,8 @@ class Gate:
 
 @pytest.fixture
 def gate(three, monkeypatch) -> Gate:
+    """Tests with a gate use unbatched transactions. simulation/test_directed_rounds.py interrupts rounds."""
+    without_rounds(monkeypatch)
     return Gate(three, monkeypatch)
 
 
@@ -123,6 +135,7 @@ def test_transactions(three, at) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.usefixtures("protocol")
 def test_random_transactions_get_the_replies_of_a_whole_database(three, seed) -> None:
     chance, spread, whole = Random(seed), connect(three, 2, 0), connect(three, 2, 1)
     for _ in range(60):
@@ -144,6 +157,7 @@ def test_a_script_in_a_transaction_locks_its_slot(three, gate) -> None:
     assert [[wait(client) for _ in range(4)][-1], wait(reader)] == [[1, 1], b"1"]
 
 
+@pytest.mark.usefixtures("protocol")
 def test_a_full_group_refuses_the_whole(three) -> None:
     client = connect(three, 2, 0)
     for full in (1, 4, 7):
@@ -155,6 +169,7 @@ def test_a_full_group_refuses_the_whole(three) -> None:
 
 
 @pytest.mark.parametrize("long", ["b", "c"], ids=["of a branch", "of the decider"])
+@pytest.mark.usefixtures("protocol")
 def test_a_reply_that_is_too_large_says_what_was_done_and_leaves_no_lock(three, long) -> None:
     client = connect(three, 7, 0)
     assert ask(client, f"SETRANGE {long} 1999 x") == 2000
@@ -230,14 +245,14 @@ def test_nobody_sees_half_of_a_write(three, gate, at) -> None:
 
 
 @pytest.mark.parametrize("at", [1, 2, 5])
-def test_clients_of_one_pass_do_not_wait_for_each_other(three, gate, at) -> None:
+def test_clients_of_one_pass_wait_for_each_other_only_briefly(three, gate, at) -> None:
     clients = [connect(three, at, 0) for _ in range(4)]
     for client in clients:
         ask(client, "GET b")
     gate.run_until(Commit, connect(three, 3, 0), "MSET a 1 b 1")
     for client, line in zip(clients, ("INCR b", "INCR {b}x", "GET b", "GET {b}y"), strict=True):
         client.post(line.encode().split())
-    three.advance(100)
+    three.advance(300)
     assert [client.is_silent for client in clients] == [True, False, True, False]
 
 
@@ -258,6 +273,7 @@ def test_a_transaction_does_not_overtake_an_older_one(three, gate) -> None:
     assert [wait(older), wait(newer), ask(older, "GET {b}x")] == [OK, OK, b"2"]
 
 
+@pytest.mark.usefixtures("protocol")
 def test_fifty_clients_with_the_same_keys_all_get_on(three) -> None:
     clients = [connect(three, 1 + number % 7, 0) for number in range(50)]
     for number, client in enumerate(clients):
@@ -387,17 +403,17 @@ def test_a_branch_without_keys_locks_nothing() -> None:
     assert (0 in applied, 0 in Locks([none])) == (False, False)
 
 
-def test_a_long_pipeline_takes_three_commits(three) -> None:
+def test_a_long_pipeline_takes_one_round(three) -> None:
     client, before = connect(three, 2, 0), entries(three)
     assert pipeline(client, *["INCR a", "INCR b", "INCR c"] * 100) == [n for n in range(1, 101) for _ in range(3)]
-    assert [after - each for each, after in zip(before, entries(three), strict=True)] == [2, 2, 1]
+    assert [after - each for each, after in zip(before, entries(three), strict=True)] == [2, 2, 2]
 
 
 def test_each_group_has_a_whole_turn_of_a_pipeline(make_cluster, monkeypatch) -> None:
-    cluster, lengths, plan = make_cluster(voters=1, newest=True, client_turn_commands_max="50"), [], Coordinator.plan
+    cluster, lengths, add = make_cluster(voters=1, newest=True, client_turn_commands_max="50"), [], Batches.add
     cluster.add_group(2, [2])
     assert ask(client := cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 10000 16383") == OK
-    monkeypatch.setattr(Coordinator, "plan", lambda own: lengths.append(len(own._request.commands)) or plan(own))
+    monkeypatch.setattr(Batches, "add", lambda own, each: lengths.append(len(each.request.commands)) or add(own, each))
     assert pipeline(client, *["INCR a", "INCR b"] * 300) == [n for n in range(1, 301) for _ in range(2)]
     assert max(lengths) == 2 * 50
 
@@ -421,6 +437,7 @@ def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
     assert replies[14:] == [OK, 1, 1, 2, 2, 3, 3, OK, 8, 7, 9, 8, 10, 9]
 
 
+@pytest.mark.usefixtures("protocol")
 def test_a_pipeline_that_is_refused_as_a_whole_goes_one_by_one(three) -> None:
     three.replicas[7].admission.memory_is_full = True
     replies = pipeline(connect(three, 2, 0), *["INCR a", "INCR b"] * 3)

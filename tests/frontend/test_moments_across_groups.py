@@ -21,13 +21,15 @@ from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.errors import NotDone, YourFault
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupMembers
-from raftkv.sharding.transactions.entries import Commit, Decide, TransactionTable
+from raftkv.sharding.transactions.entries import Commit, DecideRound, TransactionTable
+from raftkv.sharding.transactions.unbatched.entries import Decide
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from tests.cli.test_archive import source
 from tests.cli.test_archive_groups import state
 from tests.frontend.test_across_groups import assert_all_over
 from tests.frontend.test_across_groups import gate as gate
+from tests.frontend.test_across_groups import protocol as protocol
 from tests.frontend.test_across_groups import three as three
 from tests.frontend.test_groups import ask, connect, pipeline
 from tests.frontend.test_moments import DEEP, Recording, entries_with
@@ -61,6 +63,12 @@ def all_at(number: int) -> dict[str, int]:
     return dict.fromkeys("abc", number)
 
 
+def decisions(three, protocol: str) -> list[str]:
+    """Return the names of the entries that decide transactions."""
+    group, member, kind = (1, 2, DecideRound) if protocol == "rounds" else (3, 7, Decide)
+    return [f"g{group}:{index}" for index in entries_with(three, member, kind)]
+
+
 def fail(three, client, *lines: str, changed: str = "a") -> None:
     """Send a transaction that one group refuses, because its watched key has changed."""
     assert ask(client, f"WATCH {changed}") == OK
@@ -77,18 +85,32 @@ def history(directory, capsys, *keys: str) -> list[tuple[str, str]]:
 # ---- restores
 
 
-def test_no_cut_has_half_of_a_transaction(three, client, recording, tmp_path):
+def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tmp_path):
     assert pipeline(client, *COUNT)[-1] == [1] * 3
     fail(three, client, *COUNT[1:-1])
     assert pipeline(client, *COUNT)[-1] == [2] * 3
     assert_all_over(three)
     names = recording.finish()
-    first, _, second = entries_with(three, 7, Decide)[-3:]
+    _, first, *_, second = decisions(three, protocol)
     seen = {name: values(state(tmp_path, name)) for name in names}
     assert {tuple(each.values()) for each in seen.values()} == {(number,) * 3 for number in range(3)}
-    assert [seen[f"g3:{index}"] for index in (first, second - 1, second)] == [all_at(1), all_at(1), all_at(2)]
+    assert [seen[first], values(state(tmp_path, before=second)), seen[second]] == [all_at(1), all_at(1), all_at(2)]
     for name in names:
         assert len({*values(state(tmp_path, before=name)).values()}) == 1
+
+
+def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, recording, tmp_path, capsys):
+    other = connect(three, 3, 0)
+    assert [ask(client, "WATCH a"), ask(other, "INCRBY a 0"), ask(other, "WATCH b")] == [OK, 0, OK]
+    for each, lines in ((other, ("MULTI", "INCR b", "INCR c", "EXEC")), (client, ("MULTI", "DEL a b c", "EXEC"))):
+        each.post(*(line.encode().split() for line in lines))
+    three.run()
+    assert shard_state(three.replicas[1].system_machine).transactions.left_out
+    seen = [values(state(tmp_path, name)) for name in recording.finish()]
+    assert {(each["a"], each["b"], each["c"]) for each in seen} == {(0, 0, 0), (0, 1, 1)}
+    assert not [text for _, text in history(tmp_path, capsys, "*") if "DEL" in text]
+    with pytest.raises(YourFault):
+        state(tmp_path, before="DEL")
 
 
 @pytest.mark.parametrize(("stop", "number"), [(Decide, 0), (Commit, 1)])
@@ -184,7 +206,7 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
 # ---- history, and moments that are commands
 
 
-def test_history_has_each_branch_that_was_executed(three, client, recording, tmp_path, capsys):
+def test_history_has_each_branch_that_was_executed(protocol, three, client, recording, tmp_path, capsys):
     fail(three, client, "DEL a b c")
     assert ask(client, "EXPIRE b 1000") == 1
     assert ask(client, "WATCH b") == OK
@@ -195,7 +217,8 @@ def test_history_has_each_branch_that_was_executed(three, client, recording, tmp
     recording.finish()
     lines = [each for each in history(tmp_path, capsys, "*") if not re.search("INCRBY|EXPIRE", each[1])]
     assert sorted(text for _, text in lines[:3]) == [f"{key}: MSET {key} 1" for key in "abc"]
-    assert [text for _, text in lines[3:]] == ["a: INCR a"] * 2 + ["b: INCR b"] * 2
+    deciding, other = "ba" if protocol == "rounds" else "ab"
+    assert [text for _, text in lines[3:]] == [f"{key}: INCR {key}" for key in deciding * 2 + other * 2]
     assert [values(state(tmp_path, before=name)) for name, _ in lines] == [all_at(0)] * 3 + [all_at(1)] * 4
 
 
@@ -217,7 +240,7 @@ def test_history_names_the_transaction_that_has_removed_many_keys(client, record
     assert values(state(tmp_path, before=name)) == all_at(0) | {"{b}x": 0}
 
 
-def test_a_command_stands_for_its_whole_transaction(three, client, recording, tmp_path):
+def test_a_command_stands_for_its_whole_transaction(protocol, three, client, recording, tmp_path):
     for line in ("DEL a b c", "DEL b", "MSET a 1 b 1 c 1", "DEL a b c", "MSET a 2 b 2 c 2"):
         ask(client, line)
     for changed in "abc":
@@ -225,14 +248,14 @@ def test_a_command_stands_for_its_whole_transaction(three, client, recording, tm
     recording.finish()
     for command in ("DEL", "DEL a", "DEL b", "del c a"):
         assert values(state(tmp_path, before=command)) == all_at(1)
-    assert values(state(tmp_path, f"g3:{entries_with(three, 7, Decide)[2]}", "DEL a")) == all_at(0)
+    assert values(state(tmp_path, decisions(three, protocol)[2], "DEL a")) == all_at(0)
 
 
 def test_the_command_that_was_found_is_shown_with_the_keys_of_all_groups(client, recording, tmp_path, capsys):
     assert ask(client, "DEL a b c") == 3
     recording.finish()
     state(tmp_path, before="DEL b")
-    assert re.search(r"found: entry g3:.*: DEL b c a\n", capsys.readouterr().out)
+    assert re.search(r"found: entry g1:.*: DEL b c a\n", capsys.readouterr().out)
 
 
 def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_groups(client, recording, tmp_path):

@@ -365,7 +365,8 @@ def test_a_request_for_keys_that_are_held_up_ends_with_a_clear_error(whole) -> N
     for client, line in sent:
         assert says(wait(client), "TRYAGAIN", "from group 1 to group 2", "not carried out"), line
         assert wait(client) == (EARLIER_FAILED if line.startswith("SET") else OK)
-    assert says(ask(client, "FLUSHALL"), "UNKNOWN FLUSHALL was carried out in some groups")
+    assert says(ask(client, "FLUSHALL"), "TRYAGAIN", "from group 1 to group 2", "not carried out")
+    assert ask(client, "GET b") == b"1"
 
 
 # ---- random commands

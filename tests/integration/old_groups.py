@@ -24,7 +24,8 @@ from raftkv.cli.main import main as raftkv_main
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Take
 from raftkv.sharding.routing import Routing
-from raftkv.sharding.transactions.entries import Commit, Decide, Resolve
+from raftkv.sharding.transactions.entries import Commit, Resolve
+from raftkv.sharding.transactions.unbatched.entries import Decide
 from tests.integration.cluster import Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S
 from tests.integration.old_data import YEARS_MS

@@ -1,5 +1,5 @@
-"""A bug for each rule of commands across groups: (the function, its text, the wrong text, the run that must find
-it)."""
+"""A bug for each rule of locks and unbatched transactions: (the function, its text, the wrong text, the run that must
+find it)."""
 
 from __future__ import annotations
 
@@ -20,15 +20,17 @@ from raftkv.sharding.moves.mover import Mover
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.transactions import apply as changes
 from raftkv.sharding.transactions.branches import Branches
-from raftkv.sharding.transactions.coordinator import Coordinator
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.resolver import Resolver
+from raftkv.sharding.transactions.unbatched import apply as unbatched
+from raftkv.sharding.transactions.unbatched.coordinator import Coordinator
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_across as directed
 from tests.simulation.test_group_mutants import with_moves
 from tests.simulation.text_mutants import put_back, wrong_code
+from tests.support.unbatched import without_rounds
 
 WRITE, FLUSH, SCRIPT = (partial(directed.test_a_write_waits_for_a_lock, *case) for case in directed.WRITES)
 GIVE, TAKE = (partial(directed.test_a_move_waits_for_a_lock, *case) for case in directed.MOVES)
@@ -44,13 +46,13 @@ FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 
 MUTANTS = {
     # ---- locks
-    "locks stop no write": (Locking.hold_back_writes, "else (locks, self._coming)", "else (self._coming,)", WRITE),
+    "locks stop no write": (Locking._is_blocked, "keyspace.locks, self._coming", "[self._coming]", WRITE),
     "locks stop no flush": (used_keys.CommandKeys._add_all, "each.slots = [*range(SLOTS)]", "pass", FLUSH),
     "locks stop no script": (Locks.overlap, "if not used.slots:", "if True:", SCRIPT),
     "locks in flight do not count": (
-        Locking.hold_back_writes,
-        "else (locks, self._coming)",
-        "else (locks,)",
+        Locking._is_blocked,
+        "keyspace.locks, self._coming",
+        "[keyspace.locks]",
         IN_FLIGHT,
     ),
     "a lock is in flight only until the entry before": (
@@ -66,8 +68,13 @@ MUTANTS = {
         "own.used.keys += argv[3:]",
         directed.test_a_script_locks_its_slot,
     ),
-    "a waiting client gets a locked key": (serving.is_locked, "waiter.database not in keyspace.locks", "True", SPARED),
-    "Commit wakes no waiting client": (ShardingExtension.may_serve_waiters, "(Decide, Commit, Abort)", "()", SPARED),
+    "a waiting client gets a locked key": (serving.is_locked, "not keyspace.locks", "True", SPARED),
+    "Commit wakes no waiting client": (
+        ShardingExtension.may_serve_waiters,
+        "(Commit, DecideRound, Decide, Abort)",
+        "()",
+        SPARED,
+    ),
     "eviction takes a locked key": (eviction.evict, "number in keyspace.locks", "False", SPARED),
     "a snapshot forgets the locks": (
         group_changes.on_restored,
@@ -79,7 +86,7 @@ MUTANTS = {
     "the first attempt waits": (Coordinator._commit, "fence, may_wait))", "fence, True))", MEETING),
     "the second attempt has no order": (Coordinator._commit, "if may_wait else", "if False else", MEETING),
     "a new transaction overtakes": (
-        Locking.hold_back_writes,
+        Locking._is_blocked,
         "self._wanted, ",
         "",
         directed.test_a_transaction_does_not_take_a_key_that_an_older_one_waits_for,
@@ -98,13 +105,13 @@ MUTANTS = {
     ),
     # ---- watched keys
     "watched keys are not checked": (
-        changes._refusal,
+        unbatched._refusal,
         "not transactions.are_unchanged(keyspace, branch.watched)",
         "False",
         directed.test_watched_keys_are_checked_in_each_group,
     ),
-    "a watched key expires under its lock": (changes._prepare, "for key in deadlines:", "for key in ():", EXPIRY),
-    "a watched key loses its deadline": (changes._finish, "prepared.deadlines.items()", "()", EXPIRY),
+    "a watched key expires under its lock": (unbatched.prepare, "for key in deadlines:", "for key in ():", EXPIRY),
+    "a watched key loses its deadline": (unbatched.finish, "deadlines.items()", "()", EXPIRY),
     # ---- reads
     "the second round does not count": (Coordinator._read, "> value_of(pairs[n][0])", "< 0", ROUNDS),
     "a changed key counts as unchanged": (Database._preserve, "if self.unchanged_since:", "if False:", ROUNDS),
@@ -121,20 +128,20 @@ MUTANTS = {
         directed.test_a_read_notices_a_lock,
     ),
     # ---- decisions
-    "Resolve raises no fence": (changes.execute, "change.fence + 1", "0", FENCE),
-    "Decide checks no fence": (changes._decide, "change.fence < table.fence", "False", FENCE),
+    "Resolve raises no fence": (changes._use_notes, "change.fence + 1", "0", FENCE),
+    "Decide checks no fence": (unbatched.decide, "change.fence < table.fence", "False", FENCE),
     "Decide names the newest fence": (
         Coordinator._commit,
         "{decider: decision}",
         "{decider: groups_command(Decide(id_, self._branch(decider), others, self._routing.fences.get(decider, 0)))}",
         directed.test_a_member_hears_of_a_higher_fence_before_its_decision,
     ),
-    "a leader commits without a note": (Resolver._on_resolved, "elif value_of(reply):", "elif True:", DEAD),
-    "a leader aborts in spite of a note": (Resolver._on_resolved, "elif value_of(reply):", "elif False:", DEAD),
+    "a leader commits without a note": (Resolver._on_resolved, "value_of(reply)", "1", DEAD),
+    "a leader aborts in spite of a note": (Resolver._on_resolved, "value_of(reply)", "0", DEAD),
     "a leader resolves nothing": (Resolver.on_tick, "self._resolve_old(tick)", "pass", DEAD),
     "Forget does not wait for Inquire": (Resolver._forget, "finished[id_].issuperset(committed[id_])", "True", NOTE),
-    "Inquire finds nothing": (changes.execute, "if each in table.prepared", "if False", NOTE),
-    "notes stay": (changes.execute, "table.committed.pop(each, None)", "pass", NOTE),
+    "Inquire finds nothing": (changes._use_notes, "if each in table.prepared", "if False", NOTE),
+    "notes stay": (changes._use_notes, "table.committed.pop(each, None)", "pass", NOTE),
     "Abort follows an unknown decision": (
         Coordinator._check_decision,
         "may_have_run(error)",
@@ -194,6 +201,7 @@ def test_each_bug_fits_the_text_of_its_function() -> None:
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
     *change, test = MUTANTS[name]
+    without_rounds(monkeypatch)
     put_back(monkeypatch, *change)
     with pytest.raises(AssertionError) as raised:
         test()
@@ -205,6 +213,7 @@ def test_a_directed_run_finds_the_bug(name: str, monkeypatch) -> None:
 @pytest.mark.deep
 @pytest.mark.parametrize("name", RANDOM)
 def test_a_random_run_finds_the_bug(name: str, monkeypatch) -> None:
+    without_rounds(monkeypatch)
     put_back(monkeypatch, *MUTANTS[name][:3])
     others = set()
     for seed in range(1, 21):

@@ -1,4 +1,4 @@
-"""Commands across groups, in the cluster of test_directed_groups.py. test_across_mutants.py runs these tests with bugs.
+"""Locks and unbatched transactions, in the cluster of test_directed_groups.py. test_across_mutants.py adds bugs.
 
 Database 0 is spread. The key "two" is in group 2, "three" in group 3, and all others in group 1. A lock is old after
 300 ms, and an idle leader notices that a little later. The invariants watch all locks and decisions, so
@@ -32,10 +32,16 @@ from tests.simulation.test_directed_groups import (
     send,
     step_until,
 )
+from tests.support.unbatched import without_rounds
 
 pytestmark = pytest.mark.slow
 
 BOTH = "MSET one 1 two 1"
+
+
+@pytest.fixture(autouse=True)
+def _unbatched(monkeypatch):
+    without_rounds(monkeypatch)
 
 
 def slot_of(key: str):

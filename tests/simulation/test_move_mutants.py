@@ -196,9 +196,9 @@ MUTANTS = {
     ),
     "the owner takes any share": (Placement.is_for, "share == self.share_of(group, request)", "True", ALL_KEYS),
     "a reply counts for any share": (
-        Placement.share_of,
-        "sha256(msgspec.msgpack.encode(slots))",
-        "sha256()",
+        Placement.share,
+        "share_digest(owners, group)",
+        "share_digest([], group)",
         moves.test_flushall_misses_no_key,
     ),
     "SCAN goes on with the highest cursor": (merging._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),

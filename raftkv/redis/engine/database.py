@@ -14,6 +14,9 @@ look-up compare times. Which keys are removed depends on deadlines and keys alon
 Fields of hashes expire by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
 SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have expired.
 
+Time stands still for the keys that a transaction across groups has locked (`time_of`). They count as overdue, but
+expire only when they are unlocked.
+
 Rules for command handlers:
 
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
@@ -47,7 +50,7 @@ from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
-from raftkv.redis.engine.locks import Locks
+from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
@@ -102,6 +105,8 @@ class Keyspace:
         another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
     spread: database -> who has its slots, if it is spread. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
+    stopped_clocks: prepared round -> its keys, and the running time at which it has locked them. The same holds.
+    is_committing: whether the commands of a prepared round are being executed.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
     entry: the entry that is being executed, or None while reads are answered.
@@ -134,6 +139,7 @@ class Keyspace:
         "group",
         "has_field_deadlines",
         "host",
+        "is_committing",
         "is_merging",
         "is_packing",
         "is_scripting",
@@ -151,6 +157,7 @@ class Keyspace:
         "script_steps",
         "scripts",
         "spread",
+        "stopped_clocks",
         "stream_database",
         "stream_setting",
         "thresholds",
@@ -177,6 +184,8 @@ class Keyspace:
         self.elsewhere: Mapping[int, int] = {}
         self.spread: Mapping[int, DatabaseOwner] = {}
         self.locks, self.write_locks = Locks(), Locks()
+        self.stopped_clocks: dict[int, tuple[Locks, int]] = {}
+        self.is_committing = False
         self.read_index = self.asked_ms = 0
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
@@ -374,7 +383,7 @@ class Keyspace:
         """Return the earliest deadline of any key or field. It is in the past if overdue ones are left."""
         firsts = [first for d in self.databases if d.expires and (first := d.first_deadline_ms()) is not None]
         if self.has_field_deadlines:
-            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.hashes.first(d.values))]
+            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.next_hash([]))]
         return min(firsts, default=None)
 
     @property
@@ -526,7 +535,7 @@ class Database:
     def _peek_at_overdue(self, key: bytes) -> Stored | None:
         if self.is_due(key):
             return None
-        value, now_ms = self.values.get(key), self.keyspace.log_time_ms
+        value, now_ms = self.values.get(key), self.time_of(key)
         if type(value) is ExpiringHash and (expired := value.count_expired(now_ms)):
             return LivingHash(value, now_ms, expired, self.keyspace.spend_on_read)
         return value
@@ -726,11 +735,18 @@ class Database:
         if self._has_expired(key):
             return True
         value = self.values.get(key)
-        return type(value) is ExpiringHash and value.all_expired(self.keyspace.log_time_ms)
+        return type(value) is ExpiringHash and value.all_expired(self.time_of(key))
 
     def _has_expired(self, key: bytes) -> bool:
         deadline_ms = self.expires.get(key)
-        return deadline_ms is not None and deadline_ms <= self.keyspace.log_time_ms
+        return deadline_ms is not None and deadline_ms <= self.time_of(key)
+
+    def time_of(self, key: bytes) -> int:
+        """Return the running time that decides whether a key and its fields have expired."""
+        for locks, time_ms in self.keyspace.stopped_clocks.values():
+            if locks.overlap(KeySet(self.number, [key])):
+                return time_ms
+        return self.keyspace.log_time_ms
 
     def key_index(self) -> KeyIndex | HashTable[Stored]:
         """Return the index that SCAN and RANDOMKEY need. It is built at its first use, and each later change of the
@@ -966,17 +982,28 @@ class Database:
         return deadline_ms
 
     def first_deadline_ms(self) -> int | None:
-        return self.expires[self.deadlines.names(0, 1)[0]] if self.expires else None  # the order has only floats
+        """Deadlines that have passed count only if a sweep would remove a key."""
+        place = 0
+        if self.overdue and self.keyspace.stopped_clocks:
+            due = self.deadlines.place(self.keyspace.log_time_ms + 1, b"")
+            swept = enumerate(self.deadlines.names(0, min(due, SWEEP_KEYS_MAX)))
+            place = next((at for at, key in swept if self._has_expired(key)), due)
+        if place >= len(self.expires):
+            return None
+        return self.expires[self.deadlines.names(place, place + 1)[0]]  # the order has only floats
 
     def sweep(self, budget: int) -> int:
         """Remove overdue keys, at most `budget`: the earliest deadline first, and keys with the same deadline in the
         order of their names. Return the rest of the budget. With a budget of 0 this only updates `overdue`."""
         due = self.deadlines.place(self.keyspace.log_time_ms + 1, b"")
-        self.overdue = due > budget
+        expired = self.deadlines.names(0, min(due, budget))
+        if self.keyspace.stopped_clocks:
+            expired = [*filter(self._has_expired, expired)]
+        self.overdue = due > len(expired)
         self.update_has_observers()
-        for key in self.deadlines.names(0, min(due, budget)):
+        for key in expired:
             self._remove_expired_key(key)
-        return max(0, budget - due)
+        return budget - len(expired)
 
     # Deadlines of fields
 
@@ -1000,7 +1027,7 @@ class Database:
     def remove_expired(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
         """Remove those of these fields that have expired. `value` is from `fetch`, so a field is left."""
         if self.overdue:
-            now_ms = self.keyspace.log_time_ms
+            now_ms = self.time_of(key)
             due = (each for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
             expired = list(filter(value.discard, due))
             if expired:
@@ -1009,8 +1036,8 @@ class Database:
 
     def sweep_fields(self, budget: int) -> int:
         """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
-        now_ms = self.keyspace.log_time_ms
-        while (first := self.hashes.first(self.values)) is not None and first[0] <= now_ms:
+        now_ms, locked = self.keyspace.log_time_ms, list[bytes]()
+        while (first := self.next_hash(locked)) is not None and first[0] <= now_ms:
             if budget <= 0:
                 self.overdue = self.has_observers = True
                 return 0
@@ -1020,13 +1047,24 @@ class Database:
                 self._remove_overdue(key)
             else:
                 self._preserve(key)
-                expired = value.remove_expired(now_ms, budget)
+                expired = value.remove_expired(self.time_of(key), budget)
                 budget -= len(expired)
                 self.touch(key)
                 self._tell_expired(key, expired, len(expired))
         if self.overdue:
             self.sweep(0)  # it stays true if keys are overdue
+        if locked:
+            self.overdue = self.has_observers = True
         return budget
+
+    def next_hash(self, locked: list[bytes]) -> tuple[int, bytes, ExpiringHash] | None:
+        """Like `HashQueue.first`, but pass over hashes whose expiry waits for a lock, and add them to `locked`."""
+        while len(locked) < SWEEP_FIELDS_MAX and (first := self.hashes.first(self.values, len(locked))) is not None:
+            deadline_ms, key, _ = first
+            if deadline_ms > self.keyspace.log_time_ms or deadline_ms <= self.time_of(key):
+                return first
+            locked.append(key)
+        return None
 
     def _tell_expired(self, key: bytes, named: list[bytes], count: int) -> None:
         self.keyspace.meter.expired_fields += count

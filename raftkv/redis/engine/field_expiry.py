@@ -52,11 +52,12 @@ class HashQueue:
         self._left.append(entry)
         self.count -= 1
 
-    def first(self, values: Mapping[bytes, Stored]) -> tuple[int, bytes, ExpiringHash] | None:
-        """Return the earliest deadline of any field, the key, and its hash. Of several keys, this is the lowest."""
+    def first(self, values: Mapping[bytes, Stored], skipped: int = 0) -> tuple[int, bytes, ExpiringHash] | None:
+        """Return the earliest deadline of any field, the key, and its hash. Of several keys, this is the lowest.
+        `skipped`: how many hashes to pass over. Earlier calls must have returned them."""
         self._remove_left()
-        while self._order:
-            [(score, key)] = self._order.pairs(0, 1)
+        while len(self._order) > skipped:
+            [(score, key)] = self._order.pairs(skipped, skipped + 1)
             value, entry = values.get(key), (int(score), key)
             if type(value) is ExpiringHash and value.queue is self and value.entry == entry:
                 return entry[0], key, value

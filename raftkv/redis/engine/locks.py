@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 import msgspec
 
@@ -15,6 +16,21 @@ class KeySet(msgspec.Struct, array_like=True):
     database: int
     keys: list[bytes] = []
     slots: list[int] = []
+
+
+EVERYTHING: Final = KeySet(-1)
+"""All keys of all databases. A flush locks this."""
+
+
+def union(parts: Sequence[KeySet]) -> KeySet:
+    """There is at least one part, and all have the same database."""
+    joined = KeySet(parts[0].database)
+    for each in parts:
+        if each.database == EVERYTHING.database:
+            return EVERYTHING
+        joined.keys += each.keys
+        joined.slots += each.slots
+    return joined
 
 
 class _OfDatabase:
@@ -30,21 +46,23 @@ class _OfDatabase:
 class Locks:
     """A union of key sets. It is false while it has none."""
 
-    __slots__ = ("_databases",)
+    __slots__ = ("_databases", "has_everything")
 
     def __init__(self, locked: Iterable[KeySet] = ()) -> None:
         self._databases: dict[int, _OfDatabase] = {}
+        self.has_everything = False
         for each in locked:
             self.add(each)
 
     def __bool__(self) -> bool:
-        return bool(self._databases)
+        return self.has_everything or bool(self._databases)
 
     def __contains__(self, database: int) -> bool:
         return database in self._databases
 
     def add(self, locked: KeySet) -> None:
         if not locked.keys and not locked.slots:
+            self.has_everything = self.has_everything or locked == EVERYTHING
             return
         own = self._databases.get(locked.database) or self._databases.setdefault(locked.database, _OfDatabase())
         own.keys.update(locked.keys)
@@ -54,7 +72,9 @@ class Locks:
 
     def remove(self, locked: KeySet) -> None:
         """Only for a set that overlaps no other."""
-        if (own := self._databases.get(locked.database)) is not None:
+        if locked == EVERYTHING:
+            self.has_everything = False
+        elif (own := self._databases.get(locked.database)) is not None:
             own.keys.difference_update(locked.keys)
             own.slots.difference_update(locked.slots)
             own.slots_of_keys = None
@@ -62,6 +82,8 @@ class Locks:
                 del self._databases[locked.database]
 
     def overlap(self, used: KeySet) -> bool:
+        if self.has_everything or used.database == EVERYTHING.database:
+            return bool(self)
         own = self._databases.get(used.database)
         if own is None:
             return False

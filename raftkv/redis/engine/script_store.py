@@ -11,6 +11,7 @@ each call brings a new script. Of those, only the EVALED_MAX scripts stay that w
 from __future__ import annotations
 
 from collections.abc import Iterator
+from hashlib import sha256
 from typing import Final
 
 import msgspec
@@ -52,6 +53,7 @@ class ScriptStore:
     """
 
     __slots__ = (
+        "_digested",
         "_evaled_bytes",
         "_library_bytes",
         "_loaded_bytes",
@@ -67,6 +69,7 @@ class ScriptStore:
         self.libraries: dict[bytes, bytes] = {}
         self.functions: dict[bytes, bytes] = {}
         self._library_bytes = 0
+        self._digested: tuple[dict[bytes, bytes] | None, bytes] = None, b""
         self.flush()
 
     def flush(self) -> None:
@@ -83,6 +86,12 @@ class ScriptStore:
     @property
     def libraries_bytes(self) -> int:
         return self._library_bytes
+
+    @property
+    def libraries_digest(self) -> bytes:
+        if self._digested[0] is not self.libraries:
+            self._digested = self.libraries, sha256(msgspec.msgpack.encode(sorted(self.libraries.items()))).digest()
+        return self._digested[1]
 
     def find(self, sha: bytes) -> bytes | None:
         """Return the text of a script. This changes nothing."""

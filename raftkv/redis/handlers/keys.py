@@ -136,7 +136,8 @@ def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, r
     db.replace(name, value)
     db.note_deadlines(name)
     if deadline_ms is not None:
-        db.expire_at(name, deadline_ms)
+        is_locked = db.keyspace.is_committing  # so it may have outlived its deadline
+        db.expire_at(name, max(deadline_ms, db.keyspace.log_time_ms + 1) if is_locked else deadline_ms)
     return True
 
 

@@ -48,7 +48,7 @@ def keys(db: Database, argv: list[bytes]) -> Reply:
     found = list(db.values) if pattern == b"*" else _matching(db, pattern, db.values)
     if not db.overdue:
         return as_replies(found)
-    if db.hashes.count:
+    if db.hashes.count or db.keyspace.stopped_clocks:
         return [name for name in found if not db.is_due(name)]
     deadline_of, now_ms = db.expires.get, db.keyspace.log_time_ms  # calling `is_due` for each key takes twice as long
     return [name for name in found if deadline_of(name, INT64_MAX) > now_ms]

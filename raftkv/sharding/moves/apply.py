@@ -63,6 +63,8 @@ def at_target(
     if isinstance(change, Take):
         if not change.owner.is_spread and table.move.database in keyspace.locks:
             raise Refused(NOT_NOW)  # commands in a whole database know no locks
+        if keyspace.locks.has_everything:
+            raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
         hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)

@@ -23,6 +23,7 @@ from raftkv.group.proposer import Proposer
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.types.codec import ChunkSize
+from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.moves.apply import TAKEN
 from raftkv.sharding.moves.chunks import chunks_of
@@ -142,7 +143,10 @@ class Mover:
                 due_ms = self._group.node.now_ms + AGAIN_MS
                 while self._group.node.now_ms < due_ms:
                     yield WAIT
-        while self._state.transactions.committed and self.move.source not in self._routing.placement.with_databases:
+        while self._state.transactions.committed and self.move.source not in (
+            FIRST_GROUP,
+            *self._routing.placement.with_databases,
+        ):
             yield WAIT  # a group without keys may be removed, and others may still have to ask for its notes
         yield from self._propose(End(self.move.id, reason))
 

@@ -1,9 +1,25 @@
-"""Commands and transactions that are atomic across groups, by two-phase commit.
+"""Commands and transactions that are atomic across groups, by two-phase commit in rounds.
 
-entries.py       the protocol
-apply.py         executes its entries
-coordinator.py   the client's member drives a transaction
-branches.py      what each group gets of it
-locking.py       commands wait at the leader for locked keys
-resolver.py      the leader finishes a transaction if its member does not
+    entries.py     the protocol
+
+At the client's member:
+
+    branches.py    what each group gets of a transaction
+    splitting.py   one client's request: its branches, and its answer
+    batches.py     gathers the requests of all clients into batches
+    reading.py     a batch of reads, which needs no entry
+    writing.py     a batch that goes to the sequencer
+
+At the leader of group 1:
+
+    sequencer.py   commits the batches of all members in rounds
+
+In each group:
+
+    apply.py       executes the entries
+    voting.py      which transactions of a round this group refuses
+    locking.py     commands wait at the leader for locked keys
+    resolver.py    the leader finishes a round if the sequencer does not
+
+`unbatched/` has the protocol of release 0.4.0.
 """

@@ -1,115 +1,195 @@
 """Executes the entries of transactions across groups. `entries.py` has their order.
 
-The leader has seen to it that the keys of a branch are here, and that no other entry uses them while they are locked.
+The leader sees to it that no other entry uses keys while they are locked (`locking.py`).
 """
 
 from __future__ import annotations
 
+from itertools import chain
+
+import msgspec
+
 from raftkv.commands.failures import LOCKED
-from raftkv.commands.replies import NULL_ARRAY, OK, Reply
+from raftkv.commands.replies import OK, Reply
 from raftkv.machine.interface import DEFERRED, Context
 from raftkv.redis import transactions
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.engine.locks import EVERYTHING, Locks
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.sharing import Libraries, libraries_of
+from raftkv.sharding.state import BatchResults, ShardState, keyspace_of
+from raftkv.sharding.transactions import voting
 from raftkv.sharding.transactions.entries import (
     NOT_PREPARED,
     Abort,
-    Branch,
     Commit,
-    Decide,
+    DecideRound,
+    ExecutedRound,
     Forget,
     Inquire,
-    Prepare,
     Prepared,
+    PrepareRound,
     Resolve,
+    SubmitBatch,
     TransactionChange,
     TransactionTable,
+    Verdict,
 )
+from raftkv.sharding.transactions.unbatched import apply as unbatched
+from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
 
-def execute(table: TransactionTable, machine: RedisMachine, context: Context, change: TransactionChange) -> Reply:
+def execute(state: ShardState, machine: RedisMachine, context: Context, change: TransactionChange) -> Reply:
     """`context`: that of this command alone."""
-    if isinstance(change, Resolve):
-        if change.id not in table.committed:
-            table.fence = max(table.fence, change.fence + 1)
-        return int(change.id in table.committed)
-    if isinstance(change, Inquire):
-        return [each for each in change.ids if each in table.prepared]
-    if isinstance(change, Forget):
-        for each in change.ids:
-            table.committed.pop(each, None)
-        return OK
+    table = state.transactions
+    if isinstance(change, SubmitBatch):
+        return NOT_PREPARED
+    if isinstance(change, Verdict | Resolve | Inquire | Forget):
+        return _use_notes(table, change)
+    if isinstance(change, DecideRound):
+        return int(_decide(state, machine, context, change))
     machine.handle_write(context, [])  # this tells the time, so keys may expire
     if machine.keyspace.budget.units > machine.keyspace.budget.defer_after:
         return DEFERRED
-    if isinstance(change, Prepare):
-        return _prepare(table, machine, change)
+    if isinstance(change, Commit | Abort):
+        return _finish(state, machine, context, change)
     if isinstance(change, Decide):
-        return _decide(table, machine, context, change)
-    return _finish(table, machine, context, change)
-
-
-def _refusal(machine: RedisMachine, branch: Branch) -> Reply:
-    """None: the branch can be executed now, and later if its keys are locked."""
-    keyspace = machine.keyspace
-    if branch.used.database not in keyspace.spread or keyspace.locks.overlap(branch.used):
+        return unbatched.decide(table, machine, context, change)
+    if change.id in table.prepared:
         return LOCKED
-    if not transactions.are_unchanged(keyspace, branch.watched):
-        transactions.unwatch(keyspace, branch.watched)
-        return NULL_ARRAY
-    units_max = ENTRY_COST_MAX if branch.is_pipeline else TRANSACTION_COST_MAX
-    return TRANSACTION_TOO_LONG if machine.is_too_long(branch.command, units_max) else None
+    reply = (
+        unbatched.prepare(table, machine, change) if isinstance(change, Prepare) else _prepare(state, machine, change)
+    )
+    if change.id in table.prepared:
+        lock(machine.keyspace, table.prepared[change.id])
+    return reply
 
 
-def _run(machine: RedisMachine, context: Context, branch: Branch) -> Reply:
-    transactions.unwatch(machine.keyspace, branch.watched)
-    context.memory_is_full = False  # the branch was admitted, and other groups execute theirs
-    return machine.handle_write(context, [branch.command])[0]
+def _use_notes(table: TransactionTable, change: Verdict | Resolve | Inquire | Forget) -> Reply:
+    match change:
+        case Verdict():
+            return msgspec.msgpack.encode(change.refusals) if change.id in table.committed else NOT_PREPARED
+        case Resolve() if change.id in table.committed:
+            return [*table.left_out[change.id]] if change.id in table.left_out else 1
+        case Resolve():
+            table.fence = max(table.fence, change.fence + 1)
+            return 0
+        case Inquire():
+            return [each for each in change.ids if each in table.prepared]
+        case Forget():
+            for each in change.ids:
+                table.committed.pop(each, None)
+                table.left_out.pop(each, None)
+            return OK
 
 
-def _prepare(table: TransactionTable, machine: RedisMachine, change: Prepare) -> Reply:
-    """A watched key must not expire after its check. A client might take a lock for renewed that has ended."""
-    keyspace, branch = machine.keyspace, change.branch
-    if (refusal := LOCKED if change.id in table.prepared else _refusal(machine, branch)) is not None:
-        return refusal
-    database = keyspace.databases[branch.used.database]
-    deadlines = {
-        key: database.expires[key] for _, key, _ in branch.watched if branch.writes and key in database.expires
-    }
-    for key in deadlines:
-        database.put_in(key, database.values[key], None)
-    table.prepared[change.id] = Prepared(change, keyspace.log_time_ms, deadlines)
-    lock(keyspace, branch)
+def lock(keyspace: Keyspace, prepared: Prepared) -> None:
+    prepare, used = prepared.prepare, prepared.prepare.used
+    keyspace.locks.add(used)
+    keyspace.write_locks.add(prepare.written)
+    if isinstance(prepare, PrepareRound) and used != EVERYTHING:
+        keyspace.stopped_clocks[prepare.id] = Locks([used]), prepared.time_ms
+
+
+def _unlock(state: ShardState, id_: int) -> None:
+    keyspace, prepare = keyspace_of(state), state.transactions.prepared.pop(id_).prepare
+    state.transactions.libraries.pop(id_, None)
+    keyspace.locks.remove(prepare.used)
+    keyspace.write_locks.remove(prepare.written)
+    keyspace.stopped_clocks.pop(id_, None)
+
+
+def _prepare(state: ShardState, machine: RedisMachine, change: PrepareRound) -> Reply:
+    table, keyspace = state.transactions, machine.keyspace
+    assert state.groups is not None
+    if keyspace.locks.overlap(change.used):
+        return LOCKED
+    refusals = voting.vote(state.groups, keyspace, change)
+    accepted = voting.without(change, refusals, keyspace.registry.keys) if refusals else change
+    sub_batches = accepted.work.sub_batches
+    if sub_batches:
+        table.prepared[change.id] = Prepared(accepted, keyspace.log_time_ms)
+    if any(branch.libraries for each in sub_batches if not each.is_plain for branch in each.branches()):
+        table.libraries[change.id] = libraries_of(keyspace)
+    return msgspec.msgpack.encode(refusals)
+
+
+def _decide(state: ShardState, machine: RedisMachine, context: Context, change: DecideRound) -> bool:
+    """A decision that a deposed sequencer forwards comes without the verdicts, so its batches are sent again."""
+    table = state.transactions
+    if change.term != context.term or change.fence < table.fence:
+        return False
+    table.committed[change.id] = change.groups
+    if change.left_out:
+        table.left_out[change.id] = change.left_out
+    _finish(state, machine, context, Commit(change.id, change.left_out))
+    return True
+
+
+def _finish(state: ShardState, machine: RedisMachine, context: Context, change: Commit | Abort) -> Reply:
+    """The locks go last. Otherwise a waiting client could be served before the commands."""
+    if (prepared := state.transactions.prepared.get(change.id)) is None:
+        return NOT_PREPARED
+    reply: Reply = OK
+    try:
+        if isinstance(prepared.prepare, Prepare):
+            reply = unbatched.finish(machine, context, prepared.prepare.branch, prepared.deadlines, change)
+        elif isinstance(change, Commit):
+            reply = _commit(state, machine, context, prepared.prepare, change.left_out)
+    finally:
+        if reply is not DEFERRED:
+            _unlock(state, change.id)
+    return reply
+
+
+def _commit(
+    state: ShardState, machine: RedisMachine, context: Context, prepare: PrepareRound, left_out: list[int]
+) -> Reply:
+    """Execute the commands that earlier entries have left, as far as this entry's budget goes."""
+    table, skipped, sub_batches = state.transactions, set(left_out), prepare.work.sub_batches
+    branches = [each.branches(skipped) for each in sub_batches]
+    of_batches = [[argv for branch in own for argv in branch.commands] for own in branches]
+    done = table.executed[prepare.id].commands if prepare.id in table.executed else 0
+    commands = [*chain.from_iterable(of_batches)][done:]
+    context.databases = dict.fromkeys(range(len(commands)), prepare.database) if prepare.database else {}
+    replies = _run(machine, context, commands, table.libraries.get(prepare.id))
+    _note_executed(table, prepare, ExecutedRound(prepare.index, left_out, done + len(replies)))
+    first = -done  # where the commands of a batch begin, among those of this entry
+    for sub_batch, own in zip(sub_batches, of_batches, strict=True):
+        if own_replies := replies[max(first, 0) : max(first + len(own), 0)]:
+            state.results_of(context.index).append(BatchResults(sub_batch.address, max(-first, 0), own_replies))
+        first += len(own)
+    if len(replies) < len(commands):
+        return DEFERRED
+    transactions.unwatch(machine.keyspace, [stamp for own in branches for branch in own for stamp in branch.watched])
     return OK
 
 
-def lock(keyspace: Keyspace, branch: Branch) -> None:
-    keyspace.locks.add(branch.used)
-    if branch.writes:
-        keyspace.write_locks.add(branch.used)
+def _note_executed(table: TransactionTable, prepare: PrepareRound, executed: ExecutedRound) -> None:
+    for id_, each in list(table.executed.items()):
+        if each.index < prepare.index and id_ not in prepare.unfinished and id_ not in table.prepared:
+            del table.executed[id_]
+    table.executed[prepare.id] = executed
 
 
-def _decide(table: TransactionTable, machine: RedisMachine, context: Context, change: Decide) -> Reply:
-    if change.fence < table.fence:
-        return table.fence
-    if (refusal := _refusal(machine, change.branch)) is not None:
-        return refusal
-    table.committed[change.id] = change.others
-    return _run(machine, context, change.branch)
+def _run(
+    machine: RedisMachine, context: Context, commands: list[list[bytes]], libraries: Libraries | None
+) -> list[Reply]:
+    """Return the replies to the commands that are not deferred. All members make them, since any may lead next.
 
-
-def _finish(table: TransactionTable, machine: RedisMachine, context: Context, change: Commit | Abort) -> Reply:
-    """The locks go last. Otherwise a waiting client could be served before the commands."""
-    if (prepared := table.prepared.pop(change.id, None)) is None:
-        return NOT_PREPARED
-    keyspace, branch = machine.keyspace, prepared.prepare.branch
-    database = keyspace.databases[branch.used.database]
+    libraries: those to use. FUNCTION LOAD does not wait for locks, and reaches the groups at different times.
+    """
+    keyspace, scripts, current = machine.keyspace, machine.keyspace.scripts, libraries_of(machine.keyspace)
+    context.wants_replies = keyspace.is_committing = True
+    context.memory_is_full = False  # the commands were admitted, and other groups execute theirs
+    scripts.libraries, scripts.functions = libraries or current
+    mark = keyspace.meter.begin()
     try:
-        for key, deadline_ms in prepared.deadlines.items():
-            if key in database.values:  # a hash goes with its last field
-                database.put_in(key, database.values[key], max(deadline_ms, keyspace.log_time_ms + 1))
-        return _run(machine, context, branch) if isinstance(change, Commit) else OK
+        replies = machine.handle_write(context, commands)
     finally:
-        keyspace.locks.remove(branch.used)
-        keyspace.write_locks.remove(branch.used)
+        keyspace.is_committing = False
+        scripts.libraries, scripts.functions = current
+    while replies and replies[-1] is DEFERRED:
+        replies.pop()
+    keyspace.meter.end_transaction(mark, commands[: len(replies)], replies)
+    return replies

@@ -27,20 +27,23 @@ class GroupCommands(msgspec.Struct):
 
 
 class Branches:
-    """`database` is spread. Each command has one slot, or can be split."""
-
-    def __init__(
-        self, commands: list[list[bytes]], watched: list[WatchStamp], database: int, placement: Placement
-    ) -> None:
+    def __init__(self, database: int, placement: Placement) -> None:
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
-        self._by_slot = by_slot = placement.spread[database]
+        self._by_slot = placement.spread.get(database, ())
         self._keys = placement.keys
         self._database = database
         self._places: list[int | tuple[list[bytes], list[int]]] = []
         """For each command its group. If it is split: the command, and the group of each key."""
 
+    def add_to_each(self, argv: list[bytes], groups: list[int]) -> None:
+        for group in groups:
+            self.of_group[group].commands.append(argv)
+        self._places.append((argv, groups))
+
+    def add_all(self, commands: list[list[bytes]], watched: list[WatchStamp]) -> None:
+        """The database is spread. Each command has one slot, or can be split."""
         for stamp in watched:
-            own = self.of_group[by_slot[hash_slot(stamp[1])]]
+            own = self.of_group[self._by_slot[hash_slot(stamp[1])]]
             own.watched.append(stamp)
             own.used.keys.append(stamp[1])
         if keys := self._keys.single_keys(commands):

@@ -1,76 +1,179 @@
 """The replicated state of transactions across groups (`TransactionTable`), and the entries that change it.
 
-This is two-phase commit. The client's member cuts a transaction into one *branch* for each group. The group with the
-highest number is the *decider*. `coordinator.py` and `resolver.py` send the entries, and `apply.py` executes them::
+The client's member cuts each transaction into one *branch* for each group, and sends a *batch* of transactions to the
+leader of group 1, the *sequencer*. It joins all waiting batches into a *round*, and runs one two-phase commit for it::
 
-    the others   Prepare           checks the branch, stores it, and locks its keys
-    decider      Decide            checks its own branch, executes it, and notes the transaction. This commits it
-    the others   Commit or Abort   executes the stored branch or drops it, and unlocks. Then the client gets its reply
+    each group   PrepareRound      stores its branches, locks their keys, and votes on each transaction
+    group 1      DecideRound       notes the round, and which transactions are left out. This commits all others
+                 Verdict           in the same entry, for each batch: tells its member which are left out, and why
+    each group   Commit or Abort   executes the branches or drops them, and unlocks
 
-Nothing is ever undone. The leaders see to the rest::
+Only one round is undecided at a time, so transactions cannot deadlock. Each group sends its replies straight to the
+clients' members (`outcomes.py`). Nothing is ever undone. The leaders see to the rest::
 
-    decider      Resolve   of a leader whose lock is old, or whose member is gone: is the transaction noted?
-    the others   Inquire   of the decider's leader: which of the noted transactions are still prepared?
-    decider      Forget    drops the notes of all others
+    group 1      Resolve   of a leader whose lock is old, or whose sequencer is gone: is the round noted?
+    each group   Inquire   of group 1's leader: which of the noted rounds are still prepared?
+    group 1      Forget    drops the notes of all others
 
-**The fence.** No `Decide` may follow a `Resolve` that has found no note. So each group has a counter, and a transaction
-names the value that its member knew *before* `Prepare`. Such a `Resolve` raises the counter above this value, and a
-`Decide` with a lower one is refused. So nobody has to remember aborted transactions.
+**The fence.** No decision may follow a `Resolve` that has found no note. So the deciding group has a counter, and a
+round names its value from before `PrepareRound`. Such a `Resolve` raises the counter above this value, and a decision
+with a lower one is refused. So nobody has to remember aborted rounds.
+
+**Exactly once.** A batch is a forwarded write whose place in the log its `Verdict` takes. After a failover, its member
+sends it again unless an entry names it (`group/forwarding/forwarder.py`).
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Container, Iterator, Mapping
+from typing import ClassVar, Final
 
 import msgspec
 
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import WatchStamp
-from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.locks import KeySet, union
+from raftkv.redis.sharing import Libraries
+from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import Natural
+from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
 NOT_PREPARED: Final = Error("ERR this transaction is not prepared here; nothing was changed")
 
+Refusals = dict[int, str]
+"""Transaction -> why it is left out of its round: AGAIN, WATCH_FAILED, or the error for its client."""
 
-class Branch(msgspec.Struct, array_like=True, frozen=True):
-    """What one group has to do of a transaction.
+AGAIN: Final = ""
+WATCH_FAILED: Final = "WATCH"
 
-    used: all keys that it watches or may use. command: an internal EXEC without watched keys.
-    writes: whether the transaction may change a key. If not, its locks stop no read.
-    is_pipeline: whether its commands may go one by one instead. It is refused if others would wait long for it.
+decode_refusals: Final = msgspec.msgpack.Decoder(Refusals).decode
+
+Decisions = Mapping[int, list[int]]
+"""Committed round -> the transactions that are left out."""
+
+
+class RoundBranch(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What one group has to do of the transaction `id`.
+
+    commands: those of a pipeline, the piece of a split command, or one internal EXEC without watched keys.
+    libraries: if the transaction calls a function, the `ScriptStore.libraries_digest` that all its groups must have.
     """
 
-    used: KeySet
-    command: list[bytes]
+    id: Natural
+    commands: list[list[bytes]]
     watched: list[WatchStamp]
-    writes: bool
-    is_pipeline: bool
+    libraries: bytes
 
 
-class Prepare(msgspec.Struct, array_like=True, frozen=True, tag="prepare"):
-    """Replies OK, or what EXEC would reply if it did nothing. member: the client's. may_wait: for locks of others."""
+_decode_branches: Final = msgspec.msgpack.Decoder(list[RoundBranch]).decode
 
-    id: Natural
-    branch: Branch
+
+class ReplyAddress(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Who waits for the replies to a batch. received: see `Forward`. It is None in the member's own group."""
+
     member: Natural
-    decider: Natural
-    fence: Natural
-    may_wait: bool
+    batch: Natural
+    resp3: bool
+    received: Natural | None
 
 
-class Decide(msgspec.Struct, array_like=True, frozen=True, tag="decide"):
-    """Replies what EXEC does, or the group's fence if `fence` is lower. others: the groups that have prepared."""
+class SubBatch(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What one batch has for one group.
+
+    share: the slots that the member believes this group to have (`share_digest`).
+    is_plain: whether no branch watches a key, calls a function, or has a command that may take long.
+    packed: the branches. The sequencer passes them on unopened.
+    """
+
+    address: ReplyAddress
+    share: bytes
+    is_plain: bool
+    packed: bytes
+
+    def branches(self, left_out: Container[int] = ()) -> list[RoundBranch]:
+        branches = _decode_branches(self.packed)
+        return [each for each in branches if each.id not in left_out] if left_out else branches
+
+
+class GroupWork(msgspec.Struct, array_like=True, frozen=True):
+    """What a batch or a round has for one group, and the keys that it reads or watches, and may write."""
+
+    read: KeySet
+    written: KeySet
+    sub_batches: list[SubBatch]
+
+    def branches(self, left_out: Container[int] = ()) -> Iterator[RoundBranch]:
+        return (branch for each in self.sub_batches for branch in each.branches(left_out))
+
+
+class SubmitBatch(msgspec.Struct, array_like=True, frozen=True, tag="batch"):
+    """Replies what its `Verdict` does. It never enters the log itself.
+
+    users_index: the users by which the member has checked permissions. work: by group.
+    """
+
+    database: Natural
+    is_flush: bool
+    has_watches: bool
+    users_index: Natural
+    work: dict[Natural, GroupWork]
+
+
+class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare round"):
+    """Replies the vote: `Refusals` in MessagePack. If these are all its transactions, nothing is prepared.
+
+    member, term, index: the sequencer, and the last entry that it had applied.
+    unfinished: the earlier rounds that some group may still have to commit.
+    refusals: those that the sequencer and this group's leader have found.
+    """
+
+    decider: ClassVar[int] = FIRST_GROUP
 
     id: Natural
-    branch: Branch
-    others: list[Natural]
+    member: Natural
+    term: Natural
+    index: Natural
     fence: Natural
+    unfinished: list[Natural]
+    database: Natural
+    work: GroupWork
+    refusals: Refusals
+
+    @property
+    def used(self) -> KeySet:
+        return union([self.work.written, self.work.read])
+
+    @property
+    def writes(self) -> bool:
+        return self.written != KeySet(self.database)
+
+    @property
+    def written(self) -> KeySet:
+        return self.work.written
+
+
+class DecideRound(msgspec.Struct, array_like=True, frozen=True, tag="decide round"):
+    """Replies whether the round is committed. It includes group 1's `Commit`. groups: those that have prepared."""
+
+    id: Natural
+    term: Natural
+    fence: Natural
+    groups: list[Natural]
+    left_out: list[Natural]
+
+
+class Verdict(msgspec.Struct, array_like=True, frozen=True, tag="verdict"):
+    """Replies the refusals in MessagePack, or NOT_PREPARED if the round is not committed."""
+
+    id: Natural
+    refusals: Refusals
 
 
 class Commit(msgspec.Struct, array_like=True, tag="commit"):
-    """Replies what EXEC does, or NOT_PREPARED."""
+    """Replies OK or NOT_PREPARED. If a round is too much work for one entry, the rest is deferred, and stays locked."""
 
     id: Natural
+    left_out: list[Natural] = []
 
 
 class Abort(msgspec.Struct, array_like=True, tag="abort"):
@@ -78,7 +181,7 @@ class Abort(msgspec.Struct, array_like=True, tag="abort"):
 
 
 class Resolve(msgspec.Struct, array_like=True, tag="resolve"):
-    """Replies 1 if the transaction is committed, and 0 if it never will be."""
+    """Replies 0 if the round will never be committed. Otherwise the transactions that are left out, or 1 if none is."""
 
     id: Natural
     fence: Natural
@@ -94,22 +197,45 @@ class Forget(msgspec.Struct, array_like=True, tag="forget"):
     ids: list[Natural]
 
 
-TransactionChange = Prepare | Decide | Commit | Abort | Resolve | Inquire | Forget
+RoundChange = SubmitBatch | PrepareRound | DecideRound | Verdict
+TransactionChange = RoundChange | Prepare | Decide | Commit | Abort | Resolve | Inquire | Forget
 
 
 class Prepared(msgspec.Struct, array_like=True, frozen=True):
-    """time_ms: the running time of its entry. deadlines: those of its watched keys, which have none meanwhile."""
+    """time_ms: the running time of its entry. deadlines: those that a `Prepare` has taken from its watched keys."""
 
-    prepare: Prepare
+    prepare: PrepareRound | Prepare
     time_ms: int
-    deadlines: dict[bytes, int]
+    deadlines: dict[bytes, int] = {}
+
+
+class ExecutedRound(msgspec.Struct, array_like=True, frozen=True):
+    """index: see `PrepareRound`. commands: how many of its commands this group has executed."""
+
+    index: int
+    left_out: list[int]
+    commands: int
 
 
 class TransactionTable(msgspec.Struct, array_like=True):
-    """prepared: id -> a branch that has locks here, oldest first.
-    committed: id -> the other groups of a transaction that this group has decided, until all have executed it.
+    """All by the id of a round, or of an unbatched transaction.
+
+    prepared: those that have locks here, oldest first.
+    committed: the notes. For each that this group has decided: the groups that have prepared it, until all are done.
+    left_out: the rest of a note, if transactions are left out.
+    executed: the rounds that this group has committed, while another one may not have. They outlast a loss of group 1.
+    libraries: those that a prepared round has found, if it calls functions.
     """
 
     prepared: dict[int, Prepared] = {}
     committed: dict[int, list[int]] = {}
     fence: int = 0
+    left_out: dict[int, list[int]] = {}
+    executed: dict[int, ExecutedRound] = {}
+    libraries: dict[int, Libraries] = {}
+
+    @property
+    def decisions(self) -> dict[int, list[int]]:
+        """The `Decisions` that this group knows."""
+        noted = {id_: self.left_out.get(id_, []) for id_ in self.committed}
+        return noted | {id_: each.left_out for id_, each in self.executed.items()}

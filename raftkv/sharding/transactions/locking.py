@@ -1,17 +1,18 @@
 """Commands wait at the leader for keys that a transaction across groups has locked.
 
 The leader judges by its state and by the entries in flight, so followers need not check. Requests that wait are judged
-again when a lock has gone, the oldest first. A new `Prepare` must not take keys that an older request waits for. So
+again when a lock has gone, the oldest first. A new round must not take keys that an older request waits for. So
 nobody starves. Other commands take no locks, and may overtake.
 
-A read that finds a lock goes through the log, and so waits here like a write.
+Keys that a transaction only reads stop no other read. A read of a key that it may write goes through the log, and so
+waits here like a write. The request of several clients waits as a whole, unless that takes long.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import NamedTuple
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import LEADERSHIP_LOST, LOCK_TIMED_OUT, LOCKED
@@ -22,18 +23,21 @@ from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, apart, by_age
+from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import KeySet, Locks
-from raftkv.sharding.entries import change_with_branch
+from raftkv.sharding.entries import change_in
 from raftkv.sharding.state import keyspace_of, shard_state
-from raftkv.sharding.transactions.entries import Prepare
+from raftkv.sharding.transactions.entries import PrepareRound
+from raftkv.sharding.transactions.limits import together_ms_max, waited_too_long_ms
+from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
-WAITED_SHARE_MAX: Final = 0.75
-"""A request is refused after this share of `request_timeout_ms`. Its member would give up with -UNKNOWN after all of
-it."""
 
-_Needs = tuple[list[KeySet], list[Prepare]]
-"""All that a request uses, and those of its commands that lock."""
+class _Needs(NamedTuple):
+    """All that a request uses, and those of its commands that lock."""
+
+    used: list[KeySet]
+    prepares: list[PrepareRound | Prepare]
 
 
 class Locking(Part):
@@ -52,14 +56,14 @@ class Locking(Part):
         """What they wait for."""
 
         self._leaving = Locks()
-        self._proposed: deque[tuple[int, KeySet]] = deque()
+        self._proposed: deque[tuple[int, PrepareRound | Prepare]] = deque()
         """(an entry, what it or one before it will lock)"""
 
-        self._let_in: list[KeySet] = []
+        self._let_in: list[PrepareRound | Prepare] = []
         """The same for the entry that is being made. Deletions may get an entry before it."""
 
-        self._coming = Locks()
-        """All of these."""
+        self._coming, self._coming_writes = Locks(), Locks()
+        """The keys of all of these, and those that they may write."""
 
         self._is_due = False
 
@@ -87,46 +91,72 @@ class Locking(Part):
         requests.clear()
         while left:
             request = left.popleft()
-            needs = used, prepares = self._judged.get(request) or self._needs_of(request)
-            in_way = (locks, self._coming, self._wanted, self._leaving) if prepares else (locks, self._coming)
+            needs = self._judged.get(request) or self._needs_of(request)
+            prepares = needs.prepares
             is_mixed = bool(prepares) and len(request.commands) > 1  # its commands may be in each other's way
-            if not is_mixed and not any(each.overlap(keys) for each in in_way for keys in used):
+            if not is_mixed and not self._is_blocked(request, needs):
                 requests.append(request)
                 for prepare in prepares:
-                    self._let_in.append(prepare.branch.used)
-                    self._coming.add(prepare.branch.used)
+                    self._let_in.append(prepare)
+                    self._coming.add(prepare.used)
+                    self._coming_writes.add(prepare.written)
+            elif self._may_wait_together(request):
+                self._hold(request, needs)
             elif request.clients > 1:
                 left.extendleft(reversed(apart(request)))
             elif is_mixed or not _is_of_one_client(request):
                 request.responder.on_not_done(LEADERSHIP_LOST)  # its member sends each client's commands alone
-            elif prepares and not prepares[0].may_wait:
+            elif prepares and isinstance(prepares[0], Prepare) and not prepares[0].may_wait:
                 _refuse(request, LOCKED)
             else:
                 self._hold(request, needs)
 
+    def _is_blocked(self, request: Request, needs: _Needs) -> bool:
+        keyspace = keyspace_of(self._state)
+        locks = keyspace.locks, self._coming
+        if needs.prepares:
+            return _overlap((*locks, self._wanted, self._leaving), needs.used)
+        if not _overlap(locks, needs.used):
+            return False
+        if request.system or _overlap((keyspace.write_locks, self._coming_writes), needs.used):
+            return True
+        return _overlap(locks, self._keys_of(request, only_written=True))
+
+    def _may_wait_together(self, request: Request) -> bool:
+        """Whether all commands of a request may wait because one has to. raftkv's own may be those that unlock."""
+        oldest = next(iter(self._state.transactions.prepared.values()), None)
+        locked_ms = 0 if oldest is None else self.group.state.time.now_ms - oldest.time_ms
+        waited_ms = self.group.node.now_ms - request.since_ms
+        return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.group.settings)
+
     def _hold(self, request: Request, needs: _Needs) -> None:
         self._waiting[request] = needs
-        for keys in needs[0]:
+        for keys in needs.used:
             self._wanted.add(keys)
         if self not in self.group.awake:
             self.wake()
 
     def _needs_of(self, request: Request) -> _Needs:
-        changes = [*filter(None, map(change_with_branch, request.commands))] if request.system else []
+        needs = _Needs(self._keys_of(request), [])
+        for argv in request.commands if request.system else ():
+            if (prepare := change_in(argv, PrepareRound) or change_in(argv, Prepare)) is not None:
+                needs.used.append(prepare.used)
+                needs.prepares.append(prepare)
+            elif (decide := change_in(argv, Decide)) is not None:
+                needs.used.append(decide.branch.used)
+        return needs
+
+    def _keys_of(self, request: Request, *, only_written: bool = False) -> list[KeySet]:
         keyspace = keyspace_of(self._state)
-        used = keyspace.registry.keys.keys_used(request.commands, request.databases, keyspace.spread)
-        return used + [each.branch.used for each in changes], [each for each in changes if isinstance(each, Prepare)]
+        keys = keyspace.registry.keys
+        return keys.keys_used(request.commands, request.databases, keyspace.spread, only_written=only_written)
 
     def hold_back_reads(self, requests: list[Request]) -> None:
         """Take out what must not be answered from the present state."""
-        if not keyspace_of(self._state).write_locks or not any(map(self._finds_lock, requests)):
+        if not keyspace_of(self._state).write_locks:
             return
-        all_ = [each for request in requests for each in (apart(request) if self._finds_lock(request) else [request])]
-        requests.clear()
-        for request in all_:
-            if not self._finds_lock(request):
-                requests.append(request)
-                continue
+        for request in [*filter(self._finds_lock, requests)]:
+            requests.remove(request)
             request.kind = WRITE
             if self.group.node.role is Role.LEADER:
                 self.group.pending.writes.add(request)
@@ -135,9 +165,9 @@ class Locking(Part):
             self.group.ask_turn()
 
     def _finds_lock(self, request: Request) -> bool:
-        keyspace = keyspace_of(self._state)
-        used = keyspace.registry.keys.keys_used(request.commands, request.databases, keyspace.spread)
-        return any(map(keyspace.write_locks.overlap, used))
+        if request.share and request.commands[0][0] == LAST_CHANGE:  # it reports locks itself (`reading.py`)
+            return False
+        return _overlap([keyspace_of(self._state).write_locks], self._keys_of(request))
 
     def _drop_applied(self) -> None:
         """The state has these locks by now. Or they never come, because the entry was not made."""
@@ -145,7 +175,9 @@ class Locking(Part):
         while self._let_in:
             self._proposed.append((last_index, self._let_in.pop()))
         while self._proposed and applied >= self._proposed[0][0]:
-            self._coming.remove(self._proposed.popleft()[1])
+            _, prepare = self._proposed.popleft()
+            self._coming.remove(prepare.used)
+            self._coming_writes.remove(prepare.written)
             self._is_due = True
 
     # ---- requests that wait
@@ -179,19 +211,25 @@ class Locking(Part):
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
             self.group.pending.requeue(self._take(list(self._waiting)))
-            self._proposed, self._let_in, self._coming = deque(), [], Locks()
+            self._proposed, self._let_in = deque(), []
+            self._coming, self._coming_writes = Locks(), Locks()
 
     def on_tick(self, tick: Tick) -> None:
-        early_ms = int(self.group.settings.request_timeout_ms * (1 - WAITED_SHARE_MAX))
-        for request in self.take_older_than(tick.timed_out_ms + early_ms) if self._waiting else ():
+        if not all(_is_of_one_client(request) or self._may_wait_together(request) for request in self._waiting):
+            self._is_due = True
+        for request in self.take_older_than(waited_too_long_ms(self.group.settings, tick)) if self._waiting else ():
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
             _refuse(request, LOCK_TIMED_OUT.format(holder=what))
 
 
+def _overlap(locks: Sequence[Locks], used: list[KeySet]) -> bool:
+    return any(each.overlap(keys) for each in locks for keys in used)
+
+
 def _is_of_one_client(request: Request) -> bool:
-    """Others must not wait with this client: they may be the ones that unlock."""
-    return not isinstance(request.responder, RemoteResponder) or request.responder.forward.is_of_one_client
+    responder = request.responder
+    return responder.forward.is_of_one_client if isinstance(responder, RemoteResponder) else request.clients == 1
 
 
 def _refuse(request: Request, error: Error) -> None:

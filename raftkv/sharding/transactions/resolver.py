@@ -1,4 +1,4 @@
-"""The leader finishes the transactions that their members have left, and forgets those that are over.
+"""The leader finishes the rounds and transactions whose coordinator is gone, and forgets those that are over.
 
 `entries.py` has the entries. All of them may be repeated, so the leader keeps nothing that matters.
 """
@@ -14,9 +14,12 @@ from typing import Final
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
+from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.entries import Abort, Commit, Forget, Inquire, Prepare, Resolve
+from raftkv.sharding.transactions.entries import Abort, Commit, Forget, Inquire, PrepareRound, Resolve
+from raftkv.sharding.transactions.limits import lock_ms_max
+from raftkv.sharding.transactions.unbatched.entries import Prepare
 from raftkv.wire.resp_values import error_in, value_of
 
 LOOK_INTERVAL_MS: Final = 50
@@ -61,36 +64,40 @@ class Resolver(Part):
     # ---- locks
 
     def _resolve_old(self, tick: Tick) -> None:
-        """A lock is old after half of `request_timeout_ms`. So those who wait for it get no error."""
-        prepared, links = self._state.transactions.prepared, self.group.links
+        prepared, settings = self._state.transactions.prepared, self.group.settings
         self._resolving = {id_: due_ms for id_, due_ms in self._resolving.items() if id_ in prepared}
-        age_ms_max = tick.now_ms - tick.timed_out_ms - self.group.settings.request_timeout_ms // 2
+        age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(settings)
         for id_, each in prepared.items():
-            member = each.prepare.member
-            is_gone = member != self.group.node.id and member not in links.connected and member not in links.foreign
+            is_gone = self._is_coordinator_gone(each.prepare)
             if id_ not in self._resolving:
                 if is_gone or self.group.state.time.now_ms - each.time_ms > age_ms_max:
                     self._resolve(each.prepare)
             elif (due_ms := self._resolving[id_]) is not None and (is_gone or tick.now_ms >= due_ms):
                 self._finish(Commit(id_))
 
-    def _resolve(self, prepare: Prepare) -> None:
+    def _is_coordinator_gone(self, prepare: PrepareRound | Prepare) -> bool:
+        node, links, member = self.group.node, self.group.links, prepare.member
+        first = node if self._routing.number == FIRST_GROUP else self._routing.remote_group(FIRST_GROUP)
+        if isinstance(prepare, PrepareRound) and first.term > prepare.term:
+            return True
+        return member != node.id and member not in links.connected and member not in links.foreign
+
+    def _resolve(self, prepare: PrepareRound | Prepare) -> None:
         self._resolving[prepare.id] = None
         if self._is_removed(prepare.decider):
             self._finish(Abort(prepare.id))
         else:
-            self._routing.ask(
-                prepare.decider, Resolve(prepare.id, prepare.fence), partial(self._on_resolved, prepare.id)
-            )
+            self._routing.ask(prepare.decider, Resolve(prepare.id, prepare.fence), partial(self._on_resolved, prepare))
 
-    def _on_resolved(self, id_: int, reply: Reply) -> None:
-        """A member that lives may have just heard the decision, too. Its own `Commit` brings the client's reply."""
+    def _on_resolved(self, prepare: PrepareRound | Prepare, reply: Reply) -> None:
         if error_in(reply) is not None:
-            self._resolving.pop(id_, None)
-        elif value_of(reply):
-            self._resolving[id_] = self.group.node.now_ms + self.group.settings.raft.election_timeout_ms_max
-        else:
-            self._finish(Abort(id_))
+            self._resolving.pop(prepare.id, None)
+        elif not (note := value_of(reply)):
+            self._finish(Abort(prepare.id))
+        elif isinstance(prepare, PrepareRound):
+            self._finish(Commit(prepare.id, note if isinstance(note, list) else []))
+        else:  # its member may have just heard the decision, too. Only its own `Commit` brings the client's reply
+            self._resolving[prepare.id] = self.group.node.now_ms + self.group.settings.raft.election_timeout_ms_max
 
     def _finish(self, change: Commit | Abort) -> None:
         def on_end(_: Reply) -> None:

@@ -10,18 +10,19 @@ executed:
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from raftkv.commands.command import Kind
 from raftkv.group.state import commands_of
 from raftkv.machine.internal_commands import commands_in
 from raftkv.raft.messages import Entry
-from raftkv.sharding.transactions.entries import Decide, Prepare
+from raftkv.sharding.transactions.entries import DecideRound, PrepareRound
+from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import Clients, SpecialClients
 from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.invariants.across_groups import EntryName, changes_in
+from raftkv.testing.simulator.invariants.across_groups import AcrossGroups, EntryName, changes_in
 from raftkv.testing.simulator.member import Observer, SimulatedMember
 
 
@@ -34,6 +35,9 @@ class PipelineClients(SpecialClients, Observer):
         super().__init__(clients)
         self._users_index: dict[bytes, int] = {}
         """Key of each command -> by which users its rights were last checked."""
+
+        self._prepared: dict[int, list[tuple[int, bytes]]] = {}
+        """Undecided round -> (transaction, key)."""
 
         self._moments: dict[EntryName, int] = {}
         """Entry -> how many entries of any group were written before."""
@@ -65,10 +69,26 @@ class PipelineClients(SpecialClients, Observer):
     def _keys_of(self, commands: list[list[bytes]]) -> list[bytes]:
         return [argv[-1] for argv in commands if argv[-1] in self._users_index]
 
-    def _branches_in(self, entry: Entry) -> list[tuple[int, bytes]]:
-        """Return (transaction, key) for the commands of pipelines that go as transactions across groups."""
-        changes = (change for change in changes_in(entry) if isinstance(change, Prepare | Decide))
-        return [(each.id, key) for each in changes for key in self._keys_of(commands_in(each.branch.command))]
+    def _branches_in(self, entry: Entry) -> Iterator[tuple[int, int, bytes]]:
+        """Yield (round, transaction, key) for the commands of pipelines that go as transactions across groups. An
+        unbatched one counts as its own round."""
+        for change in changes_in(entry):
+            if isinstance(change, Prepare | Decide):
+                yield from ((change.id, change.id, key) for key in self._keys_of(commands_in(change.branch.command)))
+            elif isinstance(change, PrepareRound):
+                for branch in change.work.branches():
+                    yield from ((change.id, branch.id, key) for key in self._keys_of(branch.commands))
+
+    def _admitted_by(self, entry: Entry) -> Iterator[bytes]:
+        """Yield the keys whose permissions must be current in this entry. For a round, that is its decision."""
+        yield from self._keys_in(entry)
+        for round_, transaction, key in self._branches_in(entry):
+            if round_ == transaction:
+                yield key
+            else:
+                self._prepared.setdefault(round_, []).append((transaction, key))
+        for change in (each for each in changes_in(entry) if isinstance(each, DecideRound) and each.term == entry.term):
+            yield from (key for each, key in self._prepared.pop(change.id, ()) if each not in change.left_out)
 
     def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
         self._users_index.update({argv[-1]: users_index for argv in commands if argv[-1] in self._users_index})
@@ -78,17 +98,21 @@ class PipelineClients(SpecialClients, Observer):
         for entry in write.entries:
             if (name := (member.group, entry.index, entry.term)) not in self._moments:
                 self._moments[name] = len(self._moments)
-                for key in (*self._keys_in(entry), *(key for _, key in self._branches_in(entry))):
+                for key in self._admitted_by(entry):
                     if self._users_index[key] < member.replica.users.index:
                         raise RuleBroken("newest rights", f"leader {member.id} takes {key!r} by older users")
 
-    def check_logs(self, logs: Mapping[int, Sequence[Entry]], decided: Mapping[int, EntryName]) -> None:
-        """`logs`: group -> its committed entries. `decided`: see `AcrossGroups`."""
+    def check_logs(self, logs: Mapping[int, Sequence[Entry]], across: AcrossGroups) -> None:
+        """`logs`: group -> its committed entries."""
         executed: dict[bytes, tuple[int, int]] = {}
         for group, entries in logs.items() if self.operations else ():
             for entry in entries:
                 found = [(key, (group, entry.index, entry.term), at) for at, key in enumerate(self._keys_in(entry))]
-                found += [(key, decided[id_], 0) for id_, key in self._branches_in(entry) if id_ in decided]
+                found += [
+                    (key, across.decided[round_], 0)
+                    for round_, transaction, key in self._branches_in(entry)
+                    if round_ in across.decided and transaction not in across.left_out[round_]
+                ]
                 for key, name, position in found:
                     if key in executed:
                         raise RuleBroken("exactly once", f"{key!r} was executed twice")

@@ -223,7 +223,7 @@ class Simulation:
                 self.wait_for_transactions()
                 self.bank_clients.check(self._in_bank)
             logs = {number: group.observed.committed for number, group in self.groups.items()}
-            self.pipeline_clients.check_logs(logs, self.across.decided)
+            self.pipeline_clients.check_logs(logs, self.across)
             check_history(
                 self.clients.operations_to_check()
                 + self.session_clients.operations_to_check()

@@ -11,50 +11,34 @@ If a slot moves meanwhile, everything is aborted, and the request is routed anew
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import repeat
+from collections.abc import Iterable, Mapping
 from typing import Final
-
-from msgspec.structs import replace
 
 from raftkv.commands.command import READ, WRITE, Kind
 from raftkv.commands.failures import (
     COMMIT_REPLY_LOST,
-    GROUP_SILENT,
     LOCKED,
     NO_LEADER,
     OUTDATED,
     REPLY_TOO_LARGE,
-    Certainty,
-    Failure,
     may_have_run,
 )
-from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import NULL_ARRAY, Error, Reply
-from raftkv.group.deferral import give_replies
+from raftkv.commands.replies import Reply
 from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import (
-    EXEC,
-    WatchStamp,
-    as_sent,
-    decode_transaction,
-    exec_command,
     last_change_command,
 )
 from raftkv.sharding.entries import groups_command, is_change
-from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
-from raftkv.sharding.transactions.branches import Branches, split
-from raftkv.sharding.transactions.entries import Abort, Branch, Commit, Decide, Prepare
+from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
+from raftkv.sharding.transactions.entries import Abort, Commit
+from raftkv.sharding.transactions.splitting import TOO_LARGE, SplitRequest
+from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_values import elements_of, error_in, is_array, is_null, unavailability_in, value_of
 
 READ_ATTEMPTS: Final = 2
 
-TOO_LARGE: Final = Error(
-    "ERR the command or its reply is too large for several groups (peer.frame_bytes_max); it was not carried out. Send"
-    " fewer keys"
-)
 
 _Replies = dict[int, Reply]
 _Rounds = Plan[_Replies | None]
@@ -70,28 +54,15 @@ class _MayBeDone(Exception):
     """Its argument is the error for the client."""
 
 
+def coordinate(routing: Routes, request: SplitRequest) -> None:
+    run_plan(routing, Coordinator(routing, request).plan())
+
+
 class Coordinator:
-    """One transaction, one command that is split, or several commands of a pipeline.
-
-    one_by_one: only for a pipeline. It runs if the commands are refused as a whole, since some of them may not be.
-    """
-
-    def __init__(self, routing: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
-        self._routing, self._group, self._request, self._one_by_one = routing, routing.group, request, one_by_one
-        self._placement = routing.placement
-        commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
-        self._wrapper: list[bytes] = []
-        self._is_exec = False
-        if one_by_one is None:
-            argv = as_sent(commands[0])
-            self._wrapper, commands, self._is_exec = commands[0][: -len(argv)], [argv], argv[0] == EXEC
-            if self._is_exec:
-                transaction = decode_transaction(argv[1])
-                commands, watched = transaction.commands, transaction.watched
-                database = watched[0][0] if watched else transaction.databases.get(0, 0)
-        self._database = database
-        self._branches = Branches(commands, watched, database, self._placement)
-        self._of_group = dict(sorted(self._branches.of_group.items()))
+    def __init__(self, routing: Routes, split: SplitRequest) -> None:
+        self._routing, self._group, self._split = routing, routing.group, split
+        self._request, self._placement, self._database = split.request, split.placement, split.database
+        self._of_group = dict(sorted(split.of_group.items()))
 
     def _all_rounds(self) -> _Rounds:
         for number in filter(self._routing.is_down, self._of_group):
@@ -104,16 +75,11 @@ class Coordinator:
             return replies
         return (yield from self._commit(may_wait=True))
 
-    def _exec(self, number: int, watched: list[WatchStamp]) -> list[bytes]:
-        commands = self._of_group[number].commands
-        databases = dict.fromkeys(range(len(commands)), self._database) if self._database else {}
-        return exec_command(commands, databases, watched)
-
     # ---- reads
 
     def _read(self) -> _Rounds:
         of_group = self._of_group.items()
-        reads = {n: last_change_command(own.used.keys, self._exec(n, own.watched)) for n, own in of_group}
+        reads = {n: last_change_command(own.used.keys, self._split.exec_for(n, own.watched)) for n, own in of_group}
         self._check_size(reads.values())
         first = yield from self._round(READ, reads)
         if not _are_answers(first.values()):
@@ -131,8 +97,8 @@ class Coordinator:
     # ---- two-phase commit
 
     def _branch(self, number: int) -> Branch:
-        own, command = self._of_group[number], self._wrapper + self._exec(number, [])
-        return Branch(own.used, command, own.watched, self._request.kind is WRITE, self._one_by_one is not None)
+        own, command = self._of_group[number], self._split.wrapper + self._split.exec_for(number, [])
+        return Branch(own.used, command, own.watched, self._request.kind is WRITE, self._split.is_pipeline)
 
     def _commit(self, *, may_wait: bool) -> _Rounds:
         *others, decider = self._of_group
@@ -182,13 +148,16 @@ class Coordinator:
         try:
             replies = yield from self._all_rounds()
         except _WatchFailed:
-            give_replies(self._request.responder, [NULL_ARRAY])
+            self._split.fail_watch()
         except Refused as refused:
-            self._refuse(refused.reply)
+            self._split.refuse(refused.reply)
         except _MayBeDone as doubt:
-            self._tell_doubt(doubt.args[0])
+            self._split.tell_doubt(doubt.args[0])
         else:
-            self._answer(replies)
+            if replies is None:
+                self._split.retry()
+            else:
+                self._split.answer_from_arrays(replies)
 
     def _round(self, kind: Kind, commands: Mapping[int, list[bytes]]) -> Plan[_Replies]:
         replies = yield {number: self._step(kind, number, argv) for number, argv in commands.items()}
@@ -204,37 +173,6 @@ class Coordinator:
         else:
             step.route = Step(group=number, placement=self._placement, stands_for=request)
         return step
-
-    def _answer(self, of_groups: _Replies | None) -> None:
-        if of_groups is None:
-            return self._refuse(OUTDATED)
-        replies = self._branches.joined(of_groups, self._group.random)
-        return give_replies(self._request.responder, [replies] if self._is_exec else replies)
-
-    def _refuse(self, error: Error) -> None:
-        request = self._request
-        if error == OUTDATED:
-            self._routing.retries.retry([request])
-        elif self._one_by_one is not None:
-            run_plan(self._routing, self._one_by_one)
-        elif (failure := unavailability_in(error)) is not None:
-            request.responder.on_not_done(_without_effect(failure))
-        else:
-            give_replies(request.responder, [error])
-
-    def _tell_doubt(self, error: Error) -> None:
-        request = self._request
-        if (failure := unavailability_in(error)) is None:
-            give_replies(request.responder, [error] * len(request.commands))
-        elif request.kind is WRITE:
-            request.responder.on_unknown(failure)
-        else:
-            request.responder.on_not_done(GROUP_SILENT)
-
-
-def _without_effect(failure: Failure) -> Failure:
-    """Return the failure for a client whose command has no effect, whatever has become of this step of it."""
-    return failure if failure.certainty is Certainty.NOT_EXECUTED else GROUP_SILENT
 
 
 def _are_answers(replies: Iterable[Reply]) -> bool:
@@ -255,21 +193,3 @@ def _check_votes(replies: Iterable[Reply]) -> None:
             raise Refused(error)
         if is_null(reply):
             raise _WatchFailed
-
-
-def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
-    """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
-    argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
-    groups = [by_slot[hash_slot(key)] for key in argv[1:]]
-    steps = {
-        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()
-    }
-    stamps: dict[int, Iterator[Reply]] = {}
-    for number, [reply] in (yield steps).items():
-        if (failure := unavailability_in(reply)) is not None:
-            return request.responder.on_not_done(_without_effect(failure))
-        if error_in(reply) is not None:
-            return give_replies(request.responder, [reply])
-        stamp = value_of(reply)  # a list, if these keys have moved apart
-        stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
-    return give_replies(request.responder, [[next(stamps[number]) for number in groups]])

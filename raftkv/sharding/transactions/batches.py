@@ -1,0 +1,163 @@
+"""The client's member gathers the requests that need several groups into batches.
+
+Requests that can share a batch have the same *lane*. A lane sends its next batch when the last one is answered, so
+batches grow with the load, and a lone client does not wait.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from itertools import accumulate
+from typing import NamedTuple, TypeVar
+
+from raftkv.commands.command import READ
+from raftkv.commands.failures import GROUP_SILENT, NO_LEADER
+from raftkv.commands.replies import Reply
+from raftkv.group.part import Tick
+from raftkv.group.request import Request
+from raftkv.redis.engine.versions import ROUNDS_SINCE
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.placement import Placement
+from raftkv.sharding.scatter import Routes
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max
+from raftkv.sharding.transactions.reading import ReadBatch
+from raftkv.sharding.transactions.splitting import TOO_LARGE, SplitRequest
+from raftkv.sharding.transactions.unbatched.coordinator import coordinate
+from raftkv.sharding.transactions.writing import WriteBatch
+
+_Key = TypeVar("_Key")
+
+
+class _Lane(NamedTuple):
+    """flush: the name of the command, if it is one."""
+
+    takes_locks: bool
+    placement: Placement
+    database: int
+    resp3: bool
+    has_watches: bool
+    flush: bytes
+
+
+class Batches:
+    def __init__(self, routes: Routes) -> None:
+        self._routes, self._group = routes, routes.group
+        self._state = shard_state(routes.group.state.system_machine)
+        self._lanes: dict[_Lane, list[SplitRequest]] = {}
+        self._newest: dict[_Lane, ReadBatch | WriteBatch] = {}
+        self._in_flight: dict[int, ReadBatch | WriteBatch] = {}
+        self._next_number = 0
+        self._leaderless: dict[int, list[SplitRequest]] = {}
+        """Group -> the requests that wait until it has a leader."""
+
+    @property
+    def has_rounds(self) -> bool:
+        """Whether all groups know rounds."""
+        table = self._state.groups
+        return table is not None and table.cluster_version >= ROUNDS_SINCE
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._lanes or self._in_flight or self._leaderless)
+
+    def add(self, request: SplitRequest) -> None:
+        if self.has_rounds:
+            self._queue(request, takes_locks=request.has_watches or not request.reads_named_keys)
+        else:
+            coordinate(self._routes, request)
+
+    def _queue(self, request: SplitRequest, *, takes_locks: bool = True) -> None:
+        resp3, flush = request.request.responder.resp3, min(request.names) if request.is_flush else b""
+        lane = _Lane(takes_locks, request.placement, request.database, resp3, request.has_watches, flush)
+        self._lanes.setdefault(lane, []).append(request)
+        self._group.ask_turn()
+
+    def on_replies(self, group: int, number: int, start: int, replies: Iterable[Reply]) -> None:
+        """A group has executed commands of the batch with this number, from position `start` on."""
+        if isinstance(batch := self._in_flight.get(number), WriteBatch):
+            batch.on_replies(group, start, list(replies))
+            self._group.ask_turn()
+
+    # ---- sending
+
+    def poll(self) -> None:
+        since_ms = self._group.node.now_ms - together_ms_max(self._group.settings)
+        self._in_flight = {number: each for number, each in self._in_flight.items() if not each.is_over}
+        self._newest = {
+            lane: each for lane, each in self._newest.items() if not each.is_over and each.began_ms > since_ms
+        }
+        for lane in [lane for lane in self._lanes if lane not in self._newest]:
+            if requests := self._with_leaders(lane, self._take_batch(lane)):
+                self._send(lane, requests)
+
+    def _take_batch(self, lane: _Lane) -> list[SplitRequest]:
+        requests = self._lanes.pop(lane)
+        weights = list(accumulate(each.request.weight for each in requests))
+        count = max(1, bisect_right(weights, round_bytes_max(self._group.settings)))
+        if count < len(requests):
+            self._lanes[lane] = requests[count:]
+        return requests[:count]
+
+    def _with_leaders(self, lane: _Lane, requests: list[SplitRequest]) -> list[SplitRequest]:
+        """Return the requests whose groups all have a leader, and take care of the others."""
+        routes, ready = self._routes, []
+        leaderless = [each for each in (*lane.placement.with_databases, FIRST_GROUP) if not routes.has_leader(each)]
+        if not leaderless:
+            return requests
+        lacks_sequencer = lane.takes_locks and FIRST_GROUP in leaderless
+        for request in requests:
+            if missing := [group for group in leaderless if group in request.of_group]:
+                self._wait_for(max(missing, key=routes.is_down), request)
+            elif not lacks_sequencer:
+                ready.append(request)
+            elif request.request.kind is READ:
+                coordinate(routes, request)
+            else:
+                self._wait_for(FIRST_GROUP, request)
+        return ready
+
+    def _wait_for(self, group: int, request: SplitRequest) -> None:
+        if self._routes.is_down(group):
+            request.refuse(NO_LEADER.in_group(group))
+        else:
+            self._leaderless.setdefault(group, []).append(request)
+
+    def _send(self, lane: _Lane, requests: list[SplitRequest]) -> None:
+        number = self._next_number or self._group.random.getrandbits(61)  # no other member or incarnation has these
+        self._next_number = number + len(requests)
+        routes = self._routes
+        batch = WriteBatch(routes, requests, number) if lane.takes_locks else ReadBatch(routes, requests, self._queue)
+        if batch.size_bytes <= self._group.settings.message_bytes_max:
+            self._newest[lane] = self._in_flight[number] = batch
+            batch.send()
+        elif half := len(requests) // 2:
+            self._send(lane, requests[:half])
+            self._send(lane, requests[half:])
+        else:
+            requests[0].refuse(TOO_LARGE)
+
+    # ---- time
+
+    def on_tick(self, tick: Tick) -> None:
+        for batch in list(self._in_flight.values()):
+            batch.on_tick(tick)
+        for group in list(self._leaderless):
+            if self._routes.has_leader(group) or self._routes.is_down(group):
+                for request in self._leaderless.pop(group):
+                    self.add(request)
+        for late in self.take_older_than(tick.timed_out_ms - self._group.settings.no_leader_wait_ms):
+            late.responder.on_not_done(GROUP_SILENT)
+
+    def take_older_than(self, since_ms: int) -> list[Request]:
+        """Take the requests that arrived before `since_ms`, and are in no batch."""
+        return _take_older(self._lanes, since_ms) + _take_older(self._leaderless, since_ms)
+
+
+def _take_older(queues: dict[_Key, list[SplitRequest]], since_ms: int) -> list[Request]:
+    taken = [each.request for queue in queues.values() for each in queue if each.request.since_ms < since_ms]
+    for key in list(queues) if taken else ():
+        if rest := [each for each in queues.pop(key) if each.request.since_ms >= since_ms]:
+            queues[key] = rest
+    return taken

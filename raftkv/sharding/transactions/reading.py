@@ -1,0 +1,104 @@
+"""A batch of reads across groups. It asks each group twice, and needs no entry (`redis/last_change.py`)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.command import READ
+from raftkv.commands.failures import OUTDATED
+from raftkv.commands.replies import Reply
+from raftkv.group.part import Tick
+from raftkv.group.request import INTERNAL, Request
+from raftkv.machine.internal_commands import exec_command, last_change_command
+from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
+from raftkv.sharding.state import shard_state
+from raftkv.sharding.transactions.limits import vote_ms_max
+from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
+from raftkv.sharding.transactions.unbatched.coordinator import coordinate
+from raftkv.wire.resp_values import error_in, is_null, unavailability_in, value_of
+
+_NO_COMMANDS: Final = exec_command([], {}, [])
+
+
+class ReadBatch:
+    """The requests have one database, placement and RESP version.
+
+    on_conflict: takes each of them if any key of the batch is locked or has changed.
+    """
+
+    def __init__(
+        self, routes: Routes, requests: list[SplitRequest], on_conflict: Callable[[SplitRequest], None]
+    ) -> None:
+        self.began_ms = routes.group.node.now_ms
+        self.is_over = False
+        self._routes, self._requests, self._on_conflict = routes, requests, on_conflict
+        self._system = routes.group.state.system_machine
+        self._users_index = self._system.users.index
+        self._keys = defaultdict[int, list[bytes]](list)
+        commands = defaultdict[int, list[list[bytes]]](list)
+        for request in requests:
+            for group, own in request.of_group.items():
+                self._keys[group] += own.used.keys
+                commands[group] += request.commands_for(group)
+        cost = sum([each.request.cost for each in requests])
+        self._reads = {
+            group: self._step(group, [last_change_command(keys, _NO_COMMANDS), *commands[group]], cost)
+            for group, keys in self._keys.items()
+        }
+        self.size_bytes = max(step.size_bytes for step in self._reads.values())
+
+    def _step(self, group: int, commands: list[list[bytes]], cost: int = 0) -> Request:
+        """The owner checks a share much faster than keys. But during a move, shares are often outdated."""
+        first, table = self._requests[0], shard_state(self._system).groups
+        is_moving = table is None or table.move is not None
+        share = b"" if is_moving else first.placement.share(group, first.database)
+        databases = dict.fromkeys(range(len(commands)), first.database) if first.database else {}
+        size_bytes = len(msgspec.msgpack.encode((commands, databases)))
+        step = Request(READ, commands, databases, size_bytes, first.request.responder, INTERNAL, cost=cost)
+        step.goes_alone, step.route = True, Step(group=group, placement=first.placement, share=share)
+        return step
+
+    def send(self) -> None:
+        run_plan(self._routes, self._plan())
+
+    def _plan(self) -> Plan[None]:
+        first = yield self._reads
+        if not self._may_go_on(first):
+            return
+        second = yield {group: self._step(group, [last_change_command(keys)]) for group, keys in self._keys.items()}
+        if not self._may_go_on(second):
+            return
+        if any(value_of(index) > value_of(first[group][0])[0] for group, [index] in second.items()):
+            self._hand_over(self._on_conflict)
+            return
+        self.is_over = True
+        for request, own in with_replies(self._requests, {group: replies[1:] for group, replies in first.items()}):
+            request.answer(own)
+
+    def _may_go_on(self, replies: dict[int, list[Reply]]) -> bool:
+        if self._system.users.index != self._users_index or any(own[0] is OUTDATED for own in replies.values()):
+            self._hand_over(SplitRequest.retry)
+        elif any(unavailability_in(own[-1]) for own in replies.values()):
+            self._separate()
+        elif any(is_null(own[0]) or error_in(own[0]) for own in replies.values()):  # an error, if it went into the log
+            self._hand_over(self._on_conflict)
+        return not self.is_over
+
+    def on_tick(self, tick: Tick) -> None:
+        if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.group.settings):
+            self._separate()
+
+    def _separate(self) -> None:
+        """A group does not answer, and some requests may not need it."""
+        self._hand_over(partial(coordinate, self._routes))
+
+    def _hand_over(self, take: Callable[[SplitRequest], None]) -> None:
+        if not self.is_over:
+            self.is_over = True
+            for request in self._requests:
+                take(request)

@@ -1,0 +1,167 @@
+"""One client's request whose keys are in several groups: its branches, and its answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import repeat
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.commands.command import READ, WRITE
+from raftkv.commands.failures import GROUP_SILENT, OUTDATED, REPLY_TOO_LARGE, Certainty, Failure
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply
+from raftkv.group.deferral import give_replies
+from raftkv.group.request import Request, names_of
+from raftkv.machine.internal_commands import EXEC, WatchStamp, as_sent, decode_transaction, exec_command
+from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
+from raftkv.sharding.transactions.branches import Branches, split
+from raftkv.wire.resp_values import error_in, unavailability_in, value_of
+
+TOO_LARGE: Final = Error(
+    "ERR the command or its reply is too large for several groups (peer.frame_bytes_max); it was not carried out. Send"
+    " fewer keys"
+)
+
+
+class SplitRequest:
+    """One transaction, one command that is split, or several commands of a pipeline.
+
+    one_by_one: only for a pipeline. It runs if the commands are refused as a whole, since some of them may not be.
+    """
+
+    def __init__(self, routes: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
+        self.request, self.placement = request, routes.placement
+        self._routes, self._one_by_one = routes, one_by_one
+        commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
+        self.wrapper: list[bytes] = []
+        """What the member has put before the client's command."""
+
+        self._is_exec = False
+        if one_by_one is None:
+            argv = as_sent(commands[0])
+            self.wrapper, commands, self._is_exec = commands[0][: -len(argv)], [argv], argv[0] == EXEC
+            if self._is_exec:
+                transaction = decode_transaction(argv[1])
+                commands, watched = transaction.commands, transaction.watched
+                database = watched[0][0] if watched else transaction.databases.get(0, 0)
+        self.database, self.has_watches = database, bool(watched)
+        self.names = {*names_of([*map(as_sent, commands)] if self._is_exec else commands)}
+        self.is_flush = one_by_one is None and self.placement.keys.writes_all_keys(argv)
+        self._branches = Branches(database, self.placement)
+        if self.is_flush:
+            self._branches.add_to_each(commands[0], self.placement.owners_for(request))
+        else:
+            self._branches.add_all(commands, watched)
+        self.of_group = self._branches.of_group
+
+    @property
+    def is_pipeline(self) -> bool:
+        return self._one_by_one is not None
+
+    @property
+    def calls_functions(self) -> bool:
+        return b"fcall" in self.names or b"fcall_ro" in self.names
+
+    @property
+    def reads_named_keys(self) -> bool:
+        """Whether it only reads, and only keys that it names."""
+        uses_slots = any(own.used.slots for own in self.of_group.values())
+        return self.request.kind is READ and not uses_slots and not self.calls_functions
+
+    def exec_for(self, group: int, watched: list[WatchStamp]) -> list[bytes]:
+        commands = self.of_group[group].commands
+        databases = dict.fromkeys(range(len(commands)), self.database) if self.database else {}
+        return exec_command(commands, databases, watched)
+
+    def commands_for(self, group: int) -> list[list[bytes]]:
+        """See `RoundBranch.commands`."""
+        commands = [self.exec_for(group, [])] if self._is_exec else self.of_group[group].commands
+        return [self.wrapper + commands[0]] if self.wrapper else commands
+
+    def count_for(self, group: int) -> int:
+        """The length of `commands_for`."""
+        return 1 if self._is_exec else len(self.of_group[group].commands)
+
+    # ---- the answer
+
+    def answer(self, replies: Mapping[int, list[Reply]]) -> None:
+        """`replies`: group -> those to its `commands_for`."""
+        if self.is_pipeline:
+            return self.answer_from_arrays(replies)
+        only = {group: reply for group, [reply] in replies.items()}
+        for error in filter(None, map(error_in, only.values())):
+            is_too_large = error == REPLY_TOO_LARGE and self.request.kind is READ
+            return give_replies(self.request.responder, [TOO_LARGE if is_too_large else error])
+        return self.answer_from_arrays(only if self._is_exec else replies)
+
+    def answer_from_arrays(self, arrays: Mapping[int, Reply]) -> None:
+        """`arrays`: group -> the reply to its `exec_for`."""
+        replies = self._branches.joined(arrays, self._routes.group.random)
+        give_replies(self.request.responder, [replies] if self._is_exec else replies)
+
+    def fail_watch(self) -> None:
+        give_replies(self.request.responder, [NULL_ARRAY])
+
+    def retry(self) -> None:
+        self._routes.retries.retry([self.request])
+
+    def refuse(self, error: Error) -> None:
+        """It was certainly not executed."""
+        if error == OUTDATED:
+            self.retry()
+        elif self._one_by_one is not None:
+            run_plan(self._routes, self._one_by_one)
+        elif (failure := unavailability_in(error)) is not None:
+            self.request.responder.on_not_done(_without_effect(failure))
+        else:
+            give_replies(self.request.responder, [error])
+
+    def tell_doubt(self, error: Error) -> None:
+        """It may have been executed."""
+        request = self.request
+        if (failure := unavailability_in(error)) is None:
+            give_replies(request.responder, [error] * len(request.commands))
+        elif request.kind is WRITE:
+            request.responder.on_unknown(failure)
+        else:
+            self.retry()
+
+
+def with_replies(
+    requests: Iterable[SplitRequest], replies: Mapping[int, list[Reply]]
+) -> Iterator[tuple[SplitRequest, dict[int, list[Reply]]]]:
+    """Divide the replies to a batch among its requests. A group is left out if its replies have not all arrived."""
+    starts = dict.fromkeys(replies, 0)
+    for request in requests:
+        own = {}
+        for group in request.of_group:
+            start = starts[group]
+            stop = starts[group] = start + request.count_for(group)
+            if stop <= len(replies[group]):
+                own[group] = replies[group][start:stop]
+        yield request, own
+
+
+def _without_effect(failure: Failure) -> Failure:
+    """Return the failure for a client whose command has no effect, whatever has become of this step of it."""
+    return failure if failure.certainty is Certainty.NOT_EXECUTED else GROUP_SILENT
+
+
+def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
+    """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
+    argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
+    groups = [by_slot[hash_slot(key)] for key in argv[1:]]
+    steps = {
+        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()
+    }
+    stamps: dict[int, Iterator[Reply]] = {}
+    for number, [reply] in (yield steps).items():
+        if (failure := unavailability_in(reply)) is not None:
+            return request.responder.on_not_done(_without_effect(failure))
+        if error_in(reply) is not None:
+            return give_replies(request.responder, [reply])
+        stamp = value_of(reply)  # a list, if these keys have moved apart
+        stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
+    return give_replies(request.responder, [[next(stamps[number]) for number in groups]])

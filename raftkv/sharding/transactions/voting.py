@@ -1,0 +1,141 @@
+"""Which transactions of a round a group refuses. Each fails alone, and those that it accepts cannot fail any more.
+
+The leader adds what only it knows before `PrepareRound` enters the log (`admit_rounds`). All members find the rest when
+they apply it (`vote`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+
+import msgspec
+from msgspec.structs import replace
+
+from raftkv.commands.command import WRITE
+from raftkv.commands.keys import hash_slots
+from raftkv.group.admission import Admission
+from raftkv.group.request import Request
+from raftkv.machine.internal_commands import EXEC, as_sent, exec_command
+from raftkv.redis import transactions
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks, union
+from raftkv.redis.machine import work_of
+from raftkv.redis.used_keys import CommandKeys
+from raftkv.sharding.entries import change_in, groups_command, is_change
+from raftkv.sharding.table import GroupTable, share_digest
+from raftkv.sharding.transactions.entries import AGAIN, WATCH_FAILED, GroupWork, PrepareRound, Refusals, RoundBranch
+
+
+def admit_rounds(admission: Admission, requests: list[Request]) -> None:
+    """Mark the transactions that may not enter the log, for example because memory is full."""
+    own = [request for request in requests if request.system and is_change(request.commands[0], PrepareRound)]
+    if not own or not admission.concerns([]):
+        return
+    for request in own:
+        if (prepare := change_in(request.commands[0], PrepareRound)) is None:
+            continue
+        refusals = {
+            branch.id: error.text
+            for branch in prepare.work.branches()
+            for argv in branch.commands
+            if (error := admission.branch_refusal(WRITE, argv)) is not None
+        }
+        if refusals:
+            request.commands = [groups_command(replace(prepare, refusals=prepare.refusals | refusals))]
+
+
+def vote(table: GroupTable, keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
+    refusals, sub_batches = dict(prepare.refusals), prepare.work.sub_batches
+    own_shares = {share_digest([table.owner_of(prepare.database)], table.number)}
+    if prepare.written == EVERYTHING:
+        own_shares.add(share_digest(map(table.owner_of, range(len(keyspace.databases))), table.number))
+    if all(each.is_plain and each.share in own_shares for each in sub_batches):  # hot
+        return refusals
+    voter = _Voter(keyspace, prepare)
+    for each in sub_batches:
+        for branch in each.branches(prepare.refusals):
+            if each.share not in own_shares and not voter.has_keys_of(branch):
+                refusals[branch.id] = AGAIN
+            elif not each.is_plain and (refusal := voter.refusal_of(branch)) is not None:
+                refusals[branch.id] = refusal
+            else:
+                voter.accept(branch)
+    return refusals
+
+
+class _Voter:
+    """Judges the branches of a round in the order in which they will be executed."""
+
+    def __init__(self, keyspace: Keyspace, prepare: PrepareRound) -> None:
+        self._keyspace, self._keys = keyspace, keyspace.registry.keys
+        self._database = prepare.database
+        self._is_flush = prepare.written == EVERYTHING
+        self._units = 0
+        self._written = Locks()
+        self._unlisted: list[RoundBranch] = []
+        """The accepted branches whose keys are not in `_written` yet. Only watches need them."""
+
+    def accept(self, branch: RoundBranch) -> None:
+        self._unlisted.append(branch)
+
+    def has_keys_of(self, branch: RoundBranch) -> bool:
+        owner = self._keyspace.spread.get(self._database)
+        if owner is None or self._is_flush:
+            return False
+        used, by_slot = _keys_of([branch], self._database, self._keys), owner.by_slot
+        return all(by_slot[slot] == self._keyspace.group for slot in chain(used.slots, hash_slots(used.keys)))
+
+    def refusal_of(self, branch: RoundBranch) -> str | None:
+        if not transactions.are_unchanged(self._keyspace, branch.watched):
+            transactions.unwatch(self._keyspace, branch.watched)
+            return WATCH_FAILED
+        if branch.watched and self._may_change(KeySet(self._database, [key for _, key, _ in branch.watched])):
+            return AGAIN
+        if branch.libraries and branch.libraries != self._keyspace.scripts.libraries_digest:
+            return AGAIN
+        if self._units > ENTRY_COST_MAX:
+            return AGAIN
+        if (units := self._work_of(branch.commands)) is None:
+            return TRANSACTION_TOO_LONG.text
+        self._units += units
+        return None
+
+    def _may_change(self, watched: KeySet) -> bool:
+        self._written.add(_keys_of(self._unlisted, self._database, self._keys, only_written=True))
+        self._unlisted = []
+        return self._written.overlap(watched)
+
+    def _work_of(self, commands: list[list[bytes]]) -> int | None:
+        """A pipeline has a lower limit, because its commands can go one by one instead."""
+        if as_sent(commands[0])[0] == EXEC:
+            return work_of(self._keyspace, commands[0], TRANSACTION_COST_MAX)
+        databases = dict.fromkeys(range(len(commands)), self._database)
+        return work_of(self._keyspace, exec_command(commands, databases, []), ENTRY_COST_MAX)
+
+
+def without(prepare: PrepareRound, refusals: Refusals, keys: CommandKeys) -> PrepareRound:
+    """Return the round without the refused transactions, and without their keys."""
+    sub_batches, accepted = [], []
+    for each in prepare.work.sub_batches:
+        if branches := each.branches(refusals):
+            sub_batches.append(replace(each, packed=msgspec.msgpack.encode(branches)))
+            accepted += branches
+    if prepare.written == EVERYTHING:
+        work = replace(prepare.work, sub_batches=sub_batches)
+    else:
+        written = _keys_of(accepted, prepare.database, keys, only_written=True)
+        work = GroupWork(_keys_of(accepted, prepare.database, keys), written, sub_batches)
+    return replace(prepare, work=work, refusals={})
+
+
+def _keys_of(
+    branches: Sequence[RoundBranch], database: int, keys: CommandKeys, *, only_written: bool = False
+) -> KeySet:
+    commands = [argv for branch in branches for argv in branch.commands]
+    databases = dict.fromkeys(range(len(commands)), database)
+    watched = [] if only_written else [key for branch in branches for _, key, _ in branch.watched]
+    return union(
+        [KeySet(database, watched), *keys.keys_used(commands, databases, [database], only_written=only_written)]
+    )
