@@ -18,7 +18,7 @@ from collections.abc import Callable
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.failures import DISKS_FULL, MEMORY_FULL, OUTBOX_FULL
+from raftkv.commands.failures import DISKS_FULL, MEMORY_FULL, OUTBOX_FULL, Failure, Reason
 from raftkv.commands.replies import Error, Reply, unknown_command
 from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
@@ -55,6 +55,9 @@ class Admission:
 
         self.spare_bytes: Callable[[], int] | None = None
         """Measures how much more memory may be used without any eviction or -OOM. None: there is no limit."""
+
+        self.named_group = 0
+        """The group that -OOM and -MISCONF name. 0: the cluster has one group."""
 
         self.checks: list[Check] = []
         """Further checks of writes by the present state. They let everything pass that they cannot judge."""
@@ -124,7 +127,7 @@ class Admission:
         admitted = []
         for request in requests:
             found = ((position, refusal_of(request, argv)) for position, argv in enumerate(request.commands))
-            request.refusals = {position: error for position, error in found if error is not None} or None
+            request.refusals = {position: self._named(error) for position, error in found if error is not None} or None
             for position, error in (request.refusals or {}).items():
                 self._meter.reject(request.commands[position], error)
             if request.refusals and len(request.refusals) == len(request.commands):
@@ -132,6 +135,11 @@ class Admission:
             else:
                 admitted.append(request)
         return admitted
+
+    def _named(self, error: Error) -> Error:
+        if self.named_group and isinstance(error, Failure) and error.reason is Reason.FULL:
+            return error.in_group(self.named_group)
+        return error
 
     def read_admitted(self, read: Read, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         """The replies to reads, some of which may be refused."""

@@ -96,6 +96,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
         """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""
         self.named_group, self.owner_check, self.other_groups = self.settings.group, owner_check, other_groups
+        self.admission.named_group = self.named_group
         self.parts = [*self.parts, *parts]
         for part in parts:
             self.handlers.update(part.messages())
