@@ -35,6 +35,15 @@ groups:
           summary: "The leader{{ with $labels.group }} of group {{ . }}{{ end }} has changed {{ $value }} times in 15 minutes"
           description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
 
+      - alert: RaftkvClusterDown
+        # With service discovery, members that are gone leave no target.
+        expr: max by (job) (up{job="raftkv"}) == 0 or absent(up{job="raftkv"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member answers"
+          description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
+
       - alert: RaftkvGroupOutOfReach
         expr: raftkv_other_group_has_leader == 0 and on (job, other_group) label_replace(raftkv_is_leader == 1, "other_group", "$1", "group", "(.+)")
         for: 1m
@@ -110,8 +119,8 @@ groups:
           summary: "{{ $labels.instance }} cannot write snapshots, so its log grows"
 
       - alert: RaftkvBackupTooOld
-        expr: min by (job, group) (raftkv_backup_safe_age_seconds) > 600
-        for: 1m
+        expr: min by (job, group) (raftkv_backup_safe_age_seconds) > 300
+        for: 6m
         labels: {severity: critical}
         annotations:
           summary: "The writes{{ with $labels.group }} to group {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are in no backup"
@@ -135,3 +144,59 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} had unexpected exceptions: please report them, with the log"
+
+      # The members evaluate the following conditions by the same rules as `raftkv status`, from 0.5.0 on.
+
+      - alert: RaftkvOutOfMemory
+        # Memory usage hovers around the limit.
+        expr: max by (job, group) (max_over_time(raftkv_problem{kind="memory_full"}[1m]))
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
+          description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
+
+      - alert: RaftkvArchiveMissing
+        expr: max by (job, group) (raftkv_problem{kind="archive_missing"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has no archive: its keys cannot be restored"
+          description: "Restart its members one by one, with the backup.directory of the other groups."
+
+      - alert: RaftkvArchiveFailing
+        expr: max by (job, group) (raftkv_problem{kind="archive_failing"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} cannot write its archive"
+          description: "raftkv status shows the error. Repair the storage at backup.directory."
+
+      - alert: RaftkvLinkBroken
+        expr: max by (job, group) (raftkv_problem{kind="link_broken"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a broken link between running members"
+          description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
+
+      - alert: RaftkvAclChangePending
+        expr: max by (job, group) (raftkv_problem{kind="acl_behind"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has not confirmed the latest ACL change"
+          description: "Restore its quorum and its links to group 1."
+
+      - alert: RaftkvFenced
+        expr: max by (job, group) (raftkv_problem{kind="fenced"})
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has fenced members, which refuse all keys"
+          description: "raftkv status gives the reason and the next step."
+
+      - alert: RaftkvMissedMove
+        expr: max by (job, group) (raftkv_problem{kind="missed_move"})
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} was recovered to a state before a move"
+          description: "raftkv status says which keys it has dropped or lacks."

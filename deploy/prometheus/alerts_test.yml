@@ -273,3 +273,93 @@ tests:
             exp_annotations:
               summary: "The writes to group 2 of the last 15m 0s are in no backup"
               description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+
+  - name: the members report problems of group 2 for five minutes
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="memory_full", severity="critical"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="archive_missing", severity="critical"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="archive_failing", severity="warning"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="link_broken", severity="warning"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="acl_behind", severity="warning"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="fenced", severity="critical"}', values: "1x5 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="missed_move", severity="warning"}', values: "1x5 stale"}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: RaftkvOutOfMemory
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 is out of memory: writes get -OOM"
+              description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
+      - {eval_time: 8m, alertname: RaftkvOutOfMemory}
+      - eval_time: 4m
+        alertname: RaftkvArchiveMissing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has no archive: its keys cannot be restored"
+              description: "Restart its members one by one, with the backup.directory of the other groups."
+      - {eval_time: 8m, alertname: RaftkvArchiveMissing}
+      - eval_time: 4m
+        alertname: RaftkvArchiveFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 cannot write its archive"
+              description: "raftkv status shows the error. Repair the storage at backup.directory."
+      - {eval_time: 8m, alertname: RaftkvArchiveFailing}
+      - eval_time: 4m
+        alertname: RaftkvLinkBroken
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has a broken link between running members"
+              description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
+      - {eval_time: 8m, alertname: RaftkvLinkBroken}
+      - eval_time: 4m
+        alertname: RaftkvAclChangePending
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has not confirmed the latest ACL change"
+              description: "Restore its quorum and its links to group 1."
+      - {eval_time: 8m, alertname: RaftkvAclChangePending}
+      - eval_time: 4m
+        alertname: RaftkvFenced
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has fenced members, which refuse all keys"
+              description: "raftkv status gives the reason and the next step."
+      - {eval_time: 8m, alertname: RaftkvFenced}
+      - eval_time: 4m
+        alertname: RaftkvMissedMove
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 was recovered to a state before a move"
+              description: "raftkv status says which keys it has dropped or lacks."
+      - {eval_time: 8m, alertname: RaftkvMissedMove}
+
+  - name: all members die, and then their targets disappear
+    interval: 1m
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "0x10 stale"}
+      - {series: 'up{job="raftkv", instance="b"}', values: "1x4 0x5 stale"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftkvClusterDown}
+      - eval_time: 7m
+        alertname: RaftkvClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv}
+            exp_annotations:
+              summary: "No member answers"
+              description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
+      - eval_time: 20m
+        alertname: RaftkvClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv}
+            exp_annotations:
+              summary: "No member answers"
+              description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."

@@ -109,7 +109,7 @@ def test_the_life_of_a_second_group(tmp_path):
         assert "group 2 was removed" in run(first, "group", "remove", 2)
         victim.start()  # it was away, and has to be told
         assert [member.wait_exit(PATIENCE_S) for member in second] == [3, 3, 3]
-        assert status(first).startswith("address ")
+        assert status(first).split("\n\n")[2].startswith("address ")
 
 
 @pytest.mark.long

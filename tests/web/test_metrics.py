@@ -12,6 +12,8 @@ import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.frontend.handlers.info import fields_of
+from raftkv.frontend.health_watch import own_report
+from raftkv.health.problems import KINDS
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer
@@ -72,6 +74,7 @@ def all_series(cluster: Cluster) -> set[str]:
     cluster.add_group(2, [4])
     leave_a_lock(cluster)
     begin_move_to_a_dead_group(cluster)
+    cluster.frontend.reports.problems = cluster.frontend.reports.assess(own_report(cluster.frontend)).problems
     return {*alone, *samples_of(cluster)}
 
 
@@ -146,6 +149,16 @@ def test_the_tests_of_the_alerts_have_real_series(cluster: Cluster) -> None:
     tested = {labels_in(series) for series in re.findall(r"series: '(raftkv_.+?)'", ALERTS_TEST.read_text())}
     assert tested
     assert tested <= real
+
+
+def test_the_manual_names_an_alert_of_the_same_severity_for_each_problem() -> None:
+    manual = (DEPLOY.parent / "docs" / "operations" / "monitoring.md").read_text()
+    alerts = dict(re.findall(r"^\| `(\w+)` \|.+\| `(Raftkv\w+)` \|$", manual, re.MULTILINE))
+    severities = dict(re.findall(r"alert: (\w+).+?severity: (\w+)", ALERTS.read_text(), re.DOTALL))
+    for kind in KINDS.keys() - {"unchecked"}:
+        assert severities[alerts[kind]] == KINDS[kind][0], kind
+    assert {*re.findall(r'kind="(\w+)"', ALERTS.read_text())} <= KINDS.keys()
+    assert [name for name in ALERT_NAMES if f"`{name}`" not in manual] == []
 
 
 def test_each_alert_is_seen_to_fire_and_to_stay_quiet() -> None:
