@@ -9,6 +9,7 @@ import pytest
 from tests.integration.cluster import ReplyError, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, named
 from tests.integration.test_groups import PATIENT, counting
+from tests.integration.test_health import wait_for
 from tests.support.certificates import CertificateAuthority
 from tests.support.lossy_network import LossyNetwork
 
@@ -62,6 +63,7 @@ def test_all_traffic_passes_while_the_link_between_two_leaders_is_broken(start, 
         with counting(first, 1, clients=1) as go_on, counting(second, 0, clients=1):
             network.broken.append({1, 2})
             wait_route(first, second, 3)
+            wait_for(first, "status", "broken link: member 1 to member 2 of group 2 (relayed by member 3)")
             go_on()
             assert client("ACL", "DELUSER", "old") == 1
             with pytest.raises(ReplyError, match="WRONGPASS"):

@@ -38,9 +38,9 @@ def cluster(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
     return cluster
 
 
-def samples_of(cluster: Cluster) -> dict[str, str]:
-    """Return each series in the leader's /metrics with its value, such as `raftkv_keys{db="db0"}` and `1`."""
-    lines = (line for line in metrics_of(cluster.frontend).splitlines() if not line.startswith("#"))
+def samples_of(cluster: Cluster, member: int = 1) -> dict[str, str]:
+    """Return each series in a member's /metrics with its value, such as `raftkv_keys{db="db0"}` and `1`."""
+    lines = (line for line in metrics_of(cluster.open(member)._frontend).splitlines() if not line.startswith("#"))
     return dict(line.rsplit(" ", 1) for line in lines)
 
 
@@ -59,11 +59,19 @@ def begin_move_to_a_dead_group(cluster: Cluster) -> None:
 
 
 def leave_a_lock(cluster: Cluster) -> None:
-    """Group 1 locks the key b for a transaction, which group 2 does not hear of."""
+    """Group 2 locks the key a for a transaction, and is cut off before it hears the decision."""
     assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
-    cluster.cut_off.add(4)
+    deliver = cluster.deliver
+
+    def deliver_until_locked(sender, sends) -> None:
+        if cluster.replicas[4].groups.locks().transactions:
+            cluster.cut_off.add(4)
+        deliver(sender, sends)
+
+    cluster.deliver = deliver_until_locked
     cluster.connect().send(b"MSET a 1 b 2".split())
     cluster.advance(20)
+    del cluster.deliver
 
 
 def all_series(cluster: Cluster) -> set[str]:
@@ -75,7 +83,7 @@ def all_series(cluster: Cluster) -> set[str]:
     leave_a_lock(cluster)
     begin_move_to_a_dead_group(cluster)
     cluster.frontend.reports.problems = cluster.frontend.reports.assess(own_report(cluster.frontend)).problems
-    return {*alone, *samples_of(cluster)}
+    return {*alone, *samples_of(cluster), *samples_of(cluster, 4)}
 
 
 def test_metrics_and_info_name_groups_only_if_there_are_several(cluster: Cluster) -> None:
@@ -112,7 +120,8 @@ def test_metrics_have_the_slots_of_the_own_group_and_the_progress_of_a_move(clus
 def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> None:
     def shown() -> list[object]:
         names = ("prepared_transactions", "lock_age_ms", "lock_waits_for_group", "lock_requests_waiting")
-        status, info = cluster.connect(resp3=True).ask("RAFT.STATUS"), fields_of(cluster.frontend, "raft")
+        client = cluster.connect(resp3=True, at=4)
+        status, info = client.ask("RAFT.STATUS"), fields_of(client.connection.frontend, "raft")
         values = [status[name.encode()] for name in names]
         assert [info[f"raft_{name}"] for name in names] == ["" if each is None else each for each in values]
         return values
@@ -121,17 +130,17 @@ def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> 
     leave_a_lock(cluster)
     kill(cluster, 4)
     cluster.advance(6000, 50)
-    cluster.connect().send(b"GET b".split())
+    cluster.connect(at=4).send(b"GET a".split())
     cluster.advance(20)
-    assert shown() == [1, pytest.approx(6040, abs=50), 2, 1]
-    samples = samples_of(cluster)
-    assert float(samples['raftkv_lock_age_seconds{group="1",other_group="2"}']) == pytest.approx(6.04, abs=0.05)
+    assert shown() == [1, pytest.approx(6040, abs=50), 1, 1]
+    samples = samples_of(cluster, 4)
+    assert float(samples['raftkv_lock_age_seconds{group="2",other_group="1"}']) == pytest.approx(6.04, abs=0.05)
     assert (
-        samples['raftkv_prepared_transactions{group="1"}'] == samples['raftkv_lock_requests_waiting{group="1"}'] == "1"
+        samples['raftkv_prepared_transactions{group="2"}'] == samples['raftkv_lock_requests_waiting{group="2"}'] == "1"
     )
     revive(cluster, 4)
     assert shown() == [0, 0, None, 0]
-    assert not [series for series in samples_of(cluster) if "lock_age" in series]
+    assert not [series for series in samples_of(cluster, 4) if "lock_age" in series]
 
 
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
