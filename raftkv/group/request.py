@@ -219,6 +219,11 @@ class Request(msgspec.Struct, gc=False, eq=False):
         return b"" if self.route is None else self.route.share
 
     @property
+    def original(self) -> Request:
+        """The request whose commands need the permissions of the senders."""
+        return self if self.route is None or self.route.stands_for is None else self.route.stands_for.original
+
+    @property
     def weight(self) -> int:
         """Size and cost together. It limits what goes into one entry, read round or message."""
         return self.size_bytes + self.cost * BYTES_PER_COST

@@ -22,8 +22,7 @@ class Retries:
         self._timeouts = timeouts
 
     def is_allowed(self, request: Request) -> bool:
-        original = None if request.route is None else request.route.stands_for
-        return self.is_still_allowed(original or request)
+        return self.is_still_allowed(request.original)
 
     def retry(self, requests: list[Request], refused_by: ReplicaContext | None = None) -> None:
         """`refused_by`: the group that an error names, if it is not this member's."""

@@ -50,7 +50,7 @@ class Timeouts(Part):
 
         self._reads = reads
         self._follower_reads = follower_reads
-        self._ticked_ms = self._excused_until_ms = now_ms
+        self._ticked_ms = self._excused_until_ms = self._led_ms = now_ms
         self._uncounted_ms = self._busy_until_ms = self._held_ms = 0
         self._commit = self._committed_ms = 0
         """The commit index, and when it last rose or had no entry to wait for."""
@@ -106,6 +106,10 @@ class Timeouts(Part):
             self._commit, self._committed_ms = node.log.commit, tick.now_ms
         leads = node.role is Role.LEADER
         since_ms, error = (tick.timed_out_ms, NO_QUORUM) if leads else (tick.leaderless_ms, NO_LEADER)
+        if node.leader_id is not None:
+            self._led_ms = tick.now_ms
+        elif self.group.other_groups is not None and self._led_ms < tick.leaderless_ms:
+            since_ms = tick.now_ms + 1  # this shard is down, and its clients need their connections for the others
         for request in self.group.pending.give_up_older_than(since_ms):
             request.responder.on_not_done(self.group.named(OVERLOADED if self._leads_a_working_quorum() else error))
         for request in self._reads.give_up_older_than(since_ms):

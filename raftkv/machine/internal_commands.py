@@ -77,9 +77,22 @@ def limited_command(rights: bytes, argv: list[bytes]) -> list[bytes]:
     return [LIMITED, rights, *argv]
 
 
+WITH_MESSAGES: Final = b"WITHMESSAGES"
+
+
+def with_messages_command(argv: list[bytes]) -> list[bytes]:
+    """Make the internal command that runs a script, and returns its messages instead of publishing them. It replies
+    the script's reply, and an array of (channel, message, whether it is from SPUBLISH)."""
+    return [WITH_MESSAGES, b"", *argv]
+
+
+WRAPPERS: Final = (ON_BEHALF, WITH_MESSAGES, LIMITED)
+"""Each has one argument, followed by a command. They nest in this order."""
+
+
 def as_sent(argv: list[bytes]) -> list[bytes]:
     """Return a command as its client has sent it, without what its member has added."""
-    while len(argv) > 2 and argv[0] in (ON_BEHALF, LIMITED):
+    while len(argv) > 2 and argv[0] in WRAPPERS:
         argv = argv[2:]
     return argv
 

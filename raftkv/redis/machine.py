@@ -43,6 +43,7 @@ from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.engine.versions import (
     CHANGE_STREAM_SINCE,
+    CLUSTER_SCRIPTS_SINCE,
     LONG_SCRIPTS_SINCE,
     NEWER_REPLIES_SINCE,
     NEWEST,
@@ -445,7 +446,8 @@ def _run_and_serve(
 def _commands_for(registry: Registry, use: Use) -> _Handlers:
     """Return the table of what a transaction may have."""
     specs = {name: spec for name, spec in registry.commands.items() if use.is_entry or spec.kind is not Kind.WRITE}
-    return _with_limits({name: (wrapped(registry, spec, use), spec.arity) for name, spec in specs.items()})
+    handlers = {name: (wrapped(registry, spec, use), spec.arity) for name, spec in specs.items()}
+    return _with_messages(_with_limits(handlers))
 
 
 @cache
@@ -492,6 +494,23 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
             caller.rights = None
 
     return handlers | _internal(internal_commands.LIMITED, limited, -3)
+
+
+def _with_messages(handlers: _Handlers) -> _Handlers:
+    """Add the internal command WITHMESSAGES to a table. The script inside uses the same table."""
+
+    def with_messages(db: Database, argv: list[bytes]) -> Reply:
+        if db.keyspace.is_before(CLUSTER_SCRIPTS_SINCE):
+            return unknown_command(argv)
+        runner = db.keyspace.host.runner
+        runner.messages = []
+        try:
+            [reply] = _run(handlers, db.keyspace, [argv[2:]], {0: db.number})
+            return [reply, runner.messages]
+        finally:
+            runner.messages = None
+
+    return handlers | _internal(internal_commands.WITH_MESSAGES, with_messages, -3)
 
 
 def _with_origins(handlers: _Handlers) -> _Handlers:

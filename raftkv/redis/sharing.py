@@ -17,12 +17,13 @@ from raftkv.redis.scripting.host import sha_of
 
 
 class SharedMachineSettings(msgspec.Struct, array_like=True, frozen=True):
-    """What CONFIG SET has changed in the machine."""
+    """What CONFIG SET and SCRIPT FLUSH have changed in the machine."""
 
     thresholds: Thresholds
     steps_max: int | None
     stream_text: bytes
     stream_length_max: int
+    scripts_generation: int = 0
 
 
 Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
@@ -31,12 +32,14 @@ Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
 
 def settings_of(keyspace: Keyspace) -> SharedMachineSettings:
     thresholds, stream = keyspace.configured_thresholds, keyspace.stream_setting
-    return SharedMachineSettings(thresholds, keyspace.scripts.steps_max, stream.text, stream.length_max)
+    scripts = keyspace.scripts
+    return SharedMachineSettings(thresholds, scripts.steps_max, stream.text, stream.length_max, scripts.generation)
 
 
 def use_settings(keyspace: Keyspace, settings: SharedMachineSettings) -> None:
     keyspace.configure_thresholds(settings.thresholds)
     keyspace.scripts.steps_max = settings.steps_max
+    keyspace.scripts.use_generation(settings.scripts_generation)
     change_stream.use_setting(keyspace, StreamSetting(settings.stream_text, settings.stream_length_max))
 
 

@@ -14,7 +14,7 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
-from raftkv.redis.engine.versions import GROUPS_SINCE, ROUNDS_SINCE
+from raftkv.redis.engine.versions import CLUSTER_SCRIPTS_SINCE, GROUPS_SINCE, ROUNDS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
 from raftkv.sharding.entries import (
@@ -31,6 +31,7 @@ from raftkv.sharding.entries import (
 )
 from raftkv.sharding.moves import apply as move_changes
 from raftkv.sharding.moves.entries import Arrive, Done, End, Give, MoveChange
+from raftkv.sharding.scripts import entries as script_changes
 from raftkv.sharding.state import ShardState, keyspace_of
 from raftkv.sharding.table import GroupMembers, GroupTable, Move, MoveEnd
 from raftkv.sharding.transactions import apply as transaction_changes
@@ -98,6 +99,9 @@ def execute(state: ShardState, context: Context, position: int, argv: list[bytes
         if table is None or (isinstance(change, RoundChange) and context.version < ROUNDS_SINCE):
             return MALFORMED
         return transaction_changes.execute(state, state.machine, context.part(position, position + 1), change)
+    if isinstance(change, script_changes.ScriptChange):
+        is_known = context.version >= CLUSTER_SCRIPTS_SINCE
+        return script_changes.execute(keyspace_of(state), change) if is_known else MALFORMED
     if isinstance(change, CopyShared):
         return _copy(state, change, context.time_ms)
     if isinstance(change, OpenSession):

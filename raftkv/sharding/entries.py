@@ -17,6 +17,7 @@ from raftkv.commands.slots import ALL_SLOTS, SlotRanges
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
 from raftkv.sharding.moves.entries import MoveChange
+from raftkv.sharding.scripts.entries import ScriptChange
 from raftkv.sharding.table import GroupMembers, GroupTable, MoveEnd, Natural
 from raftkv.sharding.transactions.entries import TransactionChange
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
@@ -93,7 +94,7 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
 
 
 InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport | RaiseClusterVersion
-Change = InFirstGroup | CopyShared | OpenSession | MoveChange | TransactionChange
+Change = InFirstGroup | CopyShared | OpenSession | MoveChange | ScriptChange | TransactionChange
 
 _Kind = TypeVar("_Kind", bound=msgspec.Struct)
 

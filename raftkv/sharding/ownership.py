@@ -18,6 +18,8 @@ from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request
 from raftkv.group.retries import Retries
 from raftkv.sharding.placement import Placement
+from raftkv.sharding.scripts.calls import lacks_script
+from raftkv.sharding.scripts.entries import shares_scripts
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable
 from raftkv.sharding.transactions.locking import Locking
@@ -94,13 +96,17 @@ class Ownership:
 
     def send_back(self, requests: list[Request]) -> None:
         """The owner's check: take out of `requests` what this group must not execute."""
-        placement, number = self._own_placement, self.number
-        is_ready = self.table is not None
-        wrong = [each for each in requests if each.commands and not (is_ready and placement.is_for(number, each))]
+        wrong = [each for each in requests if each.commands and not self._may_execute(each)]
         if wrong:
             gone = set(wrong)
             requests[:] = [each for each in requests if each not in gone]
             self._retries.retry(wrong)
+
+    def _may_execute(self, request: Request) -> bool:
+        table = self.table
+        if table is None or not self._own_placement.is_for(self.number, request):
+            return False
+        return not (shares_scripts(table) and lacks_script(keyspace_of(self._state).scripts, request))
 
     def is_here(self, argv: list[bytes], database: int) -> bool:
         """The same check for one command. A follower may hear from another leader that its state is outdated."""

@@ -12,6 +12,7 @@ from raftkv.raft.membership import Membership
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.groups import Groups
 from raftkv.sharding.routing import Routing
+from raftkv.sharding.scripts.messages import Publish
 
 
 class ShardedReplica(Replica):
@@ -20,6 +21,9 @@ class ShardedReplica(Replica):
     def __init__(self, member_id: int, members: Membership, **arguments: Any) -> None:
         self.router: Replica | Routing = self
         """With one group this is the replica itself, so sharding costs a command nothing."""
+
+        self.on_script_messages: Publish = lambda _: None
+        """The front end provides it. An event would come too late: the client's next PUBLISH could overtake it."""
 
         super().__init__(member_id, members, extension=ShardingExtension, more_parts=self._make_parts, **arguments)
         self.groups.follow_state()
@@ -31,6 +35,7 @@ class ShardedReplica(Replica):
     def _use_router(self, routing: Routing) -> None:
         self.router = routing
         self.keys.limit_to(routing.ownership)
+        routing.scripts.publish = lambda messages: self.on_script_messages(messages)
 
     def on_link_down(self, peer: int) -> None:
         if peer in self.groups.foreign:

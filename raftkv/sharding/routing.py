@@ -20,12 +20,7 @@ from raftkv.group.deferral import give_replies
 from raftkv.group.part import Part, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.replica import Replica
-from raftkv.group.request import (
-    Request,
-    apart,
-    by_age,
-    databases_of,
-)
+from raftkv.group.request import Request, apart, by_age, databases_of
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.internal_commands import GROUPS, WATCH
@@ -39,6 +34,7 @@ from raftkv.sharding.pipelines import in_order, joining, stops_of
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
+from raftkv.sharding.scripts.routing import ScriptRouting
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.entries import PrepareRound
@@ -66,6 +62,7 @@ class Routing(Part):
         self._node = group.node
         self._system_machine = group.state.system_machine
         self._renewals = SessionRenewals(self)
+        self.scripts = ScriptRouting(self, self.remote, self._route_soon)
         self._reported: Container[bytes] | None = None
         self._busy: dict[RemoteGroup, None] = {}
         self._soon: deque[Request] = deque()
@@ -141,6 +138,10 @@ class Routing(Part):
 
     def submit(self, request: Request) -> None:
         """Like `Replica.submit`, for any keys."""
+        if self.scripts.concerns(request):
+            request.since_ms = self._node.now_ms
+            heappush(self._later, (request.since_ms, next(self._places), request))
+            return self.wake()
         group = None
         if self._table is not None and request.kind is not Kind.ADMIN and request.route is None:
             group = self.placement.group_of_plain(request.commands, request.databases)
@@ -321,7 +322,7 @@ class Routing(Part):
             if request.since_ms < self._timed_out_ms and (error := self._held_up(request)) is not None:
                 request.responder.on_not_done(error)
             else:
-                self._soon.append(request)
+                self.scripts.prepare(request)
         self._route_all()
         if self.batches.is_busy and not self._users.have_changed:
             self.batches.poll()

@@ -72,6 +72,8 @@ class Routes(Protocol):
 def step_of(request: Request, route: Step, start: int = 0, stop: int | None = None) -> Request:
     """Return a step with the commands of `request`, or with some of them. It gets a deadline of its own."""
     step = part_of(request, start, len(request.commands) if stop is None else stop)
+    if request.original is not request:
+        route = replace(route, stands_for=request.original)
     step.route, step.since_ms = route, 0
     return step
 

@@ -174,7 +174,7 @@ def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
     assert ask(client, "EVAL return(7) 0") == 7
     [sha] = groups.replicas[4].machine.keyspace.scripts.evaled
     line = f"SCRIPT EXISTS {sha.decode()}"
-    assert pipeline(client, line, "SELECT 0", line) == [[1], OK, [0]]
+    assert pipeline(client, line, "SELECT 0", line) == [[1], OK, [1]]
 
 
 def test_long_reads_are_spread_over_rounds(groups) -> None:

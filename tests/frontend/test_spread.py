@@ -222,7 +222,7 @@ def test_scripts_and_sessions_work_in_all_groups(spread) -> None:
     assert ask(client, "EVAL return(7) 1 b") == 7
     [evaled] = spread.replicas[1].machine.keyspace.scripts.evaled
     exists = f"SCRIPT EXISTS {evaled.decode()} {sha}"
-    assert pipeline(client, exists, "EVAL return(7) 1 a", exists) == [[0, 1], 7, [1, 1]]
+    assert pipeline(client, exists, "EVAL return(7) 1 a", exists) == [[1, 1], 7, [1, 1]]
     session = ask(client, "RAFT.SESSION OPEN")
     assert pipeline(client, *[f"RAFT.ONCE {session} 1 INCR a", f"RAFT.ONCE {session} 2 INCR b"] * 2) == [2] * 4
 

@@ -12,6 +12,7 @@ from operator import itemgetter
 import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 
+from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.sharding import gathering
 from raftkv.sharding.moves.mover import Mover
 from tests.redis_machine.differences import SHARDED_REFUSALS
@@ -72,18 +73,13 @@ class Comparison:
             _, keys, _ = self._pipeline([[b"SELECT", database], [b"KEYS", b"*"], [b"DBSIZE"]])
             self._pipeline([[*look, key] for key in keys for look in LOOKS])
 
-    def _pipeline(self, batch) -> list:
-        commands = [each for argv in batch for each in (*_script_loads([argv]), argv)]
+    def _pipeline(self, commands) -> list:
         replies = self.moving.call_all(self._client, commands)
         for argv, reply in self._not_refused(commands, replies):
             self._compare(argv, reply, self._redis.call(*argv))
         return replies
 
     def _transaction(self, batch) -> None:
-        if any(argv[0].lower() == b"script" for argv in batch):  # in MULTI, it reaches only one shard's cache
-            self._pipeline(batch)
-            return
-        self._pipeline(_script_loads(batch))
         _, *queued, replies = self.moving.call_all(self._client, [[b"MULTI"], *batch, [b"EXEC"]])
         if isinstance(replies, list):
             executed = self._not_refused(batch, replies)
@@ -96,8 +92,14 @@ class Comparison:
             assert [*queued, replies] == self._redis.pipeline([[b"MULTI"], *batch, [b"EXEC"]])[1:], batch
 
     def _not_refused(self, commands, replies) -> list:
-        pairs = [(argv, reply) for argv, reply in zip(commands, replies, strict=True) if not is_refused(reply)]
-        self.refused += len(commands) - len(pairs)
+        pairs = []
+        for argv, reply in zip(commands, replies, strict=True):
+            self.refused += is_refused(reply)
+            if not is_refused(reply):
+                pairs.append((argv, reply))
+            elif argv[0].lower() in (b"eval", b"eval_ro") and reply != CROSS_SLOT:
+                # The script has run up to a refused call, so it is cached.
+                pairs.append(([b"SCRIPT", b"LOAD", argv[1]], sha1(argv[1]).hexdigest().encode()))
         return pairs
 
     def _compare(self, argv, ours, theirs) -> None:
@@ -105,17 +107,6 @@ class Comparison:
         assert same_reply(argv, ours, expected, self._sent_names), ("the replies differ", argv, ours, theirs)
         self._sent_names.add(argv[0].decode(errors="replace").lower())
         self.compared += 1
-
-
-def _script_loads(batch) -> list:
-    """EVAL caches its script in one shard only, so clients have to load it (docs/reference/guarantees.md)."""
-    return [[b"SCRIPT", b"LOAD", argv[1]] for argv in batch if argv[0].lower() in (b"eval", b"eval_ro") and argv[1:]]
-
-
-def _is_comparable(argv) -> bool:
-    """A move can bring back a flushed script (docs/reference/guarantees.md)."""
-    flushes_scripts = [word.lower() for word in argv[:2]] == [b"script", b"flush"]
-    return not flushes_scripts and HIDING_ERRORS.isdisjoint(argv)
 
 
 def draw_sequences(family: str, seed_number: int, count: int) -> list:
@@ -131,7 +122,7 @@ def draw_sequences(family: str, seed_number: int, count: int) -> list:
     )
     @given(families(REDIS_7)[family])
     def draw(sequence) -> None:
-        drawn.append([(database, argv) for database, argv in sequence if _is_comparable(argv)])
+        drawn.append([(database, argv) for database, argv in sequence if HIDING_ERRORS.isdisjoint(argv)])
 
     draw()
     return drawn

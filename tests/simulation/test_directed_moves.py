@@ -135,6 +135,7 @@ def test_scripts_go_along() -> None:
     simulation = grouped(added=1)
     sha = ask(simulation, 1, 0, "SCRIPT LOAD return(7)")
     simulation.set_up_groups(2)
+    assert keyspace_of(simulation.members[4].replica.system_machine).scripts.find(sha)
     assert ask(simulation, 1, 1, [b"EVALSHA", sha, b"0"]) == 7
 
 

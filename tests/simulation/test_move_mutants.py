@@ -16,6 +16,7 @@ from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.apply import arrive, at_source, at_target
 from raftkv.sharding.moves.mover import Mover
 from raftkv.sharding.moves.portions import Portions
+from raftkv.sharding.moves.sent_scripts import SentScripts
 from raftkv.sharding.moves.sent_sessions import SentSessions
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.placement import Placement
@@ -121,7 +122,7 @@ MUTANTS = {
     ),
     "a swap goes unnoticed": (Database.exchange, "self.changed = other.changed = None", "pass", FLUSH),
     "a taken portion is sent for ever": (Mover._hand_over, "refused.reply != TAKEN", "True", TAKEN),
-    "scripts stay": (Mover._send_scripts, "while missing:", "while False:", moves.test_scripts_go_along),
+    "scripts stay": (SentScripts.parts, "while missing:", "while False:", moves.test_scripts_go_along),
     "the last numbers stay": (Mover._hand_over, "yield from self._send_sessions()", "pass", NUMBERS),
     "a session is sent only once": (
         SentSessions.parts,

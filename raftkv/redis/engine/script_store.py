@@ -50,6 +50,7 @@ class ScriptStore:
     libraries: name -> text of each function library.
     functions: name of a function in lower case -> name of its library.
     steps_max: how many steps a script may take (raftkv/lua/values.py). None: the default of the version in force.
+    generation: counts the flushes of a sharded cluster (`sharding/scripts/entries.py`).
     """
 
     __slots__ = (
@@ -59,6 +60,7 @@ class ScriptStore:
         "_loaded_bytes",
         "evaled",
         "functions",
+        "generation",
         "libraries",
         "loaded",
         "steps_max",
@@ -70,6 +72,7 @@ class ScriptStore:
         self.functions: dict[bytes, bytes] = {}
         self._library_bytes = 0
         self._digested: tuple[dict[bytes, bytes] | None, bytes] = None, b""
+        self.generation = 0
         self.flush()
 
     def flush(self) -> None:
@@ -77,6 +80,11 @@ class ScriptStore:
         self.evaled: dict[bytes, bytes] = {}
         self.loaded: dict[bytes, bytes] = {}
         self._evaled_bytes = self._loaded_bytes = 0
+
+    def use_generation(self, generation: int) -> None:
+        if generation != self.generation:
+            self.generation = generation
+            self.flush()
 
     @property
     def scripts_bytes(self) -> int:
@@ -105,6 +113,10 @@ class ScriptStore:
             return self.loaded.get(sha)
         self.evaled[sha] = text
         return text
+
+    def has_room_for(self, text: bytes) -> bool:
+        """Whether `add_evaled` would evict nothing."""
+        return len(self.evaled) < EVALED_MAX and self._evaled_bytes + len(text) <= SCRIPTS_BYTES_MAX
 
     def add_evaled(self, sha: bytes, text: bytes) -> None:
         """Keep a new script from EVAL, and forget the one that has not been used for the longest time."""
@@ -147,6 +159,8 @@ class ScriptStore:
                 yield StoredScript(origin, name, text)
         for function, library in list(self.functions.items()):
             yield StoredScript("name", function, library)
+        if self.generation:
+            yield StoredScript("generation", b"", b"%d" % self.generation)
 
     def restore(self, stored: StoredScript) -> None:
         """Take back what `stored` has yielded."""
@@ -158,5 +172,7 @@ class ScriptStore:
         elif stored.origin == "function":
             self.libraries[stored.name] = stored.text
             self._library_bytes += len(stored.text)
+        elif stored.origin == "generation":
+            self.generation = int(stored.text)
         else:
             self.functions[stored.name] = stored.text

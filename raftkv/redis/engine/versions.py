@@ -81,5 +81,8 @@ CAPPED_THRESHOLDS_SINCE: Final = 13
 ROUNDS_SINCE: Final = 13
 """Transactions across groups are committed in rounds, once this is the `GroupTable.cluster_version`."""
 
+CLUSTER_SCRIPTS_SINCE: Final = 13
+"""Shards find and copy each other's scripts, and a script can return its messages with its reply."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

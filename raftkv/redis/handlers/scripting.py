@@ -36,6 +36,7 @@ RUNNING: Final[dict[str, Any]] = READING | {
 NOT_BUSY: Final = Error("NOTBUSY No scripts in execution right now.")
 """The reply to SCRIPT KILL. A script never runs while another command is executed, and ends by itself."""
 
+NOT_SHOWN: Final = Error("NOSCRIPT No matching script.")
 _NO_SCRIPT: Final = Error("NOSCRIPT No matching script. Please use EVAL.")
 _SHA_LENGTH: Final = 40
 
@@ -151,7 +152,7 @@ def script_exists(db: Database, argv: list[bytes]) -> Reply:
 @command("script|show", 3, "noscript stale", version=11)
 def script_show(db: Database, argv: list[bytes]) -> Reply:
     text = db.keyspace.scripts.find(argv[2].lower())
-    return Error("NOSCRIPT No matching script.") if text is None else text
+    return NOT_SHOWN if text is None else text
 
 
 @command("script|flush", -2, "noscript", scope="all groups")

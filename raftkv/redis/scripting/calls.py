@@ -220,8 +220,11 @@ def _echo(_db: Database, argv: list[bytes]) -> Reply:
 def _publish(db: Database, argv: list[bytes]) -> Reply:
     """PUBLISH and SPUBLISH: every member sends the message to its own subscribers. The reply is 0, because the state
     must not depend on who listens."""
-    if db.keyspace.entry is not None:
-        db.keyspace.entry.publish(argv[1], argv[2], to_shard=argv[0].lower() == b"spublish")
+    to_shard = argv[0].lower() == b"spublish"
+    if (collected := db.keyspace.host.runner.messages) is not None:
+        collected.append([argv[1], argv[2], int(to_shard)])
+    elif db.keyspace.entry is not None:
+        db.keyspace.entry.publish(argv[1], argv[2], to_shard=to_shard)
     return 0
 
 

@@ -111,12 +111,14 @@ class Runner:
 
     work: SHA-1 of a script, or name of a function in lower case -> how much work its last runs were; 0 if that was
         little. Long pipelines are cut by it. It differs between members, so nothing else may depend on it.
+    messages: collects what a script publishes inside WITHMESSAGES. None: its log entry publishes it.
     """
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.runtime = Runtime()
         self.caller = Caller(self.runtime, commands)
         self.work: dict[bytes, int] = {}
+        self.messages: list[Reply] | None = None
         self._budget: Budget = _StepBudget(runtime=self.runtime)
         self._older_budget = Budget(SCRIPT_COST_MAX)
 

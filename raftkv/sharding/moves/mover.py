@@ -30,8 +30,10 @@ from raftkv.sharding.moves.chunks import chunks_of
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.moves.portions import SORTED_MAX, Portions
 from raftkv.sharding.moves.room import estimate_mb
+from raftkv.sharding.moves.sent_scripts import SentScripts
 from raftkv.sharding.moves.sent_sessions import SentSessions
 from raftkv.sharding.routing import Routing
+from raftkv.sharding.scripts.entries import shares_scripts
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import Arrival, Attempt, Given, GroupTable, Move
 
@@ -112,9 +114,7 @@ class Mover:
         self._attempts = count(1)
         self._attempt: Attempt = (move.id, self.term, 0)
         self._answered_ms = group.node.now_ms
-        self._scripts: set[bytes] = set()
-        """The hashes of the scripts that the target has."""
-
+        self._scripts = SentScripts()
         self._sessions = SentSessions()
 
     @property
@@ -294,14 +294,8 @@ class Mover:
         yield from self._propose(Done(self.move.id, owner.version))
 
     def _send_scripts(self) -> Steps:
-        missing = [each for each in self._keyspace.scripts.loaded.items() if each[0] not in self._scripts]
-        while missing:
-            part, size_bytes = dict[bytes, bytes](), 0
-            while missing and size_bytes < self._size.size_bytes and len(part) < self._size.pieces:
-                sha, text = missing.pop()
-                part[sha], size_bytes = text, size_bytes + len(text)
-            yield from self._send(Keep(self._attempt, scripts=list(part.values())))
-            self._scripts.update(part)
+        for part in self._scripts.parts(self._keyspace.scripts, self._size):
+            yield from self._send(part if shares_scripts(self._table) else Keep(self._attempt, scripts=part.loaded))
 
     def _send_sessions(self) -> Steps:
         """After `Give`, the sessions have all numbers that were applied to the portion."""

@@ -66,6 +66,7 @@ class Publishing(FrontendPart[Subscriber]):
         self.audiences = Audiences(self._on_audience_changed)
         self.broadcast = Broadcast(member, self.audiences, self.deliver)
         member.links.add_user(self.broadcast)
+        member.replica.on_script_messages = self._on_script_messages
         self.key_events = KeyEvents(member, lambda messages: self.on_published(Published(messages, is_own=True)))
         self.leader_watch = LeaderWatch(member, self.deliver)
         self._event_loop = member.event_loop
@@ -173,13 +174,19 @@ class Publishing(FrontendPart[Subscriber]):
         foreign = self.member.replica.groups.foreign if event.is_own else ()
         if not foreign and not self.audiences.has_clients:
             return
-        publications = [
-            Publication(SHARD_CHANNEL if to_shard else CHANNEL, channel, message)
-            for channel, message, to_shard in event.messages
-            if len(channel) <= NAME_BYTES_MAX
-        ]
+        publications = _publications(event.messages)
         if foreign:
             self.broadcast.send_to(foreign, publications)
+        self._deliver_or_drop(publications)
+
+    def _on_script_messages(self, messages: list[tuple[bytes, bytes, bool]]) -> None:
+        """With several shards, the client's member publishes for its scripts (`sharding/scripts/messages.py`)."""
+        publications = _publications(messages)
+        for publication in publications:
+            self.broadcast.publish(publication, is_awaited=True)
+        self._deliver_or_drop(publications)
+
+    def _deliver_or_drop(self, publications: list[Publication]) -> None:
         if self._queued > LOST_FROM:
             if count := self._losses.count(self._event_loop.pass_ms):
                 reason = "the machine publishes more than this member can deliver to its clients"
@@ -244,6 +251,14 @@ class Publishing(FrontendPart[Subscriber]):
             found = self.audiences.reached_by(publication.kind, publication.channel)
             yield 1 + self._comparing
             yield from _send(found, publication)
+
+
+def _publications(messages: list[tuple[bytes, bytes, bool]]) -> list[Publication]:
+    return [
+        Publication(SHARD_CHANNEL if to_shard else CHANNEL, channel, message)
+        for channel, message, to_shard in messages
+        if len(channel) <= NAME_BYTES_MAX
+    ]
 
 
 def _weight(publication: Publication) -> int:

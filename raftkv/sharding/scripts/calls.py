@@ -1,0 +1,149 @@
+"""Finds and replaces the script commands in a request, also inside transactions and internal wrappers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from itertools import groupby
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.replies import Reply
+from raftkv.group.request import Request, names_of
+from raftkv.machine.internal_commands import EXEC, WRAPPERS, decode_transaction, exec_command, prepared_in
+from raftkv.redis.engine.script_store import ScriptStore
+from raftkv.redis.scripting.host import sha_of
+from raftkv.redis.used_keys import unwrapped
+from raftkv.wire.resp_values import elements_of, is_array
+
+BY_SHA: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
+"""A command that names its script -> the one that carries it."""
+
+QUERIES: Final = (b"script|exists", b"script|show")
+LOAD: Final = b"script|load"
+FLUSH: Final = b"script|flush"
+
+_ONCE: Final = b"raft.once"
+_NAMES: Final = frozenset({*BY_SHA, b"eval", b"eval_ro", b"fcall", b"script"})
+_OUTER_NAMES: Final = _NAMES | {name.lower() for name in (EXEC, _ONCE, *WRAPPERS)}
+_is_sha: Final = re.compile(rb"[0-9a-f]{40}").fullmatch
+
+
+class ScriptCall(msgspec.Struct, eq=False, gc=False):
+    """A script command.
+
+    name: in lower case, with the subcommand. argv: as the client sent it. command: the same with its wrappers.
+    position: in the request. inner: in the transaction at `position`, if it is part of one.
+    """
+
+    name: bytes
+    argv: list[bytes]
+    command: list[bytes]
+    database: int
+    position: int
+    inner: int | None
+
+    @property
+    def shas(self) -> list[bytes]:
+        """The scripts that it looks for in the cache."""
+        if self.name in BY_SHA:
+            return [sha] if _is_sha(sha := self.argv[1].lower()) else []
+        return [*filter(_is_sha, map(bytes.lower, self.argv[2:]))] if self.name in QUERIES else []
+
+    @property
+    def text(self) -> bytes | None:
+        """The script that it carries."""
+        if self.name == LOAD and len(self.argv) == 3:
+            return self.argv[2]
+        return self.argv[1] if self.name in (b"eval", b"eval_ro") else None
+
+    def with_script(self, name: bytes, script: bytes) -> list[bytes]:
+        """Return `command` with another name and first argument."""
+        return [*self.command[: -len(self.argv)], name, script, *self.argv[2:]]
+
+
+def calls_in(request: Request) -> list[ScriptCall]:
+    """Hot: most requests have none."""
+    calls: list[ScriptCall] = []
+    if _OUTER_NAMES.isdisjoint(names_of(request.commands)):
+        return calls
+    for position, command in enumerate(request.commands):
+        argv = unwrapped(command)
+        if name := _name_of(argv):
+            calls.append(ScriptCall(name, argv, command, request.databases.get(position, 0), position, None))
+        elif argv[0] == EXEC:
+            commands, databases = prepared_in(argv)
+            for inner, queued in enumerate(commands):
+                if name := _name_of(sent := unwrapped(queued)):
+                    calls.append(ScriptCall(name, sent, queued, databases.get(inner, 0), position, inner))
+    return calls
+
+
+def _name_of(argv: list[bytes]) -> bytes | None:
+    if len(argv) < 2 or (name := argv[0].lower()) not in _NAMES:
+        return None
+    if name != b"script":
+        return name if len(argv) > 2 else None
+    return b"script|" + argv[1].lower()
+
+
+def is_numbered(request: Request, call: ScriptCall) -> bool:
+    return request.commands[call.position][0].lower() == _ONCE
+
+
+def lacks_script(store: ScriptStore, request: Request) -> bool:
+    """Whether a shard with this cache would reply NOSCRIPT for a script that another shard may have."""
+    calls = calls_in(request)
+    missing = {call for call in calls if call.name in BY_SHA and store.find(call.argv[1].lower()) is None}
+    cached: set[bytes] = set()
+    for call in calls if missing else ():
+        if call.name == b"eval":
+            cached.add(sha_of(call.argv[1]))
+        elif call in missing and not cached.issuperset(call.shas):
+            return True
+    return False
+
+
+def with_commands(request: Request, changed: Mapping[ScriptCall, list[bytes]]) -> Request:
+    """Return a copy of `request` in which these calls have another `command`."""
+    commands, size_bytes = request.commands.copy(), request.size_bytes
+    position_of = attrgetter("position")
+    for position, calls in groupby(sorted(changed, key=position_of), position_of):
+        by_inner = {call.inner: changed[call] for call in calls}
+        before = commands[position]
+        commands[position] = by_inner.get(None) or _with_queued(before, by_inner)
+        size_bytes += max(0, sum(map(len, commands[position])) - sum(map(len, before)))
+    return msgspec.structs.replace(request, commands=commands, size_bytes=size_bytes)
+
+
+def _with_queued(command: list[bytes], changed: Mapping[int | None, list[bytes]]) -> list[bytes]:
+    transaction = decode_transaction(command[-1])
+    queued = [changed.get(inner, each) for inner, each in enumerate(transaction.commands)]
+    return command[:-2] + exec_command(queued, transaction.databases, transaction.watched)
+
+
+class Replies:
+    """The replies to a request, by call. A call in an aborted transaction has the reply to its EXEC."""
+
+    def __init__(self, replies: list[Reply], calls: Iterable[ScriptCall]) -> None:
+        self.all = replies
+        self._executed: dict[int, list[Reply]] = {}
+        for position in {call.position for call in calls if call.inner is not None}:
+            if is_array(replies[position]):
+                replies[position] = self._executed[position] = list(elements_of(replies[position]))
+
+    def is_aborted(self, call: ScriptCall) -> bool:
+        return call.inner is not None and call.position not in self._executed
+
+    def __getitem__(self, call: ScriptCall) -> Reply:
+        if call.inner is None or self.is_aborted(call):
+            return self.all[call.position]
+        return self._executed[call.position][call.inner]
+
+    def __setitem__(self, call: ScriptCall, reply: Reply) -> None:
+        if call.inner is None:
+            self.all[call.position] = reply
+        else:
+            self._executed[call.position][call.inner] = reply
