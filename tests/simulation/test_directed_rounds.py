@@ -124,7 +124,7 @@ def test_a_round_that_is_too_much_work_takes_several_entries():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(database, "ENTRY_COST_MAX", 0)
         operations = [send(simulation, at, 0, multi(script + "one", script + "two")) for at in (2, 2, 2, 5, 5, 3)]
-        assert sorted(answers(simulation, operations)) == [[number] * 2 for number in range(1, 7)]
+        assert sorted(answers(simulation, operations), key=str) == [[number] * 2 for number in range(1, 7)]
         simulation.run_for(50)  # until the followers have applied it
     commits = [entry for entry in simulation.members[4].log if b"commit" in entry.data]
     assert len(commits) == 6 > len(simulation.across.decided)
@@ -327,6 +327,8 @@ def test_a_deposed_sequencer_decides_nothing():
     step_until(simulation, lambda: b"decide round" in simulation.members[1].log[-1].data)
     simulation.members[2].trigger_election()
     assert replies(simulation, transaction) == [[1, 1]]
+    simulation.run_for(300)
+    assert read(simulation, "MGET two three") == [b"1", b"1"]
 
 
 def test_a_batch_that_is_sent_again_on_a_new_link_runs_once():

@@ -57,6 +57,7 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
         b"moment_us": frontend.replica.moment_snapshots.now_us,
         b"group": groups.number,
         b"groups": _described(frontend),
+        b"cluster_version": 0 if table is None else table.cluster_version,
         b"moving": None if (move := present_move(frontend)) is None else {**move},
         b"stream_db": None if table is None else table.stream_database,
         **{name.encode(): value for name, value in fields_of_locks(frontend).items()},

@@ -7,7 +7,7 @@ transfer must be there once, no refused one at all, and the accounts must agree 
 from __future__ import annotations
 
 import time
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from dataclasses import dataclass
 from hashlib import sha1
 from io import StringIO
@@ -73,6 +73,9 @@ class Transfers(Workload):
         self._refused = set()
         self._backups = []
         self._leases = Leases()
+        self._is_upgrading = bool(self.bed.topology.release) and len(self.bed.shards) > 1
+        """Across shards, 0.4.0 is atomic only with the text of each script, and only for TTLs of watched keys."""
+
         with self.bed.admin() as client:
             client("MSET", *(word for account in ACCOUNTS for word in (account, FIRST_BALANCE)))
         self._first_ms = self._now_ms() + 1
@@ -94,7 +97,15 @@ class Transfers(Workload):
         if self.ttls:
             clients = len(tasks)
             tasks += [self._leases.observe(connection, clients) for connection in bed.connect(2 * clients)]
-        return [*tasks, self._back_up(bed.new_random())]
+        return [*tasks, self._back_up(bed.new_random()), self._follow_upgrade()]
+
+    def _follow_upgrade(self):
+        while True:
+            with suppress(OSError, ReplyError):
+                if self._is_upgrading and all(member.status().get("cluster_version") for member in self.bed.cluster):
+                    self._is_upgrading = False
+                    self.bed.count("transfers acknowledged before the upgrade was complete", len(self._acknowledged))
+            yield 1
 
     def _work(self, connection, random):
         actions = [self._read, self._add, self._watch_and_set]
@@ -133,12 +144,17 @@ class Transfers(Workload):
         script = b"return redis.call('INCRBY', KEYS[1], ARGV[1]) -- %d" % random.randrange(SCRIPTS)
         debit = ("EVAL", script, 1, payer, -amount)
         credit = ("EVALSHA", sha1(script).hexdigest(), 1, payee, amount)
+        if self._is_upgrading:
+            credit = ("EVAL", script, 1, payee, amount)
         if self._send(connection, transfer, debit, credit):
             self.bed.count("transfers by script")
 
     def _add_and_renew(self, connection, random):
         lease = self._leases.take(connection)
         if lease is None:
+            return
+        if self._is_upgrading and failed(connection.ask("WATCH", *lease.keys)):
+            connection.hang_up()
             return
         margin_s = random.uniform(0, 0.15)
         time.sleep(max(0, lease.deadline_s - margin_s - time.monotonic()))
