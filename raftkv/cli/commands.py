@@ -283,8 +283,8 @@ YesToMove = Annotated[
     bool,
     typer.Option(
         "--yes",
-        help="Proceed even if a target shard has fewer voters, notify-stream is set, commands in use would be"
-        " refused, or clients must wait for a large, frequently written key.",
+        help="Proceed even if a target shard has fewer voters, lacks an archive or must evict keys, notify-stream is"
+        " set, commands in use would be refused, or clients must wait for a large, frequently written key.",
     ),
 ]
 WatchSeconds = Annotated[

@@ -19,7 +19,16 @@ from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
 from raftkv.client.protocol import reason_of
-from raftkv.client.resharding import check_groups, connected_addresses, move_commands, owners_of, risks_of, share_moved
+from raftkv.client.resharding import (
+    check_groups,
+    connected_addresses,
+    move_commands,
+    owners_of,
+    risks_of,
+    risks_of_force,
+    share_moved,
+    stream_databases,
+)
 from raftkv.client.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
 from raftkv.client.status import GroupList, MemberStatus, MoveStatus
 from raftkv.commands.failures import Reason
@@ -86,6 +95,8 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
         with _stopping_at_ctrl_c(admin, options, has_sent=True), _progress(options, plan) as tell:
             for target, slots in plan.items():
                 _send(admin, options, target, slots, tell)
+        for number, home in stream_databases(admin).items():
+            warn(f"the change stream of group {number} is in database {home}")
     return print_line(("" if plan else "nothing to move: ") + _where(database, owners_after(owners, plan)))
 
 
@@ -119,6 +130,8 @@ def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
     doubts = risks_of(options.admin, groups, options.database, owners, after)
     if len({*owners}) == 1 and len({*after}) > 1 and options.watch_s:
         doubts += _about_commands(options, groups)
+    if doubts or options.yes:
+        doubts += risks_of_force(options.admin, groups, plan)
     if doubts and not options.yes:
         raise YourFault("\n".join([*doubts, "Nothing was moved. To move all the same, add --yes"]))
     for doubt in doubts:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Final
 
 from raftkv.client.admin import AdminClient
 from raftkv.client.slot_plans import Owners, Plan
-from raftkv.client.status import GroupList, ListedGroup, MoveStatus, statuses_in
+from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
-from raftkv.errors import YourFault
+from raftkv.errors import RaftkvError, YourFault
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import as_ranges, counted
 
@@ -66,16 +67,72 @@ def move_commands(database: int, target: int, slots: SlotRanges, *, force: bool)
 def risks_of(admin: AdminClient, groups: GroupList, database: int, before: Owners, after: Owners) -> list[str]:
     """Return the consequences of a move that an operator may not expect."""
     pairs = sorted({(source, target) for source, target in zip(before, after, strict=True) if source != target})
-    return [*_about_voters(groups, pairs, admin), *_about_streams(admin, database, groups, after)]
+    infos = {number: _info_of(admin, groups[number]) for number in {*chain(*pairs)}}
+    return [
+        *_about_voters(groups, pairs, admin),
+        *_about_archives(pairs, infos),
+        *_about_streams(admin, database, groups, after),
+    ]
+
+
+def risks_of_force(admin: AdminClient, groups: GroupList, plan: Plan) -> Iterator[str]:
+    """Yield what --yes permits beside `risks_of`. Without it, the cluster stops a move that does not fit."""
+    for target in plan:
+        info = _info_of(admin, groups[target])
+        if info.get("maxmemory", "0") != "0" and info.get("maxmemory_policy") != "noeviction":
+            yield f"With --yes, group {target} evicts keys of any database if the move exceeds its maxmemory."
+
+
+def stream_databases(admin: AdminClient) -> dict[int, int]:
+    """Return group -> the database of its change stream, as far as members answer. Empty without notify-stream."""
+    found = {}
+    with suppress(RaftkvError):
+        for number, group in admin.groups().items() if _has_stream(admin) else ():
+            status = _newest_status(admin, group)
+            if status is not None and status.stream_db in group.databases:
+                found[number] = status.stream_db
+    return found
+
+
+def _has_stream(admin: AdminClient) -> bool:
+    return any(admin.call("CONFIG", "GET", "notify-stream").values())
+
+
+def _newest_status(admin: AdminClient, group: ListedGroup) -> MemberStatus | None:
+    statuses = statuses_in(admin.statuses(connected_addresses(group)).values())
+    return max(statuses, key=lambda each: each.applied, default=None)
+
+
+def _info_of(admin: AdminClient, group: ListedGroup) -> dict[str, str]:
+    """Return fields of INFO, from the leader if it answers. Empty: no member tells them."""
+    leaders = [each.client_address for each in group.members if each.id == group.leader]
+    for address in sorted(connected_addresses(group), key=lambda each: each not in leaders):
+        with suppress(RaftkvError):
+            lines = str(admin.at(address).call("INFO", "persistence", "memory")).splitlines()
+            return {name: value for name, _, value in (line.partition(":") for line in lines)}
+    return {}
+
+
+def _about_archives(pairs: Sequence[tuple[int, int]], infos: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
+    for target in sorted({target for source, target in pairs if infos[source].get("backup_enabled") == "1"}):
+        info = infos[target]
+        if not info:
+            yield f"The archive of group {target} could not be checked, because no member answers INFO."
+        elif info.get("backup_enabled") != "1":
+            yield (
+                f"Group {target} has no archive, so the keys that move are not backed up, and the cluster's archive"
+                " becomes incomplete. Set backup.directory on its members."
+            )
+        elif problem := info.get("backup_problem"):
+            yield f"The archive of group {target} fails: {problem}."
 
 
 def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:
     """`pairs`: (source, target)."""
     voters = {}
     for number in sorted({*chain(*pairs)}):
-        answers = admin.statuses(connected_addresses(groups[number])).values()
-        if statuses := statuses_in(answers):
-            voters[number] = len(max(statuses, key=lambda each: each.applied).voters)
+        if (status := _newest_status(admin, groups[number])) is not None:
+            voters[number] = len(status.voters)
         else:
             yield f"No member of group {number} answers, so its voters could not be counted."
     for source, target in pairs:
@@ -85,7 +142,7 @@ def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: Ad
 
 
 def _about_streams(admin: AdminClient, database: int, groups: GroupList, after: Owners) -> Iterator[str]:
-    if not any(admin.call("CONFIG", "GET", "notify-stream").values()):
+    if not _has_stream(admin):
         return
     yield (
         "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"

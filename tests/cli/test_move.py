@@ -36,6 +36,7 @@ class Cluster:
         self.owners = dict.fromkeys(range(3), DatabaseOwner(1, 0))
         self.voters, self.stream, self.moving = {1: 3, 2: 3, 3: 3}, "", None
         self.replies, self.asked, self.dead, self.locks = deque(), [], set(), {}
+        self.info = dict.fromkeys((1, 2, 3), "backup_enabled:0")
         self.addresses = {number: stack.enter_context(member(self._commands_of(number))) for number in GROUP_OF}
 
     def _commands_of(self, number):
@@ -44,6 +45,7 @@ class Cluster:
             "RAFT.STATUS": lambda _: self._status(number),
             "RAFT.GROUP": self._change,
             "CONFIG": lambda _: {"notify-stream": self.stream},
+            "INFO": lambda _: self.info[GROUP_OF[number]],
             "MONITOR": Exception("NOPERM no monitor"),
         }
 
@@ -171,6 +173,36 @@ def test_all_doubts_are_told_at_once_and_need_yes(cluster):
     assert [doubt for doubt in doubts if doubt not in refused or doubt not in done] == []
     assert "is spread" in done
     assert "watch" not in cluster.run("move --db 0 --slots 0 --to 2 --yes", watch_s=60)
+
+
+@pytest.mark.parametrize(
+    ("info", "doubt"),
+    [
+        ("backup_enabled:0", "Group 2 has no archive"),
+        ("backup_enabled:1\r\nbackup_problem:access denied", "The archive of group 2 fails: access denied"),
+        (Exception("NOPERM no info"), "The archive of group 2 could not be checked"),
+    ],
+)
+def test_a_move_away_from_an_archive_needs_yes(cluster, info, doubt):
+    cluster.info = {1: "backup_enabled:1", 2: info, 3: "backup_enabled:1\r\nbackup_problem:"}
+    assert doubt in cluster.run("spread --db 0")
+    assert not cluster.asked
+    assert cluster.run("move --db 1 --to 3") == "database 1 is in group 3\n"
+    assert "is spread" in cluster.run("spread --db 0 --yes")
+
+
+def test_who_is_asked_for_yes_hears_that_it_permits_eviction(cluster):
+    cluster.info[2] = "maxmemory:1000\r\nmaxmemory_policy:allkeys-lru"
+    assert cluster.run("move --db 1 --to 2") == "database 1 is in group 2\n"
+    cluster.voters[2] = 1
+    assert "group 2 evicts keys" in cluster.run("move --db 0 --to 2")
+
+
+def test_a_move_tells_where_the_change_streams_are(cluster):
+    cluster.stream, cluster.locks = "changes *", {1: {"stream_db": 1}, 2: {"stream_db": 1}, 4: {"stream_db": None}}
+    told = cluster.run("move --db 0 --to 2 --yes")
+    assert "the change stream of group 1 is in database 1\nthe change stream of group 2 is in database 0\n" in told
+    assert "group 3" not in told
 
 
 def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
