@@ -209,6 +209,11 @@ ACCESS_UNCONFIRMED: Final = _define(
     " permissions. It gets the change when it has a leader that reaches group 1: see `raftkv status`",
     Certainty.UNKNOWN,
 )
+USERS_OUTDATED: Final = _define(
+    Reason.NO_LEADER,
+    "CLUSTERDOWN The newest ACL change has not reached this member of group {group:d}; the command was not carried"
+    " out, try again later",
+)
 USERS_NOT_REPLICATED: Final = _define(
     Reason.NO_LEADER,
     "TRYAGAIN The users in client.users_file are not yet those of the cluster, because it has no leader. Until then,"

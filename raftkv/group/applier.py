@@ -105,7 +105,9 @@ class Applier:
             if group.before_entry is not None:
                 group.before_entry(batch.moment_us)
             keeps_replies = any(origin.foreign for origin in batch.origins)
+            group.executing, group.state.meter.is_muted = requests, not shares
             replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
+            group.executing, group.state.meter.is_muted = (), False
             group.other_groups.on_entry(batch, context, replies)
         if requests:
             group.pending.writes.on_answered(requests)

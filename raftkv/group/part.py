@@ -50,6 +50,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
     named_group: the number that errors name. 0: the cluster has one group.
     owner_check, other_groups: see `hooks.py`.
+    executing: with several groups, the requests that the machine is executing.
     before_entry: gets the moment of each entry before it is applied, while a snapshot waits for one.
     """
 
@@ -74,6 +75,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     named_group: int = 0
     owner_check: OwnerCheck | None = None
     other_groups: OtherGroups | None = None
+    executing: Sequence[Request] = ()
     before_entry: Callable[[int], None] | None = None
 
     @property

@@ -198,11 +198,16 @@ class ReadExecutor:
     def read_requests(self, requests: list[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
         the others would get an error. Reads for another group, or of locked keys, are taken out of `requests`."""
-        if self._group.owner_check is not None:
-            self._group.owner_check.check_reads(requests)
+        group = self._group
+        if group.owner_check is not None:
+            group.owner_check.check_reads(requests)
+            group.executing = requests
         if len(requests) > 1 and requests[0].weight > ROUND_WEIGHT_MAX:
-            return self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
-        return self.read(*join(requests))
+            replies = self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
+        else:
+            replies = self.read(*join(requests))
+        group.executing = ()
+        return replies
 
     def read(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
         context = ReadContext(self._time.now_ms, databases, self._time.applied_date_ahead_ms, self._group.state.applied)

@@ -189,6 +189,8 @@ class Meter:
 
     clock_ns: returns the time in nanoseconds. Without a clock, all durations are 0.
     on_slow: called with each command that has taken `slow_ns_min` or longer, and with its duration.
+    on_slow_elsewhere: the same for a command of this member that another group has executed.
+    is_muted: whether the commands that are being executed are measured by another member.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
     key_sampler: while hot keys are sampled, it gets the arguments of `sample_keys`.
@@ -214,6 +216,8 @@ class Meter:
         self.on_long_event: Callable[[str, int], None] = lambda _event, _duration_ns: None
         self.long_event_ns_min = NEVER_NS
         self.on_slow: Callable[[list[bytes], int], None] = lambda _argv, _duration_ns: None
+        self.on_slow_elsewhere = self.on_slow
+        self.is_muted = False
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
         self.key_sampler: Callable[[Sequence[list[bytes]], Mapping[int, int], bool], None] | None = None
@@ -284,6 +288,8 @@ class Meter:
     def end_transaction(self, mark: Mark, commands: Sequence[list[bytes]], replies: Sequence[Reply]) -> None:
         """Like `end`, for the commands inside an EXEC. To count a few commands takes as long as to execute them. So
         those of all transactions in a log entry are counted together, by the `end` of the commands around them."""
+        if self.is_muted:
+            return self.end(mark, ())
         duration_ns = self._clock_ns() - mark[1]
         if self._long or duration_ns >= self.slow_ns_min or mark[0] is None:
             return self.end(mark, commands, replies)
@@ -368,7 +374,7 @@ class Meter:
             return  # nearly always
         if self._long is not None and len(self._long) < LONG_MAX:
             self._long.append((argv, duration_ns))
-        if duration_ns >= self.slow_ns_min:
+        if duration_ns >= self.slow_ns_min and not self.is_muted:
             self._tell_slow(argv, duration_ns)
 
     def _tell_slow(self, argv: list[bytes], duration_ns: int) -> None:

@@ -21,6 +21,7 @@ from raftkv.group.replica import Replica
 from raftkv.group.request import Request, Responder
 from raftkv.group.status import GroupSummary, LockStatus
 from raftkv.machine.interface import Batch, Context, changes_of
+from raftkv.redis.engine.versions import SLOW_COMMANDS_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.entries import Change, groups_command
@@ -30,6 +31,7 @@ from raftkv.sharding.outcomes import Outcomes
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scatter import system_request
 from raftkv.sharding.sharing import Sharing
+from raftkv.sharding.slow_commands import SlowCommands
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
 from raftkv.sharding.transactions.locking import Locking
@@ -45,12 +47,13 @@ from raftkv.wire.peer import (
     PeerMessage,
     SharedState,
     SharedWanted,
+    SlowCommand,
     UsersKnown,
     WaitReport,
 )
 
 _FOR_OWN_GROUP: Final = frozenset(
-    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, KnownMoment}
+    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, SlowCommand, KnownMoment}
 )
 """What a foreign member may send to this group. All else that it may send is about its own."""
 
@@ -176,6 +179,12 @@ class Groups(Part):
         """Submit a change to group 1. It is answered when all members have it."""
         (self.routing or self._replica).submit(system_request(groups_command(change), responder))
 
+    def pass_on_slow(self, argv: list[bytes], duration_ns: int) -> bool:
+        """Return whether a foreign member has sent this slow command, and logs it instead of this one."""
+        if not self.group.executing or not self.all_have_version(SLOW_COMMANDS_SINCE):
+            return False
+        return self._slow_commands.pass_on(argv, duration_ns)
+
     def report_changes(self, keys: Container[bytes] | None) -> None:
         """See `Changes.report_changes`. The event `KeysChanged` tells of them, whichever group has the keys."""
         self._reported = keys
@@ -225,7 +234,9 @@ class Groups(Part):
         self._moves = moves = Moves(group, self._proposer, routing)
         sequencer = Sequencer(routing, self._proposer, self._sync_sender)
         routing.ownership.take_batches = sequencer.take_batches
+        self._slow_commands = SlowCommands(group, routing.remote)
         self._parts = (
+            self._slow_commands,
             self._announcements,
             self._outcomes,
             self._sharing,

@@ -35,7 +35,7 @@ class Move(msgspec.Struct, array_like=True, frozen=True):
     """Slots of a database on their way from group `source` to group `target`.
 
     id: the entry of group 1 that has begun the move. before: who had the database then.
-    is_forced: whether clients may have to wait for large keys that change all the time.
+    is_forced: whether clients may have to wait for large keys that change all the time, and the target may evict.
     is_stopping: whether an operator wants no further portion to move.
     """
 

@@ -416,9 +416,19 @@ def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
 
 def test_the_last_group_tells_where_its_stream_has_stayed(groups) -> None:
     client = groups.connect(resp3=True)
+    client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
+    assert wait(client) == OK
     changes = ("MOVE 0 2", "MOVE 0 1", "MOVE 1 1", "REMOVE 2")
     assert [ask(client, f"RAFT.GROUP {line}") for line in changes] == [OK] * 4
     assert client.ask("RAFT.STATUS")[b"stream_db"] == 2
+
+
+def test_a_stream_that_is_not_in_use_returns_with_database_0(groups) -> None:
+    client = groups.connect()
+    assert pipeline(client, "RAFT.GROUP MOVE 0 2 SLOTS 0 99", "RAFT.GROUP MOVE 0 1") == [OK, OK]
+    client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
+    assert wait(client) == OK
+    assert pipeline(client, "SET k v", "XLEN changes") == [OK, 1]
 
 
 def test_a_change_of_the_voters_alone_is_an_event(make_cluster) -> None:

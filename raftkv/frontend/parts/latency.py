@@ -80,7 +80,7 @@ class Samples(msgspec.Struct):
 
 
 class Latency(FrontendPart[PartClient]):
-    """slow_log: the last slow commands that this member has executed.
+    """slow_log: the last slow commands of this member's clients.
     samples: by the name of their event. Only events that have taken long at least once are there."""
 
     def __init__(self, member: Member, clients: Mapping[int, PartClient], commands: Mapping[bytes, Command]) -> None:
@@ -96,6 +96,7 @@ class Latency(FrontendPart[PartClient]):
         """The last pass of the event loop in which a client was searched, and how much was looked at."""
 
         member.meter.on_slow, member.meter.on_long_event = self.on_slow, self.on_long_event
+        member.meter.on_slow_elsewhere = self._log_if_slow
         self.on_settings()
 
     def on_settings(self) -> None:
@@ -112,13 +113,17 @@ class Latency(FrontendPart[PartClient]):
         if self.on_each is not None:
             self.on_each(argv, duration_ns)
         self.on_long_event(COMMAND, duration_ns)
+        self._log_if_slow(argv, duration_ns)
+
+    def _log_if_slow(self, argv: list[bytes], duration_ns: int) -> None:
         limit_us = self.member.settings.log.slow_us_min
         if limit_us < 0 or duration_ns < limit_us * 1000:
             return
         spec = self._commands.get(argv[0].lower())
         if spec is not None and "skip_slowlog" in spec.flags:
             return
-        self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
+        if not self.member.replica.groups.pass_on_slow(argv, duration_ns):
+            self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
 
     def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
         """Return the address and the name of the client that waits for this command. It is unknown if it is connected
