@@ -96,7 +96,7 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
             for target, slots in plan.items():
                 _send(admin, options, target, slots, tell)
         for number, home in stream_databases(admin).items():
-            warn(f"the change stream of group {number} is in database {home}")
+            print_line(f"the change stream of group {number} is in database {home}")
     return print_line(("" if plan else "nothing to move: ") + _where(database, owners_after(owners, plan)))
 
 

@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftkv.commands.command import Command
 from raftkv.commands.failures import Failure
@@ -189,7 +189,7 @@ class Meter:
 
     clock_ns: returns the time in nanoseconds. Without a clock, all durations are 0.
     on_slow: called with each command that has taken `slow_ns_min` or longer, and with its duration.
-    on_slow_elsewhere: the same for a command of this member that another group has executed.
+    on_slow_elsewhere: the same for a command that another group has executed, and with its client here, or None.
     is_muted: whether the commands that are being executed are measured by another member.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
@@ -216,7 +216,7 @@ class Meter:
         self.on_long_event: Callable[[str, int], None] = lambda _event, _duration_ns: None
         self.long_event_ns_min = NEVER_NS
         self.on_slow: Callable[[list[bytes], int], None] = lambda _argv, _duration_ns: None
-        self.on_slow_elsewhere = self.on_slow
+        self.on_slow_elsewhere: Callable[[list[bytes], int, Any], None] = lambda _argv, _duration_ns, _client: None
         self.is_muted = False
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None

@@ -14,7 +14,7 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
-from raftkv.redis.engine.versions import CLUSTER_SCRIPTS_SINCE, GROUPS_SINCE, ROUNDS_SINCE
+from raftkv.redis.engine.versions import CLUSTER_SCRIPTS_SINCE, GROUPS_SINCE, ROUNDS_SINCE, STREAM_RETURNS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
 from raftkv.sharding.entries import (
@@ -129,8 +129,19 @@ def _use(state: ShardState, table: GroupTable) -> None:
         table = replace(table, arrival=None)
     numbers = range(len(keyspace.databases))
     own = [number for number in numbers if table.owner_of(number).group == table.number]
+    if _does_stream_return(state, table):
+        table = replace(table, stream_database=0)
     state.groups = replace(table, stream_database=own[0]) if own and table.stream_database not in own else table
     tell_machine(state)
+
+
+def _does_stream_return(state: ShardState, table: GroupTable) -> bool:
+    """Whoever enables the stream later expects it in database 0. A stream in use stays where its readers are."""
+    before = state.groups
+    if before is None or table.number != FIRST_GROUP or state.system.version < STREAM_RETURNS_SINCE:
+        return False
+    is_back = before.owner_of(0).group != FIRST_GROUP and table.owner_of(0).group == FIRST_GROUP
+    return is_back and not keyspace_of(state).stream_setting.text
 
 
 def _id_of(move: Move | MoveEnd | None) -> int:

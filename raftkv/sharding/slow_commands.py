@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
-from raftkv.group.request import Request
+from raftkv.group.request import Request, Requester, apart
 from raftkv.machine.internal_commands import GROUPS, commands_in
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.wire.peer import SlowCommand
@@ -74,7 +74,20 @@ class SlowCommands(Part):
         forwarded = None if remote is None else remote.forwarder.in_flight.get(slow.request_id)
         if forwarded is None or slow.position >= len(forwarded.message.commands):
             return
-        argv = slow.inner or forwarded.message.commands[slow.position]
+        sent = forwarded.message.commands[slow.position]
+        client = _sender_at(forwarded.requests, slow.position)
         meter = self.group.state.meter
         with meter.contained("slow commands"):
-            meter.on_slow_elsewhere(argv, slow.duration_ns)
+            meter.on_slow_elsewhere(slow.inner or sent, slow.duration_ns, client)
+
+
+def _sender_at(requests: Sequence[Request], position: int) -> Requester | None:
+    """Return the client of the command at this position among the joined requests."""
+    for request in requests:
+        if position >= request.admitted:
+            position -= request.admitted
+        elif request.clients > 1:
+            return _sender_at(apart(request), position)
+        else:
+            return next(iter(request.senders), None)
+    return None

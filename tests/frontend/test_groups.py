@@ -204,7 +204,7 @@ def test_a_group_with_old_users_gets_nothing_through(groups) -> None:
     assert [ask(admin, "ACL SETUSER ann on >secret ~* +@all"), ask(ann, "AUTH ann secret")] == [OK, OK]
     kill(groups, 5, 6)
     groups.advance(2000)
-    assert ask(admin, "ACL SETUSER ann -set") == OK
+    assert says(ask(admin, "ACL SETUSER ann -set"), "group 2 has not confirmed")
     assert says(ask(ann, "SET k 1"), "not carried out")
     assert keys_at(groups, 1, 0) == []
 

@@ -39,5 +39,5 @@ def test_a_command_is_logged_with_its_client(groups, client, line) -> None:
 
 def test_a_command_in_a_transaction_is_logged_and_counted_once(groups, client) -> None:
     assert pipeline(client, "MULTI", SCRIPT, "EXEC")[-1] == [1]
-    assert [member for member, _ in logged(groups, SCRIPT)] == [2]
+    assert logged(groups, SCRIPT) == [(2, b"app")]
     assert [groups.replicas[member].meter.calls_of(["eval"]) for member in (4, 5, 6)] == [1, 0, 0]

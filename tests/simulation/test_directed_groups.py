@@ -7,7 +7,7 @@ Members 1 to 3 are group 1, which has databases 0 and 2. Members 4 to 6 are grou
 from __future__ import annotations
 
 from raftkv.commands.command import Kind
-from raftkv.commands.failures import EARLIER_FAILED, NO_LEADER
+from raftkv.commands.failures import EARLIER_FAILED, NO_LEADER, USERS_OUTDATED
 from raftkv.commands.slots import ALL_SLOTS
 from raftkv.group.events import ClientServed, WaitEnded
 from raftkv.group.settings import GroupSettings, MoveLimits
@@ -373,7 +373,7 @@ def test_the_error_names_the_group_that_cannot_copy_the_users() -> None:
     simulation = grouped()
     separate(simulation, {5, 6})
     ask(simulation, 1, 0, users_command(0, {b"ann": b"off"}))
-    assert ask(simulation, 4, 0, "SET k 1") == ("error", NO_LEADER.in_group(2).text)
+    assert ask(simulation, 4, 0, "SET k 1") == ("error", USERS_OUTDATED.format(group=2).text)
 
 
 def test_a_group_that_has_not_heard_of_group_1_serves_nobody_and_takes_no_member() -> None:

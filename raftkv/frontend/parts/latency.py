@@ -96,7 +96,7 @@ class Latency(FrontendPart[PartClient]):
         """The last pass of the event loop in which a client was searched, and how much was looked at."""
 
         member.meter.on_slow, member.meter.on_long_event = self.on_slow, self.on_long_event
-        member.meter.on_slow_elsewhere = self._log_if_slow
+        member.meter.on_slow_elsewhere = self._on_slow_elsewhere
         self.on_settings()
 
     def on_settings(self) -> None:
@@ -113,9 +113,6 @@ class Latency(FrontendPart[PartClient]):
         if self.on_each is not None:
             self.on_each(argv, duration_ns)
         self.on_long_event(COMMAND, duration_ns)
-        self._log_if_slow(argv, duration_ns)
-
-    def _log_if_slow(self, argv: list[bytes], duration_ns: int) -> None:
         limit_us = self.member.settings.log.slow_us_min
         if limit_us < 0 or duration_ns < limit_us * 1000:
             return
@@ -124,6 +121,11 @@ class Latency(FrontendPart[PartClient]):
             return
         if not self.member.replica.groups.pass_on_slow(argv, duration_ns):
             self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
+
+    def _on_slow_elsewhere(self, argv: list[bytes], duration_ns: int, client: PartClient | None) -> None:
+        if 0 <= self.member.settings.log.slow_us_min <= duration_ns // 1000:
+            address, name = (UNKNOWN_ADDRESS, b"") if client is None else (client.address, client.name)
+            self.slow_log.add(duration_ns // 1000, argv, address, name)
 
     def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
         """Return the address and the name of the client that waits for this command. It is unknown if it is connected

@@ -84,5 +84,11 @@ ROUNDS_SINCE: Final = 13
 CLUSTER_SCRIPTS_SINCE: Final = 13
 """Shards find and copy each other's scripts, and a script can return its messages with its reply."""
 
+STREAM_RETURNS_SINCE: Final = 13
+"""A change stream that is not in use returns to database 0 when group 1 has that whole again."""
+
+SLOW_COMMANDS_SINCE: Final = 13
+"""Members understand the message `SlowCommand`."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""
