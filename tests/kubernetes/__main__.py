@@ -198,7 +198,7 @@ class Lost(Release):
         self.helm("install")
 
     def put_certificate(self):
-        put_certificate("certificate", self._authority, self.name)
+        put_certificate("certificate", self._authority, "lost")
 
     def command(self, *argv):
         def answered():
