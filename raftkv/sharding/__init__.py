@@ -34,5 +34,5 @@ At the group that has the keys:
     slow_commands.py   the leader tells foreign members which of their commands were slow
     sharing.py         the leader copies from group 1 what all groups share, and reports to it
 
-`moves/` and `transactions/` have both sides of their protocols.
+`moves/`, `scripts/` and `transactions/` have both sides of their protocols.
 """
