@@ -56,7 +56,7 @@ def test_no_lock_is_granted_early(tmp_path):
 @pytest.mark.parametrize(("archive", "outage"), [("directory", []), ("s3", ["s3-outage"])], ids=["directory", "s3"])
 def test_each_restore_equals_the_model(tmp_path, archive, outage):
     faults = ["kill-archiver", *outage, "failover"]
-    assert run(tmp_path, [Journal()], Topology(archive=archive), faults, requests=100)["restores checked"] == 5
+    assert run(tmp_path, [Journal()], Topology(archive=archive), faults, requests=1000)["restores checked"] == 5
 
 
 @deep
@@ -102,7 +102,9 @@ def test_leaders_are_killed_at_each_step_of_a_move(tmp_path):
 @pytest.mark.long
 def test_transfers_keep_their_sum_in_reads_backups_and_restores(tmp_path):
     topology = Topology(shards=3, archive="directory")
-    counts = run(tmp_path, [Transfers()], topology, ["kill-leader", "kill", "reshard"], seconds=15)
+    counts = run(
+        tmp_path, [Transfers(scripts=True, ttls=True)], topology, ["kill-leader", "kill", "reshard"], seconds=15
+    )
     assert counts["restores checked"] == 20
 
 
@@ -148,4 +150,4 @@ def test_a_rolling_upgrade_during_resharding(tmp_path):
 @pytest.mark.parametrize("release", [*EARLIER_RELEASES, LAST_RELEASE])
 def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
     faults = ["add-shard", "upgrade", "failover", "failover"]
-    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=100)["list elements"]
+    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=1000)["list elements"]

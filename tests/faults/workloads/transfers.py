@@ -7,7 +7,7 @@ transfer must be there once, no refused one at all, and the accounts must agree 
 from __future__ import annotations
 
 import time
-from contextlib import redirect_stdout, suppress
+from contextlib import redirect_stdout
 from dataclasses import dataclass
 from hashlib import sha1
 from io import StringIO
@@ -101,10 +101,9 @@ class Transfers(Workload):
 
     def _follow_upgrade(self):
         while True:
-            with suppress(OSError, ReplyError):
-                if self._is_upgrading and all(member.status().get("cluster_version") for member in self.bed.cluster):
-                    self._is_upgrading = False
-                    self.bed.count("transfers acknowledged before the upgrade was complete", len(self._acknowledged))
+            if self._is_upgrading and all((each.status() or {}).get("cluster_version") for each in self.bed.cluster):
+                self._is_upgrading = False
+                self.bed.count("transfers acknowledged during the upgrade", len(self._acknowledged))
             yield 1
 
     def _work(self, connection, random):
