@@ -44,7 +44,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
-    "member_down": (WARNING, "Start or replace these members. If they are running, check the network"),
+    "member_down": (WARNING, "Start or replace each missing member. If it is running, check the network"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
     "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
     "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
@@ -187,6 +187,8 @@ def _archive(group: Group, groups: Groups) -> Iterator[Problem]:
         if any(each.resources and each.resources.archive for each in groups.values()):
             keys = "its keys" if group.has_data else "keys that move there"
             yield _problem("archive_missing", group, f"has no archive, so {keys} cannot be restored")
+        return
+    if group.leader is None:  # only a leader updates these figures
         return
     if archive.problem:
         yield _problem("archive_failing", group, f"cannot write its archive: {archive.problem}")

@@ -97,6 +97,11 @@ def test_the_next_step_depends_on_whether_a_member_is_left() -> None:
     assert effect.text == "group 2 is stuck moving database 0 to group 1: group 2 has no leader"
 
 
+def test_the_archive_is_not_blamed_for_a_missing_leader() -> None:
+    stale = report(6, INFO | {"backup_safe_age_seconds": "900"}, second={"leader": None})
+    assert [each.kind for each in assess([*CASES["no_quorum"], stale]).problems] == ["no_quorum"]
+
+
 def test_a_member_whose_reports_cannot_arrive_is_up_while_it_is_linked() -> None:
     assert assess(everybody(without=(6,))).groups[2].down == [6]
     assert assess(everybody(without=(6,)), unheard=[6]).verdict == "healthy"
