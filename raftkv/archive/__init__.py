@@ -5,6 +5,9 @@ It is no part of a member, and prints nothing: progress and warnings go to a `Re
 What the commands do:
 
 backup        copies the snapshots of a running cluster into one file
+partial       merges the surviving groups for a partial backup
+lost_keys     restores the keys of a lost group into memory
+refill        gives its slots, and these keys, to other groups
 plan          decides where a restore cuts the log of each group
 restore       carries out this plan, and merges the groups
 present       waits until the archive has what a running cluster has committed

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, as_completed
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -29,10 +29,12 @@ from raftkv.client.status import MemberStatus
 from raftkv.commands.failures import Reason
 from raftkv.datadir.backup import Backup, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt
+from raftkv.group.snapshots.slices import Slices
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.encryption import Key, encrypt
 from raftkv.storage.files import Files
+from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.stores import Directory, Store
 from raftkv.wording import as_ranges
 
@@ -47,11 +49,16 @@ CATCH_UP_LOOK_S = 0.02
 AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
 """How far ahead the moment of all groups lies, in each attempt. All members must hear of it before it has come."""
 
+ONLY_SURVIVORS = "`raftkv backup --partial` copies the groups that answer"
 
-def copy_cluster(admin: AdminClient, file: Path, reporter: Reporter) -> Backup:
-    """Copy all data of a cluster into `file`, and check it. Raises NotDone."""
+MergeSurvivors = Callable[[Mapping[int, GroupSnapshot]], tuple[SnapshotMeta, Slices]]
+"""See `partial.py`."""
+
+
+def copy_cluster(admin: AdminClient, file: Path, reporter: Reporter, partial: MergeSurvivors | None = None) -> Backup:
+    """Copy all data of a cluster into `file`, and check it. With `partial`, groups may be missing. Raises NotDone."""
     try:
-        return _make(admin, str(file), reporter)
+        return _make(admin, str(file), reporter, partial)
     except Unreachable as error:
         raise NotDone(f"{error}. No backup was made") from error
     except DoNotFit as error:
@@ -62,10 +69,17 @@ def copy_cluster(admin: AdminClient, file: Path, reporter: Reporter) -> Backup:
         raise NotDone(f"{error.filename or file}: {error.strerror or error}. No backup was made") from error
 
 
-def store_backup(admin: AdminClient, store: Store, file: str, keys: list[Key], reporter: Reporter) -> Backup:
+def store_backup(
+    admin: AdminClient,
+    store: Store,
+    file: str,
+    keys: list[Key],
+    reporter: Reporter,
+    partial: MergeSurvivors | None = None,
+) -> Backup:
     """The same for a file that is encrypted, or in a bucket."""
     with TemporaryDirectory(prefix="raftkv-backup-") as directory:
-        backup = copy_cluster(admin, Path(directory, "backup"), reporter)
+        backup = copy_cluster(admin, Path(directory, "backup"), reporter, partial)
         try:
             with reporter.activity(f"writing {file}"):
                 _upload(backup, store, file, keys)
@@ -94,8 +108,15 @@ def fetched_size(files: Files, path: str, reporter: Reporter) -> int:
         return files.size(fd)
 
 
-def _make(admin: AdminClient, path: str, reporter: Reporter) -> Backup:
+def warn_if_partial(meta: SnapshotMeta, reporter: Reporter) -> None:
+    if meta.partial:
+        reporter.warn(f"This is a partial backup: {meta.partial}. Cross-shard transactions may be incomplete")
+
+
+def _make(admin: AdminClient, path: str, reporter: Reporter, partial: MergeSurvivors | None) -> Backup:
     own = admin.status(TIMEOUT_S)
+    if own.fenced:
+        raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another group")
     if not own.is_sharded:
         _wait_until_current(admin, own, reporter)
         with reporter.activity(f"member at {admin.address} takes a snapshot"):
@@ -109,17 +130,22 @@ def _make(admin: AdminClient, path: str, reporter: Reporter) -> Backup:
         def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
             if number not in members:
                 reason = absent.get(number, f"the member at {admin.address} has not heard of group {number} yet")
-                raise NotDone(f"{reason}. No backup was made")
+                raise NotDone(f"{reason}. No backup was made. {ONLY_SURVIVORS}")
             index = indexes.get(number) or _take_snapshot(members[number], "NOW")
             snapshot = snapshot_at(Files(), _copy(members[number], index, f"{directory}/{number}", reporter).path)
-            if number in leaderless:
+            if number in leaderless and partial is None:
                 _check_other_moment(number, snapshot, reporter)
             return snapshot
 
-        meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
+        if partial is None or not members:
+            meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
+        else:
+            meta, slices = partial({number: fetch_group(number) for number in members})
+            stale = [f"the newest writes of group {number} may be missing" for number in sorted(leaderless)]
+            meta = msgspec.structs.replace(meta, partial=", and ".join(filter(None, [meta.partial, *stale])))
         with reporter.activity("merging the groups"):
             merged = _write(snapshot_bytes(meta, slices), path, reporter)
-    reporter.note(f"copied the data of the groups {as_ranges(own.groups)}")
+    reporter.note(f"copied the data of the groups {as_ranges(members)}")
     return merged
 
 
@@ -128,7 +154,7 @@ def _check_other_moment(number: int, snapshot: GroupSnapshot, reporter: Reporter
     if snapshot.table is not None and number in in_transactions(snapshot.table):
         raise NotDone(
             f"group {number} has no leader, and a backup could have half of a transaction in its spread database. No"
-            " backup was made. Try again when `raftkv status` shows a leader for each group"
+            f" backup was made. Try again when `raftkv status` shows a leader for each group. {ONLY_SURVIVORS}"
         )
     reporter.warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
 
@@ -142,6 +168,8 @@ def _members_of_groups(
     for number, group in own.groups.items():
         try:
             member, status = (admin, own) if number == own.group else admin.answering_member(group)
+            if status.fenced:
+                raise NotDone(f"the member at {member.address} is fenced")
             if not status.groups:
                 raise NotDone(f"the member at {member.address} has not heard of the other groups yet")
         except NotDone as error:

@@ -117,7 +117,17 @@ def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
     """Whether the target of a move has the portion that the source has given last."""
     assert source.move is not None
     database = source.move.database
-    return target is not None and target.owner_of(database).version >= source.owner_of(database).version
+    if target is None or _is_returned(source, target.owner_of(database)):
+        return False
+    return target.owner_of(database).version >= source.owner_of(database).version
+
+
+def _is_returned(source: GroupTable, owner: DatabaseOwner) -> bool:
+    """Whether the move was abandoned, so that the source has to take its last portion back."""
+    assert source.move is not None
+    assert source.given is not None
+    first_slot = source.given.slots[0][0]
+    return source.move.is_superseded_by(owner) and owner.by_slot[first_slot] == source.number
 
 
 def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
@@ -125,7 +135,7 @@ def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
     found, owners, listed = _all_groups(first, fetch)
     deciders = {number: id_ for each in found.values() for number, id_ in each.deciders(listed).items()}
     tables = ((found.get(number) or fetch(number, id_)).transactions for number, id_ in deciders.items())
-    return _merged(
+    return merge_found(
         first, found, owners, {id_: left_out for table in tables for id_, left_out in table.decisions.items()}
     )
 
@@ -133,10 +143,10 @@ def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
 def merge_alone(snapshot: GroupSnapshot, committed: Decisions) -> tuple[SnapshotMeta, Slices]:
     """The same without the keys of other groups. `committed`: the notes of its `deciders`."""
     assert snapshot.table is not None
-    return _merged(snapshot, {snapshot.table.number: snapshot}, snapshot.table.owners, committed)
+    return merge_found(snapshot, {snapshot.table.number: snapshot}, snapshot.table.owners, committed)
 
 
-def _merged(
+def merge_found(
     first: GroupSnapshot,
     found: Mapping[int, GroupSnapshot],
     owners: Mapping[int, DatabaseOwner],
@@ -243,8 +253,9 @@ def _shares(
     """(database, target) -> slots."""
     for group, table in tables.items():
         if table and table.given and (move := table.move) and not has_taken(tables.get(move.target), table):
-            slots = {*slots_in(table.given.slots)} & {*slots_in(owners[move.database].slots_of(move.target))}
-            on_the_way[move.database, move.target] = slots
+            target = group if _is_returned(table, owners[move.database]) else move.target
+            slots = {*slots_in(table.given.slots)} & {*slots_in(owners[move.database].slots_of(target))}
+            on_the_way[move.database, target] = slots
             shares[group][_HIDDEN] = _Share(move.database, slots)
     for database, owner in owners.items():
         for group in tables.keys() & owner.groups:

@@ -235,10 +235,12 @@ class CommonEnd(NamedTuple):
     lost_ms: int
 
 
-def plan_end(archives: ClusterArchives, in_transactions: Collection[int], log: LogLookup) -> CommonEnd | None:
+def plan_end(
+    archives: ClusterArchives, in_transactions: Collection[int], log: LogLookup, removed: Collection[int] = ()
+) -> CommonEnd | None:
     """None: each group can go to the end of its own archive, because no transaction across groups lies between the
-    ends. in_transactions: the groups that can take part in one."""
-    newest = archives.all_at(NEVER)
+    ends. in_transactions: the groups that can take part in one. removed: those whose archives no longer grow."""
+    newest = {group: archive for group, archive in archives.all_at(NEVER).items() if group not in removed}
     newest_ms = max(archive.complete_ms for archive in newest.values())
     needed = {FIRST_GROUP, *in_transactions}
     recent = {group for group, archive in newest.items() if archive.complete_ms >= newest_ms - BEHIND_MS_MAX}

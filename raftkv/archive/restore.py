@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftkv.archive.archives import BEHIND_MS_MAX, ClusterArchives
+from raftkv.archive.backup import warn_if_partial
 from raftkv.archive.descriptions import ONLY_A_PART, extent_of, next_backup, reached, shown_command, title_of
 from raftkv.archive.last_match import CommandSearch
 from raftkv.archive.merging import (
@@ -23,6 +24,7 @@ from raftkv.archive.merging import (
     in_transactions,
     merge,
     merge_alone,
+    snapshot_at,
 )
 from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.plan import (
@@ -58,6 +60,7 @@ _ONE_BY_ONE: Final = "--group N takes the keys of one group alone"
 
 def state_of_backup(reader: ArchiveReader, path: str, group: int, trim: Trim) -> Replay:
     replay = reader.loaded(path)
+    warn_if_partial(snapshot_at(reader.files, path).meta, reader.reporter)
     check_group(path, replay.table, group, reader.reporter)
     trim(replay)
     if replay.table is None:
@@ -162,7 +165,8 @@ class _Restore:
 
     def _plan_for_end(self, table: GroupTable) -> RestorePlan:
         """`table`: the last one of group 1. Raises YourFault if a common end would lose many writes."""
-        end = plan_end(self._archives, in_transactions(table), self._reader)
+        removed = table.groups.keys() - table.in_use
+        end = plan_end(self._archives, in_transactions(table), self._reader, removed)
         if end is None:
             self._reporter.warn(
                 "Each group is restored to the end of its own archive. For one moment in all groups, add --until"
@@ -183,7 +187,7 @@ class _Restore:
         return self._replayed(group, cluster_id).snapshot()
 
     def _replayed(self, group: int, cluster_id: str = "") -> Replay:
-        replay = _replayed(self._reader, *self._cut_of(group, cluster_id))
+        replay = replayed(self._reader, *self._cut_of(group, cluster_id))
         self._trim(replay)
         return replay
 
@@ -214,7 +218,7 @@ class _Restore:
             raise YourFault(f"{error}. Nothing was restored. {advice}. {_ONE_BY_ONE}") from None
 
 
-def _replayed(reader: ArchiveReader, archive: Archive, moment: Moment) -> Replay:
+def replayed(reader: ArchiveReader, archive: Archive, moment: Moment) -> Replay:
     replay = reader.begun_before(archive, moment)
     applied = replay.state.applied
     try:

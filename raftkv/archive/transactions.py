@@ -35,13 +35,17 @@ ABORT_LATER_MS_MAX: Final = 30_000
 
 class PastTransaction(NamedTuple):
     """decision: the change that has committed it, or one that has prepared it if no archive has that.
-    archive, archived, position: where this stands. branches: by group."""
+    archive, archived, position: where this stands. branches: by group. left_out: of a round."""
 
     decision: DecideRound | PrepareRound | Decide | Prepare
     archive: Archive
     archived: ArchivedEntry
     position: int
     branches: dict[int, Branch]
+    left_out: tuple[int, ...] = ()
+
+    def involves(self, group: int) -> bool:
+        return group in _participants(self.decision)
 
     def is_complete(self, groups: Container[int]) -> bool:
         """Whether it has all its branches in these groups."""
@@ -132,11 +136,11 @@ class _Search:
             is_decision = self._aborted_in.pop(change.id, set()).isdisjoint(_participants(change))
         else:
             is_decision = group in self._executed_in.get(change.id, ())
-        if is_decision and is_wanted:
-            self.found[change.id] = step
         if isinstance(change, DecideRound):
             self._note_left_out(change)
-        elif change.id in self.found:
+        if is_decision and is_wanted:
+            self.found[change.id] = step._replace(left_out=(*self._left_out.get(change.id, ()),))
+        if not isinstance(change, DecideRound) and change.id in self.found:
             self.found[change.id].branches[group] = branch_of(change, self._left_out.get(change.id, ()))
 
     def _note_left_out(self, change: Commit | DecideRound) -> None:

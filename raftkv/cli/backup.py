@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 
 import typer
 
-from raftkv.archive.backup import copy_cluster, examined, store_backup
+from raftkv.archive.backup import MergeSurvivors, copy_cluster, examined, store_backup, warn_if_partial
 from raftkv.archive.merging import is_whole, snapshot_at
+from raftkv.archive.partial import keys_in
 from raftkv.cli.options import full_address
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source, exists, is_folder, retrying_store
@@ -18,11 +20,15 @@ from raftkv.client.admin import AdminClient
 from raftkv.datadir.backup import Backup
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.raft.membership import decode_membership
+from raftkv.redis.machine import RedisMachine
 from raftkv.storage.encryption import public_keys
 from raftkv.storage.stores import is_url
+from raftkv.wire.visible import visible
 
 
-def make_backup(address: str, file: str, force: bool, password: str, encrypt_to: str = "") -> None:
+def make_backup(
+    address: str, file: str, force: bool, password: str, encrypt_to: str = "", partial: MergeSurvivors | None = None
+) -> None:
     """Copy all data of the member at `address` into `file`. Raises YourFault if `file` exists, unless `force`, and
     NotDone if anything fails."""
     keys, store = public_keys(encrypt_to), retrying_store(file)
@@ -32,14 +38,14 @@ def make_backup(address: str, file: str, force: bool, password: str, encrypt_to:
         )
     check_new(file, force)
     if not keys and not is_url(file):
-        _show(fetch_backup(address, password, Path(file)))
+        _show(fetch_backup(address, password, Path(file), partial))
         return
     admin = AdminClient(full_address(address), password)
-    _show(store_backup(admin, store, file, keys, TERMINAL), made_s=time.time())
+    _show(store_backup(admin, store, file, keys, TERMINAL, partial), made_s=time.time())
 
 
-def fetch_backup(address: str, password: str, file: Path) -> Backup:
-    return copy_cluster(AdminClient(full_address(address), password), file, TERMINAL)
+def fetch_backup(address: str, password: str, file: Path, partial: MergeSurvivors | None = None) -> Backup:
+    return copy_cluster(AdminClient(full_address(address), password), file, TERMINAL, partial)
 
 
 def check_new(file: Path | str, force: bool) -> None:
@@ -62,6 +68,19 @@ def check_backup(source: Source) -> bool:
     return True
 
 
+def list_keys(source: Source) -> None:
+    """Print a line for each key of a backup: its database, a tab, and its name with escapes."""
+    if source.is_folder:
+        raise typer.BadParameter(f"{source.path!r} is a directory. Name one backup")
+    snapshot = snapshot_at(source.files, source.path)
+    if snapshot.meta.machine != RedisMachine.name:
+        raise YourFault(f"the state machine {snapshot.meta.machine!r} has no keys of Redis")
+    warn_if_partial(snapshot.meta, TERMINAL)
+    for database, name in keys_in(snapshot):
+        text = name.replace(b"\\", b"\\\\").replace(b"\n", b"\\n").decode(errors="backslashreplace")
+        sys.stdout.write(f"{database}\t{visible(text)}\n")
+
+
 def _date(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
@@ -81,4 +100,5 @@ def _show(backup: Backup, made_s: float = 0) -> None:
         "machine": f"{meta.machine} of version {meta.machine_version}",
         "members then": members,
     }
-    print_facts("backup is sound", rows)
+    print_facts("partial backup is sound" if meta.partial else "backup is sound", rows)
+    warn_if_partial(meta, TERMINAL)

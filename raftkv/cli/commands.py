@@ -22,6 +22,7 @@ from raftkv.cli.options import (
     DataDirectory,
     Json,
     KeyFile,
+    LostKeysSource,
     MachineClass,
     MemberId,
     Password,
@@ -488,18 +489,43 @@ def group_remove(
     number: Annotated[int, typer.Argument(metavar="GROUP", min=1, help="ID of the shard.")],
     at: At = HERE,
     password: Password = "",
+    lost: Annotated[bool, typer.Option("--lost", help="All its members are gone: give its slots to others.")] = False,
+    source: LostKeysSource = "",
+    empty: Annotated[bool, typer.Option("--empty", help="With --lost: give up its keys.")] = False,
+    to: Annotated[
+        str, typer.Option(metavar="GROUPS", help="With --lost: the shards that get its slots, such as 3,4.")
+    ] = "",
+    until: Until = "",
+    key_file: KeyFile = None,
+    machine: MachineClass = "",
+    config: SettingsFile = None,
+    yes: Yes = False,
 ) -> None:
-    """Permanently remove a shard that owns no database or slot.
+    """Permanently remove a shard that is empty or lost.
 
     Its members stop, and its ID cannot be reused.
+
+    With --lost, other shards take over its slots, with the keys of --from or --empty. The command first shows what will
+    be lost, and asks. If it is interrupted, repeat it.
 
     \b
     Example, with raftkv dev --groups 2:
       raftkv group remove 2 --at :7001
     """
-    from raftkv.cli import group
+    if not lost:
+        from raftkv.cli import group
 
-    group.remove(number, at, password)
+        if source or empty or to or until:
+            raise typer.BadParameter("--from, --empty, --to and --until need --lost")
+        return group.remove(number, at, password)
+    from raftkv.cli.lost_group import remove_lost
+    from raftkv.cli.past import lost_keys_from
+    from raftkv.client.admin import AdminClient
+
+    if bool(source) == empty:
+        raise typer.BadParameter("--lost needs either --from SOURCE, an archive or backup with its keys, or --empty")
+    restore_lost = lost_keys_from(source, until, key_file, machine, config)
+    return remove_lost(AdminClient(full_address(at), password), number, to, restore_lost, yes=yes)
 
 
 @app.command()
@@ -539,6 +565,15 @@ def backup(
     ] = None,
     key_file: KeyFile = None,
     password: Password = "",
+    at: Annotated[str, typer.Option("--at", metavar="HOST:PORT", help="The member, instead of the argument.")] = "",
+    listed: Annotated[str, typer.Option("--list", metavar="FILE", help="List the keys of this backup.")] = "",
+    is_partial: Annotated[
+        bool, typer.Option("--partial", help="Leave out shards that do not answer, and mark the backup as partial.")
+    ] = False,
+    lost_source: LostKeysSource = "",
+    until: Until = "",
+    machine: MachineClass = "",
+    config: SettingsFile = None,
 ) -> None:
     """Back up a running cluster to a file, or verify a backup.
 
@@ -552,17 +587,29 @@ def backup(
       raftkv backup :7002 monday.raftkv
       raftkv backup --verify monday.raftkv
     """
-    from raftkv.cli.backup import check_backup, make_backup
+    from raftkv.archive.partial import merge_survivors
+    from raftkv.cli.backup import check_backup, list_keys, make_backup
+    from raftkv.cli.past import lost_keys_from
     from raftkv.cli.source import opened
 
+    if (verify or listed) and (address or at or is_partial or lost_source or (verify and listed)):
+        raise typer.BadParameter(f"{'--verify' if verify else '--list'} FILE needs no other argument")
+    if listed:
+        with opened(listed, key_file) as source:
+            return list_keys(source)
     if verify:
-        if address:
-            raise typer.BadParameter("--verify FILE needs no other argument")
         with opened(verify, key_file) as source:
             raise typer.Exit(0 if check_backup(source) else 1)
+    if at and file:
+        raise typer.BadParameter("with --at, name only the file")
+    if at:
+        address, file = at, address
     if not address or not file:
         raise typer.BadParameter("name a member and a file (HOST:PORT FILE), or a backup to check (--verify FILE)")
-    make_backup(address, file, force, password, " ".join(encrypt_to or ()))
+    if lost_source and not is_partial:
+        raise typer.BadParameter("--from needs --partial")
+    merge = partial(merge_survivors, lost_keys_from(lost_source, until, key_file, machine, config))
+    return make_backup(address, file, force, password, " ".join(encrypt_to or ()), merge if is_partial else None)
 
 
 @app.command(cls=WithoutGuess)

@@ -15,11 +15,12 @@ import trio
 from rich.console import Console
 from rich.table import Table
 
+from raftkv.archive.backup import warn_if_partial
 from raftkv.archive.descriptions import shown_args
 from raftkv.archive.merging import check_whole, snapshot_at
 from raftkv.cli.backup import check_new, fetch_backup
 from raftkv.cli.options import full_address
-from raftkv.cli.progress import progress_bar
+from raftkv.cli.progress import TERMINAL, progress_bar
 from raftkv.cli.tables import escape, print_line
 from raftkv.client.connection import background_tasks
 from raftkv.commands.keys import SLOTS
@@ -238,9 +239,9 @@ def export_file(
         with TemporaryDirectory(prefix="raftkv-export-", dir=None if is_output else path.parent) as directory:
             source = str(backup or fetch_backup(at, password, Path(directory) / "backup").path)
             if not only_functions:  # each group has all of them
-                check_whole(
-                    source, snapshot_at(Files(), source).table, "Export the cluster, or a file of `raftkv backup`"
-                )
+                snapshot = snapshot_at(Files(), source)
+                check_whole(source, snapshot.table, "Export the cluster, or a file of `raftkv backup`")
+                warn_if_partial(snapshot.meta, TERMINAL)
             with progress_bar("exporting", os.stat(source).st_size) as on_bytes:
                 if is_output:
                     export(

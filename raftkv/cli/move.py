@@ -40,6 +40,8 @@ from raftkv.wording import counted
 LINE_S: Final = 5.0
 """Without a terminal, a line tells the progress this often."""
 
+LEADERLESS_S: Final = 30.0
+"""How long to wait for the end of a move while one of its groups has no leader."""
 
 NOTHING_LOST: Final = "No key is lost, and clients reach them all"
 
@@ -190,9 +192,20 @@ def newest_move(status: MemberStatus, admin: AdminClient) -> MoveStatus | None:
     return move_in([status, *admin.statuses([*filter(None, addresses)]).values()], moving)
 
 
-def _when_no_move_is_left(admin: AdminClient, doing: str) -> MemberStatus:
+def _when_no_move_is_left(admin: AdminClient, doing: str, *, is_stopping: bool = False) -> MemberStatus:
     due_s = admin.clock.now_s() + 2 * RETRY_S
+    led_s = admin.clock.now_s()
     while (status := admin.group_status()).moving:
+        groups = (status.groups[status.moving.source], status.groups[status.moving.target])
+        down = [group.number for group in groups if group.members and group.leader is None]
+        if not down and (is_stopping or all(group.members for group in groups)):
+            led_s = admin.clock.now_s()
+        elif admin.clock.now_s() - led_s > LEADERLESS_S:
+            number = min(down or [group.number for group in groups if not group.members])
+            raise NotDone(
+                f"the move of database {status.moving.db} waits for group {number}, which has no leader. Repair that"
+                f" group. If it is lost for good, run `raftkv group remove {number} --lost`"
+            )
         if admin.clock.now_s() >= due_s and (moving := newest_move(status, admin)):
             warn(f"{doing}: {describe_move(moving, status.groups)}")
             due_s = admin.clock.now_s() + LINE_S
@@ -200,11 +213,14 @@ def _when_no_move_is_left(admin: AdminClient, doing: str) -> MemberStatus:
     return status
 
 
+def stop_and_wait(admin: AdminClient) -> MemberStatus:
+    admin.execute(["RAFT.GROUP", "STOP"])
+    return _when_no_move_is_left(admin, "stopping", is_stopping=True)
+
+
 def _stop(admin: AdminClient, database: int) -> str:
     """Return who has the database afterwards."""
-    admin.execute(["RAFT.GROUP", "STOP"])
-    status = _when_no_move_is_left(admin, "stopping")
-    return _where(database, owners_of(status.groups, database))
+    return _where(database, owners_of(stop_and_wait(admin).groups, database))
 
 
 @contextmanager

@@ -39,6 +39,10 @@ KeyFile = Annotated[
     Path | None,
     typer.Option(metavar="FILE", exists=True, dir_okay=False, help="Private age key for encrypted files."),
 ]
+LostKeysSource = Annotated[
+    str,
+    typer.Option("--from", metavar="SOURCE", help="Restore the keys of a lost shard from this archive or backup."),
+]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
 SettingsFile = Annotated[

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import time
+from functools import partial
+from pathlib import Path
 
 import typer
 
+from raftkv.archive.lost_keys import LostGroup, LostKeys, from_archive, from_backup
 from raftkv.archive.moments import is_moment
+from raftkv.archive.partial import RestoreLost
 from raftkv.archive.plan import CommandPattern, RestoreTarget
 from raftkv.archive.reader import ArchiveReader
 from raftkv.archive.replay import MachineFor, Moment, Replay
 from raftkv.archive.restore import Trim, WaitForPresent, state_of_archive, state_of_backup
-from raftkv.cli.archive import args_of, read_moment
+from raftkv.cli.archive import args_of, machine_maker, read_moment
 from raftkv.cli.progress import TERMINAL
-from raftkv.cli.source import Source
+from raftkv.cli.source import Source, opened
 
 
 def state_at(
@@ -34,6 +38,31 @@ def state_at(
     if until or before:
         raise typer.BadParameter(f"{source.path} is one backup. --until and --before need the backup.directory")
     return state_of_backup(reader, source.path, group, trim)
+
+
+def lost_keys_from(
+    address: str, until: str, key_file: Path | None, machine: str, config: Path | None
+) -> RestoreLost | None:
+    """Takes the option --from and those that go with it. None: it is not given."""
+    if address:
+        return partial(_restore_lost, address, until, key_file, machine_maker(machine, config))
+    if until:
+        raise typer.BadParameter("--until needs --from")
+    return None
+
+
+def _restore_lost(
+    address: str, until: str, key_file: Path | None, machine_for: MachineFor, lost: LostGroup
+) -> LostKeys:
+    """Return the keys of a lost group from the archive or backup at `address`."""
+    with opened(address, key_file) as source:
+        reader = ArchiveReader(source.files, machine_for, TERMINAL)
+        if source.is_folder:
+            moment = read_moment("--until", until) if until else None
+            return from_archive(reader, source.path, lost, moment, int(time.time() * 1000))
+        if until:
+            raise typer.BadParameter(f"{source.path} is one backup. --until needs the backup.directory")
+        return from_backup(reader, source.path, lost)
 
 
 def _read_target(until: str, before: str, group: int) -> RestoreTarget:

@@ -125,7 +125,8 @@ Member {plan.owner.member_id} of cluster {plan.owner.cluster_id} will become the
   members until now   {_listed(plan.before.members)}
   members afterwards  {_listed(plan.after.members)}; never again: {_listed(plan.after.removed)}
 LOST: every acknowledged write that this member does not have.
-KEPT: everything that this member has, up to entry {plan.index - 1}{doubtful}."""
+KEPT: everything that this member has, up to entry {plan.index - 1}{doubtful}.
+With several groups, it may also lack keys that have moved here, and its part of recent cross-shard transactions."""
 
 
 def _report(plan: RecoveryPlan, now: datetime) -> str:

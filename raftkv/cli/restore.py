@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import typer
 
-from raftkv.archive.backup import examined
+from raftkv.archive.backup import examined, warn_if_partial
 from raftkv.archive.merging import snapshot_at
 from raftkv.archive.moments import described
 from raftkv.archive.replay import Replay
@@ -54,6 +54,7 @@ def restore_file(source: Source, member: NewMember, flags: list[str], group: int
     the user has said about the state machine, for `raftkv serve`. `group`: as for `state_at`."""
     backup = examined(source.files, source.path, TERMINAL)
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
+    warn_if_partial(backup.meta, TERMINAL)
     snapshot = snapshot_at(source.files, source.path)
     check_group(source.path, snapshot.table, group, TERMINAL)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:

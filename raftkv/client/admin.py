@@ -146,7 +146,7 @@ class AdminClient:
 
     # ---- with retries, at whichever member of the group answers
 
-    def execute(self, command: Sequence[str], on_status: OnStatus = lambda _status: None) -> Any:
+    def execute(self, command: Sequence[str | bytes], on_status: OnStatus = lambda _status: None) -> Any:
         """Return the reply once the command is done.
 
         on_status: is called again and again with the `leaders_view`.
@@ -193,7 +193,7 @@ class AdminClient:
         self._has_answered = True
         return status
 
-    def _send(self, command: Sequence[str], on_status: OnStatus, connection: BlockingConnection) -> Any:
+    def _send(self, command: Sequence[str | bytes], on_status: OnStatus, connection: BlockingConnection) -> Any:
         status = self._learn_from(connection)
         try:
             return connection.call_patiently(*command, look=lambda: on_status(self._poll()))

@@ -117,6 +117,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     group: int = FIRST_GROUP
     listed_groups: tuple[ListedGroup, ...] | None = msgspec.field(default=None, name="groups")
     moving: MoveStatus | None = None
+    held_slots: tuple[tuple[int, int], ...] | None = None
     moment_us: int = 0
     stream_db: int | None = 0
     prepared_transactions: int = 0

@@ -226,6 +226,10 @@ REMOVED: Final = _define(
     Reason.NOT_A_MEMBER,
     "CLUSTERDOWN This member was removed from its cluster; the command was not carried out, ask another member",
 )
+FENCED: Final = _define(
+    Reason.NOT_A_MEMBER,
+    "CLUSTERDOWN This member is fenced, because {cause}; the command was not carried out, ask another member",
+)
 NO_CLUSTER: Final = _define(
     Reason.NOT_A_MEMBER,
     "CLUSTERDOWN This member belongs to no cluster yet. Begin one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER"

@@ -145,7 +145,7 @@ def _write_snapshot(
     files: Files, meta: SnapshotMeta, slices: Iterable[tuple[int, bytes]], data_dir: str, cluster: origin.ClusterOrigin
 ) -> None:
     membership = Membership.founding(cluster.members).encode()
-    meta = msgspec.structs.replace(meta, cluster_id=cluster.cluster_id, membership=membership)
+    meta = msgspec.structs.replace(meta, cluster_id=cluster.cluster_id, membership=membership, partial="")
     store = SnapshotFiles(data_dir, cluster_id=cluster.cluster_id, machine=meta.machine, files=files)
     writer = store.create(meta)
     try:

@@ -13,6 +13,7 @@ _SECRET_FROM: Final = {
     (b"migrate",): 1,
     (b"acl", b"setuser"): 2,
     (b"acl", b"dryrun"): 2,
+    (b"raft.group", b"load"): 2,  # keys and values, which do not belong in the audit log
     (b"raft.session", b"keepalive"): 2,
     (b"raft.session", b"close"): 2,
     (b"raft.session", b"info"): 2,

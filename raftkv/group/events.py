@@ -146,6 +146,13 @@ class StateDifference(msgspec.Struct, frozen=True):
     majority: bytes
 
 
+class GroupDamaged(msgspec.Struct, frozen=True):
+    """Another group has shown that this one has lost data (`sharding/recovery/`). name: of the log line."""
+
+    name: str
+    reason: str
+
+
 class ChosenForBackups(msgspec.Struct, frozen=True, gc=False):
     """This member writes the archive from now on (`parts/backups.py`)."""
 
@@ -174,6 +181,7 @@ Event = (
     | WrongClock
     | ConsistencyVerdict
     | StateDifference
+    | GroupDamaged
     | ChosenForBackups
     | MoveChanged
 )

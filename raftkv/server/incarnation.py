@@ -34,6 +34,7 @@ from raftkv.group.events import (
     ChosenForBackups,
     ConsistencyVerdict,
     Event,
+    GroupDamaged,
     MembersChanged,
     MoveChanged,
     RoleChanged,
@@ -578,6 +579,8 @@ class Incarnation:
             self._log_wrong_clock(event)
         elif isinstance(event, MoveChanged):
             self._log_move(event)
+        elif isinstance(event, GroupDamaged):
+            self._plan.log.error(event.name, reason=event.reason)
         elif isinstance(event, ChosenForBackups) and self._backups is not None:
             self._backups.wake()
         self.frontend.on_event(event)

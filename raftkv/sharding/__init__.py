@@ -35,4 +35,5 @@ At the group that has the keys:
     sharing.py         the leader copies from group 1 what all groups share, and reports to it
 
 `moves/`, `scripts/` and `transactions/` have both sides of their protocols.
+`recovery/` handles groups that have lost data.
 """

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from raftkv.commands.failures import MOVE_RUNNING
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.commands.slots import SPREAD, DatabaseOwner, ranges_of, slots_in
+from raftkv.commands.slots import SPREAD, ranges_of, slots_in
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
-from raftkv.redis.engine.versions import CLUSTER_SCRIPTS_SINCE, GROUPS_SINCE, ROUNDS_SINCE, STREAM_RETURNS_SINCE
+from raftkv.redis.engine.versions import (
+    CLUSTER_SCRIPTS_SINCE,
+    GROUPS_SINCE,
+    LOST_GROUPS_SINCE,
+    ROUNDS_SINCE,
+    STREAM_RETURNS_SINCE,
+)
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP, GROUPS_MAX
 from raftkv.sharding.entries import (
@@ -30,7 +34,10 @@ from raftkv.sharding.entries import (
     decode_change,
 )
 from raftkv.sharding.moves import apply as move_changes
-from raftkv.sharding.moves.entries import Arrive, Done, End, Give, MoveChange
+from raftkv.sharding.moves.entries import Arrive, Done, End, Give, MoveChange, Take
+from raftkv.sharding.recovery import apply as recovery_changes
+from raftkv.sharding.recovery.entries import BeginRefill, RecoveryChange
+from raftkv.sharding.recovery.reconcile import note_missed_portions, reconcile
 from raftkv.sharding.scripts import entries as script_changes
 from raftkv.sharding.state import ShardState, keyspace_of
 from raftkv.sharding.table import GroupMembers, GroupTable, Move, MoveEnd
@@ -103,9 +110,11 @@ def execute(state: ShardState, context: Context, position: int, argv: list[bytes
         is_known = context.version >= CLUSTER_SCRIPTS_SINCE
         return script_changes.execute(keyspace_of(state), change) if is_known else MALFORMED
     if isinstance(change, CopyShared):
-        return _copy(state, change, context.time_ms)
+        return _copy(state, change, context)
     if isinstance(change, OpenSession):
         return state.system.sessions.open(context.time_ms, change.ttl_ms, change.session_id)
+    if isinstance(change, RecoveryChange):
+        return _recover(state, context, change)
     if not isinstance(change, InFirstGroup):
         return MALFORMED if table is None else _move(state, table, context.time_ms, change)
     if table is None:
@@ -115,7 +124,7 @@ def execute(state: ShardState, context: Context, position: int, argv: list[bytes
     if isinstance(changed, Error):
         return changed
     if changed != table:
-        _use(state, replace(changed, shared_index=context.index))
+        _use(state, reconcile(state, replace(changed, shared_index=context.index), context))
     if isinstance(change, BeginMove):
         return 0 if changed.move is None else changed.move.id
     return OK
@@ -148,12 +157,6 @@ def _id_of(move: Move | MoveEnd | None) -> int:
     return 0 if move is None else move.id
 
 
-def _with_owners(table: GroupTable, owners: Mapping[int, DatabaseOwner]) -> GroupTable:
-    """The higher version wins."""
-    newer = {number: owner for number, owner in owners.items() if owner.version > table.owner_of(number).version}
-    return replace(table, owners=table.owners | newer)
-
-
 # ---- group 1
 
 
@@ -174,14 +177,10 @@ def _in_first_group(table: GroupTable, change: InFirstGroup, index: int, databas
     if isinstance(change, BeginMove):
         return _begin_move(table, change, index) if change.database < databases else DATABASE_OUT_OF_RANGE
     if change.addresses:
-        table = _with_members(table, number, change.addresses)
+        table = table.with_members(number, change.addresses)
     if (move := table.move) is not None and (ended := change.ended) is not None and ended.id == move.id:
-        table = replace(_with_owners(table, {move.database: ended.owner}), move=None, ended=ended)
+        table = replace(table.with_owners({move.database: ended.owner}), move=None, ended=ended)
     return table
-
-
-def _with_members(table: GroupTable, number: int, addresses: dict[int, str]) -> GroupTable:
-    return replace(table, groups=table.groups | {number: replace(table.groups[number], addresses=addresses)})
 
 
 def _add(table: GroupTable, number: int, members: GroupMembers) -> GroupTable | Error:
@@ -204,21 +203,21 @@ def _remove(table: GroupTable, number: int, databases: int) -> GroupTable | Erro
     if number not in table.groups:
         return Error(f"ERR there is no group {number}")
     if table.move is not None and number in (table.move.source, table.move.target):
-        return _is_moving(table.move)
+        return table.move.conflict
     own = [each for each in range(databases) if number in table.owner_of(each).groups]
     if own:
         listed = ", ".join(map(str, own[:20]))
         return Error(
             f"ERR group {number} has keys of {counted(len(own), 'database')} ({listed}): move them first, with"
-            " `raftkv move` or `raftkv spread --groups`"
+            " `raftkv move` or `raftkv spread --groups`. If the group is lost, use `raftkv group remove --lost`"
         )
-    return _with_members(table, number, {})
+    return table.with_members(number, {})
 
 
 def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable | Error:
     if (move := table.move) is not None:
         if (move.database, move.target) != (change.database, change.target) or move.is_stopping:
-            return _is_moving(move)
+            return move.conflict
         return replace(table, move=replace(move, is_forced=move.is_forced or change.is_forced))
     owner = table.owner_of(change.database)
     by_slot = owner.by_slot
@@ -230,28 +229,29 @@ def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable 
     return replace(table, move=Move(index, change.database, source, change.target, slots, owner, change.is_forced))
 
 
-def _is_moving(move: Move) -> Error:
-    return MOVE_RUNNING.format(database=move.database, source=move.source, target=move.target)
-
-
 # ---- the other groups
 
 
-def _copy(state: ShardState, change: CopyShared, time_ms: int) -> Reply:
+def _copy(state: ShardState, change: CopyShared, context: Context) -> Reply:
     shared, keyspace = change.shared, keyspace_of(state)
     first, before = shared.table, state.groups or GroupTable(change.number, {})
     # If group 1 is the source, it knows of a portion before the target has it. Only `Take` may bring it here.
     owners = first.owners | ({} if first.move is None else {first.move.database: first.move.before})
     ended = before.ended if _id_of(before.ended) == _id_of(first.move) != 0 else first.ended
     table = replace(before, groups=first.groups, move=first.move, ended=ended, shared_index=first.shared_index)
+    if context.version >= LOST_GROUPS_SINCE:  # a recovered group 1 may have forgotten an addition or a removal
+        kept = {
+            number: each for number, each in before.groups.items() if number not in first.groups or not each.addresses
+        }
+        table = replace(table, groups=first.groups | kept)
     if first.cluster_version <= state.system.version:  # a group of older members may have been added since
         table = replace(table, cluster_version=first.cluster_version)
     if shared.libraries is not None:
         sharing.use_libraries(keyspace, shared.libraries)
         table = replace(table, libraries_index=first.libraries_index)
     if shared.settings != state.system.settings:
-        state.system.settings, state.system.settings_time_ms = shared.settings, time_ms if state.groups else 0
-    _use(state, _with_owners(table, owners))
+        state.system.settings, state.system.settings_time_ms = shared.settings, context.time_ms if state.groups else 0
+    _use(state, reconcile(state, table.with_owners(owners), context))
     sharing.use_settings(keyspace, shared.machine_settings)
     if (shared.users_index, shared.users) != (state.system.users.index, state.system.users.texts):
         state.system.users.index, state.system.users.texts = shared.users_index, shared.users
@@ -272,6 +272,22 @@ def _move(state: ShardState, table: GroupTable, time_ms: int, change: MoveChange
             changed = move_changes.at_target(table, keyspace, state.system.sessions, time_ms, change)
     except Refused as refused:
         return refused.reply
+    if isinstance(change, Take):
+        note_missed_portions(state, table, change.owner, time_ms)
     if changed is not table:
         _use(state, changed)
     return OK
+
+
+# ---- after a group has lost data
+
+
+def _recover(state: ShardState, context: Context, change: RecoveryChange) -> Reply:
+    if (table := state.groups) is None or context.version < LOST_GROUPS_SINCE:
+        return MALFORMED  # as older members reply
+    try:
+        changed = recovery_changes.execute(state, table, context, change)
+    except Refused as refused:
+        return refused.reply
+    _use(state, changed)
+    return _id_of(changed.move) if isinstance(change, BeginRefill) else OK

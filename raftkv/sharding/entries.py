@@ -17,6 +17,7 @@ from raftkv.commands.slots import ALL_SLOTS, SlotRanges
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
 from raftkv.sharding.moves.entries import MoveChange
+from raftkv.sharding.recovery.entries import RecoveryChange
 from raftkv.sharding.scripts.entries import ScriptChange
 from raftkv.sharding.table import GroupMembers, GroupTable, MoveEnd, Natural
 from raftkv.sharding.transactions.entries import TransactionChange
@@ -94,7 +95,7 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
 
 
 InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport | RaiseClusterVersion
-Change = InFirstGroup | CopyShared | OpenSession | MoveChange | ScriptChange | TransactionChange
+Change = InFirstGroup | CopyShared | OpenSession | MoveChange | RecoveryChange | ScriptChange | TransactionChange
 
 _Kind = TypeVar("_Kind", bound=msgspec.Struct)
 

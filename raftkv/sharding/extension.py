@@ -11,6 +11,7 @@ from raftkv.sharding.apply import execute, note_changes, on_restored, versions_o
 from raftkv.sharding.entries import OpenSession, change_with_branch, is_change
 from raftkv.sharding.moves.entries import Fill
 from raftkv.sharding.moves.room import needed_bytes
+from raftkv.sharding.recovery.entries import Refill
 from raftkv.sharding.state import ShardState
 from raftkv.sharding.transactions.entries import Abort, Commit, DecideRound
 from raftkv.sharding.transactions.unbatched.entries import Decide
@@ -41,7 +42,7 @@ class ShardingExtension(ShardState):
         return needed_bytes(self.groups, argv)
 
     def adds_data(self, argv: list[bytes]) -> bool:
-        return is_change(argv, Fill)
+        return is_change(argv, Fill) or is_change(argv, Refill)
 
     def machine_command_in(self, argv: list[bytes]) -> list[bytes] | None:
         change = change_with_branch(argv)

@@ -28,6 +28,8 @@ from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.moves.events import move_events
 from raftkv.sharding.moves.mover import Moves
 from raftkv.sharding.outcomes import Outcomes
+from raftkv.sharding.recovery.fence import Fence
+from raftkv.sharding.recovery.watcher import RecoveryWatcher, describe_missed_moves
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scatter import system_request
 from raftkv.sharding.sharing import Sharing
@@ -67,11 +69,13 @@ class Groups(Part):
         proposer: Proposer,
         sync_sender: LeaderSyncSender,
         queue: WaitingQueue,
+        fence: Fence,
         on_routing: Callable[[Routing], None],
     ) -> None:
         """`on_routing`: is called once, when commands have to be routed from now on."""
         super().__init__(replica.group)
         self.number = replica.group.settings.group
+        self.fence = fence
         self.routing: Routing | None = None
         """None: the cluster has never had a second group."""
 
@@ -88,7 +92,19 @@ class Groups(Part):
 
     @property
     def are_several(self) -> bool:
-        return self.number != FIRST_GROUP or (self.table is not None and len(self.table.present) > 1)
+        if self.number != FIRST_GROUP:
+            return True
+        table = self.table
+        return table is not None and (len(table.present) > 1 or len(table.in_use) > 1)
+
+    @property
+    def fenced(self) -> str:
+        """Why this member refuses all keys. Empty: it does not."""
+        return self.fence.reason
+
+    @property
+    def missed_move(self) -> str:
+        return describe_missed_moves(self.group)
 
     @property
     def addresses(self) -> dict[int, str]:
@@ -153,7 +169,7 @@ class Groups(Part):
         table, routing, found = self.table, self.routing, []
         if table is None or routing is None:
             return []
-        for number in table.present:
+        for number in table.in_use:
             leader_id = self.leadership_of(number)[0]
             databases = [each for each, owner in routing.placement.groups.items() if owner == number]
             listed = table.groups[number]
@@ -177,7 +193,7 @@ class Groups(Part):
 
     def change(self, change: Change, responder: Responder) -> None:
         """Submit a change to group 1. It is answered when all members have it."""
-        (self.routing or self._replica).submit(system_request(groups_command(change), responder))
+        (self.fence.router or self.routing or self._replica).submit(system_request(groups_command(change), responder))
 
     def pass_on_slow(self, argv: list[bytes], duration_ns: int) -> bool:
         """Return whether a foreign member has sent this slow command, and logs it instead of this one."""
@@ -241,6 +257,7 @@ class Groups(Part):
             self._outcomes,
             self._sharing,
             moves,
+            RecoveryWatcher(group, self._proposer, routing.ownership),
             Resolver(group, routing),
             sequencer,
             locking,

@@ -11,6 +11,7 @@ from raftkv.group.replica import Replica
 from raftkv.raft.membership import Membership
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.groups import Groups
+from raftkv.sharding.recovery.fence import Fence, FencedRouter
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts.messages import Publish
 
@@ -19,7 +20,7 @@ class ShardedReplica(Replica):
     """`submit` and `waiting` reach only this group. Clients' commands go to `router`, which has both for any key."""
 
     def __init__(self, member_id: int, members: Membership, **arguments: Any) -> None:
-        self.router: Replica | Routing = self
+        self.router: Replica | Routing | FencedRouter = self
         """With one group this is the replica itself, so sharding costs a command nothing."""
 
         self.on_script_messages: Publish = lambda _: None
@@ -29,11 +30,16 @@ class ShardedReplica(Replica):
         self.groups.follow_state()
 
     def _make_parts(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
-        self.groups: Groups = Groups(self, self._proposer, sync_sender, self._queue, on_routing=self._use_router)
-        return [self.groups]
+        fence = Fence(self, self._refuse_all)
+        self.groups: Groups = Groups(self, self._proposer, sync_sender, self._queue, fence, on_routing=self._use_router)
+        return [self.groups, fence]
+
+    def _refuse_all(self, router: FencedRouter) -> None:
+        self.router = router
 
     def _use_router(self, routing: Routing) -> None:
-        self.router = routing
+        if not self.groups.fenced:
+            self.router = routing
         self.keys.limit_to(routing.ownership)
         routing.scripts.publish = lambda messages: self.on_script_messages(messages)
 

@@ -132,7 +132,7 @@ class Sharing(Part):
     def _report_to_first(self, table: GroupTable) -> None:
         addresses, now_ms = self.group.state.membership.addresses, self.group.node.now_ms
         is_source = table.move is not None and table.move.source == table.number
-        ended = table.ended if is_source and table.has_ended else None
+        ended = table.ended if (is_source and table.has_ended) or table.is_abandoned else None
         listed = table.groups.get(table.number)
         if listed is None or not listed.addresses or (listed.addresses == addresses and ended is None):
             return

@@ -24,12 +24,21 @@ class BatchResults(NamedTuple):
     replies: list[Reply]
 
 
+class MissedMove(msgspec.Struct, frozen=True):
+    """time_ms: of the entry that has revealed it. effect: what has happened to the group's keys."""
+
+    time_ms: int
+    effect: str
+
+
 class ShardState(StateExtension):
     def __init__(self, system: SystemState) -> None:
         self.system = system
         self.machine = system.machine
         self.groups = None
         self.transactions = TransactionTable()
+        self.missed_moves: list[MissedMove] = []
+        """For the log and the status (`recovery/reconcile.py`). Not part of the state."""
         self._results: tuple[int, list[BatchResults]] = 0, []
 
     def results_of(self, index: int) -> list[BatchResults]:

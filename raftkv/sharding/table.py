@@ -5,12 +5,15 @@ Each group's log says which databases and slots it has (`DatabaseOwner`). A data
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from typing import Annotated, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from raftkv.commands.failures import MOVE_RUNNING, Failure
+from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import DatabaseOwner, SlotRanges
 from raftkv.settings import FIRST_GROUP
 
@@ -22,6 +25,11 @@ NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)
 def share_digest(owners: Iterable[DatabaseOwner], group: int) -> bytes:
     """Return a digest of the slots that `group` has of these databases."""
     return sha256(msgspec.msgpack.encode([owner.slots_of(group) for owner in owners])).digest()
+
+
+def superseding(owner: DatabaseOwner) -> DatabaseOwner:
+    """Return the same owners in a version that the portions of a move cannot have reached."""
+    return replace(owner, version=owner.version + SLOTS + 1)
 
 
 class GroupMembers(msgspec.Struct, array_like=True, frozen=True):
@@ -47,6 +55,14 @@ class Move(msgspec.Struct, array_like=True, frozen=True):
     before: DatabaseOwner
     is_forced: bool = False
     is_stopping: bool = False
+
+    @property
+    def conflict(self) -> Failure:
+        """The reply to a change that has to wait for this move."""
+        return MOVE_RUNNING.format(database=self.database, source=self.source, target=self.target)
+
+    def is_superseded_by(self, owner: DatabaseOwner) -> bool:
+        return owner.version >= superseding(self.before).version
 
 
 class MoveEnd(msgspec.Struct, array_like=True, frozen=True):
@@ -110,13 +126,39 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def has_ended(self) -> bool:
-        """Whether the source has ended `move`. Only the source knows that before group 1 does."""
+        """Whether `move` has ended. Only the group that has ended it knows that before group 1 does."""
         return self.move is not None and self.ended is not None and self.ended.id == self.move.id
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether `move` has ended by `Abandon` (`recovery/entries.py`)."""
+        move, ended = self.move, self.ended
+        return move is not None and ended is not None and ended.id == move.id and move.is_superseded_by(ended.owner)
+
+    @property
+    def last_move_id(self) -> int:
+        last = self.move or self.ended
+        return 0 if last is None else last.id
+
+    @property
+    def in_use(self) -> list[int]:
+        """The groups that are `present`, and lost ones that still have slots or a move."""
+        moving = () if self.move is None else (self.move.source, self.move.target)
+        owning = {group for owner in self.owners.values() for group in owner.groups}
+        return sorted(self.groups.keys() & {*self.present, *moving, *owning})
 
     @property
     def present(self) -> list[int]:
         """The groups that were not removed."""
         return sorted(number for number, group in self.groups.items() if group.addresses)
+
+    def with_owners(self, owners: Mapping[int, DatabaseOwner]) -> GroupTable:
+        """The higher version wins."""
+        newer = {number: owner for number, owner in owners.items() if owner.version > self.owner_of(number).version}
+        return replace(self, owners=self.owners | newer)
+
+    def with_members(self, number: int, addresses: dict[int, str]) -> GroupTable:
+        return replace(self, groups=self.groups | {number: replace(self.groups[number], addresses=addresses)})
 
     def group_of_member(self, member: int) -> int | None:
         return next((number for number, group in self.groups.items() if member in group.addresses), None)

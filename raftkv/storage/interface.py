@@ -133,6 +133,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     membership: the members as of that entry, encoded by `raft/membership.py`.
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
+    partial: what a partial backup lacks, in words. Empty in any other snapshot.
     """
 
     index: int
@@ -145,10 +146,14 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     date_ms: int = 0
     date_lag_ms: int = 0
     moment_us: int = 0
+    partial: str = ""
 
     def encode(self) -> bytes:
-        """A cluster with one group stores no moment."""
-        return msgspec.msgpack.encode(self if self.moment_us else msgspec.structs.astuple(self)[:-1])
+        """The last two fields are stored only if they are needed."""
+        fields = msgspec.structs.astuple(self)
+        if not self.partial:
+            fields = fields[:-1] if self.moment_us else fields[:-2]
+        return msgspec.msgpack.encode(fields)
 
     @property
     def taken_ms(self) -> int:

@@ -258,6 +258,8 @@ def problem_of(frontend: Frontend) -> str:
         return "this member is stopping"
     if not frontend.cluster_id:
         return frontend.cluster_setup.problem
+    if frontend.replica.groups.fenced:
+        return "this member is fenced"
     if status.leader_id is None:
         return "this member knows no leader"
     if not status.has_caught_up:

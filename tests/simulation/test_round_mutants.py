@@ -133,7 +133,7 @@ MUTANTS = {
     "a flush takes no round": (gathering.needs_round, "return is_flush", "return False", FLUSH),
     "a flush locks nothing": (Locks.add, "locked == EVERYTHING", "False", FLUSH),
     "Take does not wait for a flush": (
-        move_changes.at_target,
+        move_changes.check_may_take,
         "keyspace.locks.has_everything",
         "False",
         directed.test_a_flush_does_not_take_newer_keys_that_move_in,

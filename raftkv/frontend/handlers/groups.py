@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, UPGRADE_PENDING
+import msgspec
+
+from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, NOT_NOW, UPGRADE_PENDING
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
@@ -19,10 +21,12 @@ from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.request import BAD_ADDRESS
 from raftkv.group.status import GroupSummary
-from raftkv.redis.engine.versions import GROUPS_SINCE
+from raftkv.redis.engine.versions import GROUPS_SINCE, LOST_GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
 from raftkv.sharding.entries import AddGroup, BeginMove, Change, RemoveGroup, StopMove
-from raftkv.sharding.table import GroupMembers
+from raftkv.sharding.recovery.apply import NOT_REFILLING
+from raftkv.sharding.recovery.entries import BeginRefill, Claim, LoseGroup, Refill
+from raftkv.sharding.table import GroupMembers, GroupTable
 from raftkv.wire.resp_values import value_of
 
 command: Final = LocalSpecs("server", in_transaction="refused")
@@ -35,6 +39,11 @@ BAD_SLOTS: Final = Error(
     f"ERR each range needs its first and last slot, from 0 to {SLOTS - 1}, and no two may overlap; nothing was changed"
 )
 NOT_UPGRADED: Final = UPGRADE_PENDING.format(version=GROUPS_SINCE)
+NO_OTHER_GROUP: Final = Error("ERR this member knows no other group; nothing was changed")
+TOO_OLD_FOR_LOSS: Final = Error("ERR upgrade all surviving members to 0.5.0 or later first; nothing was changed")
+BAD_STEP: Final = Error("ERR this is no step of a refill; nothing was changed. Use `raftkv group remove --lost`")
+
+_decode_step: Final = msgspec.msgpack.Decoder(Refill | Claim).decode
 
 
 def summaries(frontend: Frontend) -> list[GroupSummary]:
@@ -62,6 +71,18 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
         b"stream_db": None if table is None else table.stream_database,
         **{name.encode(): value for name, value in fields_of_locks(frontend).items()},
     }
+
+
+def fields_of_recovery(frontend: Frontend) -> dict[bytes, Reply]:
+    """For RAFT.STATUS. held_slots: of the database that moves, the slots whose keys this group has."""
+    groups = frontend.replica.groups
+    problems = {b"fenced": groups.fenced, b"missed_move": groups.missed_move}
+    fields: dict[bytes, Reply] = {name: text for name, text in problems.items() if text}
+    if (table := groups.table) is not None and table.move is not None:
+        in_transit = () if table.given is None else table.given.slots
+        held = table.owner_of(table.move.database).slots_of(table.number) + in_transit
+        fields[b"held_slots"] = [[first, last] for first, last in sorted(held)]
+    return fields
 
 
 def fields_of_locks(frontend: Frontend) -> dict[str, int | None]:
@@ -194,6 +215,51 @@ def _takes_part(group: GroupSummary, move: BeginMove) -> bool:
 def stop_move(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     asked = _ask(client, argv, StopMove())
     return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.group|lost", 3, "admin noscript")
+def declare_lost(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    number, groups = _number(argv[2]), client.frontend.replica.groups
+    is_removable = number != FIRST_GROUP and number in _table_for_loss(client).present
+    if is_removable and (number == groups.number or number in groups.foreign.values()):
+        return Error(f"ERR a member of group {number} is still connected; nothing was changed. Stop all its members")
+    asked = _ask(client, argv, LoseGroup(number))
+    return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.group|refill", 5, "admin noscript")
+def begin_refill(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    lost, database, target = map(_number, argv[2:])
+    _table_for_loss(client)
+    asked = _ask(client, argv, BeginRefill(lost, database, target))
+    return client.answer_when(lambda: asked.reply)
+
+
+@command("raft.group|load", 3, "admin noscript")
+def load_step(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    table, routing = _table_for_loss(client), client.frontend.replica.groups.routing
+    assert routing is not None
+    try:
+        change = _decode_step(argv[2])
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return BAD_STEP
+    if table.shared_index < change.step[0]:
+        return NOT_NOW
+    if table.move is None:
+        return NOT_REFILLING
+    replies: list[Reply] = []
+    routing.ask(table.move.target, change, replies.append)
+    return client.answer_when(lambda: replies[0] if replies else NO_REPLY)
+
+
+def _table_for_loss(client: ClientState) -> GroupTable:
+    """Raises Refused if the cluster cannot recover from a loss."""
+    replica = client.frontend.replica
+    if replica.groups.table is None:
+        raise Refused(NO_OTHER_GROUP)
+    if replica.status().machine_version_in_force < LOST_GROUPS_SINCE:
+        raise Refused(TOO_OLD_FOR_LOSS)
+    return replica.groups.table
 
 
 def _number(text: bytes, least: int = 0) -> int:

@@ -8,7 +8,7 @@ from typing import Final
 from raftkv.commands.replies import Reply
 from raftkv.frontend.cluster_view import PeerView, leader_address, peers
 from raftkv.frontend.frontend import ClientState, Frontend
-from raftkv.frontend.handlers.groups import fields_of_groups
+from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
 from raftkv.frontend.handlers.members import ask_leader
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
@@ -72,6 +72,7 @@ def status_of(frontend: Frontend) -> Reply:
             for peer in peers(frontend)
         ],
         **fields_of_groups(frontend),
+        **fields_of_recovery(frontend),
     }
 
 

@@ -90,5 +90,8 @@ STREAM_RETURNS_SINCE: Final = 13
 SLOW_COMMANDS_SINCE: Final = 13
 """Members understand the message `SlowCommand`."""
 
+LOST_GROUPS_SINCE: Final = 13
+"""A group can be declared lost, and one that has missed a move drops the keys that it no longer owns."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

@@ -141,9 +141,11 @@ class ConnectionPolicy:
 
     def _on_told_removed(self, peer_id: int, group: int) -> None:
         """Believe that this member was removed only if a quorum says so. A single member may be wrong or hostile. For a
-        whole group, that is a majority of group 1."""
+        whole group, that is a majority of group 1. But the fence needs no quorum: it lasts only until a restart."""
         identity = self._identity
         self._removed_by.add(peer_id)
+        if group != identity.group:
+            self._groups.fence.on_told_removed(peer_id)
         first = {*self._first_group.addresses} if group != identity.group else set()
         if self._are_quorum(self._removed_by) or 2 * len(self._removed_by & first) > len(first):
             raise Removed(identity.member_id, identity.cluster_id)
@@ -201,6 +203,7 @@ class ConnectionPolicy:
         if is_foreign and (hello.first_cluster_id or hello.cluster_id) == (
             identity.first_cluster_id or identity.cluster_id
         ):
+            self._groups.fence.on_dialled_by(hello.group)
             if reason := self._unlisted(hello.member_id, hello.group, hello.cluster_id):
                 return reason
         elif is_foreign or hello.cluster_id != identity.cluster_id:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.sessions import Sessions
 from raftkv.redis import sharing
 from raftkv.redis.engine.database import Keyspace
@@ -42,7 +43,7 @@ def at_source(table: GroupTable, keyspace: Keyspace, change: Give | Done | End) 
 def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
     """A copy begins, or a new leader of the source goes on with the copy that `Give` has named."""
     move, before, arrival = table.move, table.arrival, change.arrival
-    if move is None or (move.id, move.target) != (change.move_id, table.number):
+    if move is None or (move.id, move.target) != (change.move_id, table.number) or table.is_abandoned:
         raise Refused(NOT_NOW)
     if table.owner_of(move.database).version >= arrival.version:
         raise Refused(TAKEN)
@@ -55,16 +56,20 @@ def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
     return replace(table, arrival=arrival)
 
 
+def check_may_take(keyspace: Keyspace, database: int, owner: DatabaseOwner) -> None:
+    if not owner.is_spread and database in keyspace.locks:
+        raise Refused(NOT_NOW)  # commands in a whole database know no locks
+    if keyspace.locks.has_everything:
+        raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
+
+
 def at_target(
     table: GroupTable, keyspace: Keyspace, sessions: Sessions, time_ms: int, change: Fill | Keep | Take
 ) -> GroupTable:
     if table.move is None or table.arrival is None or table.arrival.attempt != change.attempt:
         raise Refused(NOT_NOW)
     if isinstance(change, Take):
-        if not change.owner.is_spread and table.move.database in keyspace.locks:
-            raise Refused(NOT_NOW)  # commands in a whole database know no locks
-        if keyspace.locks.has_everything:
-            raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
+        check_may_take(keyspace, table.move.database, change.owner)
         hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)

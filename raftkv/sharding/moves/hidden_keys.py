@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.slots import SlotRanges, slots_in
 from raftkv.redis.engine.database import Database, Keyspace
 
@@ -38,6 +38,15 @@ def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
     else:
         database.exchange(hidden)
     hidden.clear()
+
+
+def drop(keyspace: Keyspace, number: int, slots: set[int]) -> None:
+    """Remove the keys of slots that another group has. This reads all keys of the database."""
+    database = keyspace.databases[number]
+    keyspace.watches.drop(database.watched, [key for key in database.watched if hash_slot(key) in slots])
+    database.forget_unchanged()
+    for key in [key for key in database.values if len(slots) == SLOTS or hash_slot(key) in slots]:
+        database.take_out(key)
 
 
 def _carry(names: Iterable[bytes], source: Database, target: Database) -> None:

@@ -19,6 +19,7 @@ from raftkv.commands.slots import SlotRanges, slots_in
 from raftkv.redis.engine.database import Database
 from raftkv.sharding.entries import decode_change, is_change
 from raftkv.sharding.moves.entries import Arrive, Fill
+from raftkv.sharding.recovery.entries import Refill
 from raftkv.sharding.table import GroupTable
 
 MB: Final = 1 << 20
@@ -50,7 +51,7 @@ def needed_bytes(table: GroupTable | None, argv: list[bytes]) -> int:
     """Return how much spare memory the target must have for this command."""
     if table is None or table.move is None or table.move.is_forced:
         return 0
-    if is_change(argv, Fill):
+    if is_change(argv, Fill) or is_change(argv, Refill):
         return FILL_FACTOR * len(argv[1])
     # After a failover, the copy of the last attempt still takes the memory that the next one will use.
     if table.arrival is None and is_change(argv, Arrive):

@@ -1,0 +1,105 @@
+"""Gives the slots of a lost group to other groups, with restored keys or empty.
+
+This is the source's side of a move, for a source that is gone. `sharding/recovery/entries.py` has the steps.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from typing import Final
+
+import msgspec
+
+from raftkv.client.admin import AdminClient
+from raftkv.client.resharding import owners_of
+from raftkv.client.slot_plans import Plan
+from raftkv.client.status import GroupList, MemberStatus
+from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.slots import ALL_SLOTS, SlotRanges, ranges_of, slots_in
+from raftkv.redis.engine.database import Database
+from raftkv.redis.types.codec import ChunkSize
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.moves.chunks import chunks_of
+from raftkv.sharding.recovery.entries import Claim, Refill
+
+CHUNK_SIZE: Final = ChunkSize(pieces=2048, size_bytes=256 * 1024)
+PORTION_KEYS: Final = 8192
+"""A `Claim` of so many keys takes about 40 ms."""
+
+
+def lost_slots(admin: AdminClient, status: MemberStatus, number: int) -> dict[int, set[int]]:
+    """Return database -> the slots whose keys only this group has. Of a portion in transit, only the other group of the
+    move knows that. Raises RaftkvError."""
+    groups, move = status.groups, status.moving
+    if number not in groups:
+        return {}
+    ranges = {each.db: each.ranges for each in groups[number].slots} | dict.fromkeys(
+        groups[number].databases, ALL_SLOTS
+    )
+    lost = {database: {*slots_in(each)} for database, each in ranges.items()}
+    if move is not None and number in (move.source, move.target):
+        other = groups.get(move.source if number == move.target else move.target)
+        if other is not None and other.leader is not None:
+            held = admin.leaders_view(admin.answering_member(other)[1]).held_slots
+            if held is not None:
+                of_both = {
+                    slot for slot, each in enumerate(owners_of(groups, move.db)) if each in (number, other.number)
+                }
+                lost[move.db] = of_both.difference(slots_in(held))
+    return {database: slots for database, slots in sorted(lost.items()) if slots}
+
+
+def plan_refill(groups: GroupList, database: int, slots: set[int], named: Sequence[int]) -> Plan:
+    """Divide the slots among the `named` groups, or those that share the database. A whole one stays whole."""
+    if len(slots) == SLOTS:
+        return {named[database % len(named)] if named else FIRST_GROUP: ALL_SLOTS}
+    sharing = [each for each in sorted({*owners_of(groups, database)}) if groups[each].leader is not None]
+    targets, ordered = named or sharing or [FIRST_GROUP], sorted(slots)
+    plan = {}
+    for place, target in enumerate(targets):
+        start, stop = (len(ordered) * each // len(targets) for each in (place, place + 1))
+        if start < stop:
+            plan[target] = ranges_of(ordered[start:stop])
+    return plan
+
+
+def steps_of(
+    move_id: int, sender: int, slots: SlotRanges, restored: Database | None, now_ms: Callable[[], int]
+) -> Iterator[Refill | Claim]:
+    """`now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates."""
+    counts = count(1)
+    if restored is None:
+        yield Claim((move_id, sender, next(counts)), slots)
+        return
+    for portion, names in _portions(restored, slots):
+        time_ms = now_ms()
+        alive = (name for name in names if restored.expires.get(name, time_ms) >= time_ms)
+        for chunk in chunks_of(restored, alive, CHUNK_SIZE, now_ms):
+            yield Refill((move_id, sender, next(counts)), chunk)
+        yield Claim((move_id, sender, next(counts)), portion)
+
+
+def _portions(restored: Database, slots: SlotRanges) -> Iterator[tuple[SlotRanges, list[bytes]]]:
+    if slots == ALL_SLOTS:
+        yield slots, list(restored.values)
+        return
+    by_slot = defaultdict[int, list[bytes]](list)
+    for name in restored.values:
+        by_slot[hash_slot(name)].append(name)
+    portion: list[int] = []
+    names: list[bytes] = []
+    for slot in slots_in(slots):
+        if len(names) >= PORTION_KEYS:
+            yield ranges_of(portion), names
+            portion, names = [], []
+        portion.append(slot)
+        names += by_slot[slot]
+    yield ranges_of(portion), names
+
+
+def send_step(admin: AdminClient, step: Refill | Claim) -> int:
+    """Return how many keys it has completed. Raises RaftkvError."""
+    admin.execute(["RAFT.GROUP", "LOAD", msgspec.msgpack.encode(step)])
+    return sum(part.is_last for part in step.chunk.parts) if isinstance(step, Refill) else 0

@@ -1,0 +1,140 @@
+"""``raftkv group remove --lost``: declare a group lost, and give its slots to others (`archive/refill.py`).
+
+Each step starts from what the cluster reports, so the command can be repeated after any interruption.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from raftkv.archive.descriptions import shown_command
+from raftkv.archive.lost_keys import LostGroup, LostKeys
+from raftkv.archive.moments import described, shown_date
+from raftkv.archive.partial import RestoreLost
+from raftkv.archive.refill import lost_slots, plan_refill, send_step, steps_of
+from raftkv.cli.move import stop_and_wait
+from raftkv.cli.progress import TERMINAL
+from raftkv.cli.recover import ask
+from raftkv.cli.tables import print_line, print_table, warn
+from raftkv.client.admin import AdminClient
+from raftkv.client.resharding import check_groups
+from raftkv.client.slot_plans import Plan, read_groups
+from raftkv.client.status import MemberStatus, statuses_in
+from raftkv.errors import NotDone, RaftkvError, YourFault
+from raftkv.redis.engine.database import Database
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.recovery.apply import FIRST_IS_NEEDED
+from raftkv.sharding.state import keyspace_of
+from raftkv.wording import as_ranges, counted
+
+GO_ON: Final = "Repeat the command to go on"
+TORN_SHOWN_MAX: Final = 10
+
+
+def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost | None, *, yes: bool) -> None:
+    """`restore`: None leaves the slots empty. Raises RaftkvError."""
+    if number == FIRST_GROUP:
+        raise YourFault(FIRST_IS_NEEDED.text.removeprefix("ERR "))
+    targets = read_groups(to) if to else []
+    admin = admin.for_first_group()
+    status = admin.group_status()
+    _check(admin, status, number, targets)
+    slots = lost_slots(admin, status, number)
+    lost = LostGroup(number, status.groups[number].cluster_id, lambda database: slots.get(database, set()))
+    keys = restore(lost) if restore is not None and slots else None
+    _preview(status, number, slots, targets, keys)
+    ask(yes)
+    admin.execute(["RAFT.GROUP", "LOST", str(number)])
+    try:
+        status = stop_and_wait(admin)
+        for database, left in lost_slots(admin, status, number).items():
+            if not left <= lost.slots_in(database):
+                raise NotDone(f"group {number} has more slots of database {database} than were shown")
+            _refill(admin, number, database, plan_refill(status.groups, database, left, targets), keys)
+    except (RaftkvError, KeyboardInterrupt):
+        warn(f"Group {number} is declared lost, and some of its slots may still be unavailable. {GO_ON}")
+        raise
+    print_line(f"group {number} was removed, and other groups serve all its slots. Make a new backup now")
+
+
+def _check(admin: AdminClient, status: MemberStatus, number: int, targets: Sequence[int]) -> None:
+    groups = status.groups
+    if number not in groups:
+        raise YourFault(f"there is no group {number}, or it was removed already. See `raftkv group list`")
+    group = groups[number]
+    running = {member.id for member in group.members if member.connected}
+    answers = statuses_in(admin.statuses(group.client_addresses).values())
+    running.update(each.id for each in answers if each.cluster_id == group.cluster_id)
+    if running:
+        raise YourFault(
+            f"group {number} is not lost: member {min(running)} is running. Nothing was changed. If a member still has"
+            " its data, `raftkv recover` loses less. Otherwise stop all members of the group"
+        )
+    check_groups(targets, groups)
+    for target in (FIRST_GROUP, *targets):
+        if groups[target].leader is None:
+            raise NotDone(f"group {target} has no leader. Nothing was changed")
+
+
+def _preview(
+    status: MemberStatus, number: int, slots: Mapping[int, set[int]], targets: Sequence[int], keys: LostKeys | None
+) -> None:
+    print_line(f"Group {number} will be removed for good.")
+    rows = []
+    for database, own in slots.items():
+        restored, plan = _restored(keys, database), plan_refill(status.groups, database, own, targets)
+        count = 0 if restored is None else len(restored.values)
+        rows.append((str(database), f"{len(own):,}", f"{count:,}", as_ranges(plan)))
+    if rows:
+        headings = ("database", "slots", "restored keys", "to groups")
+        print_table(headings, rows, right=headings[:-1])
+    for line in _losses(status, number, keys) if slots else ["LOST: nothing. Other groups have all keys."]:
+        print_line(line)
+    if (move := status.moving) is not None:
+        print_line(f"The move of database {move.db} from group {move.source} to group {move.target} will be stopped.")
+        if move.target == number:
+            print_line(f"Keys in transit return to group {move.source}, without any writes that group {number} took.")
+    if members := [member.id for member in status.groups[number].members]:
+        print_line(
+            f"Confirm that its members ({as_ranges(members)}) are stopped. If they are only cut off, they go on"
+            " acknowledging writes, which are lost."
+        )
+
+
+def _losses(status: MemberStatus, number: int, keys: LostKeys | None) -> Iterator[str]:
+    if keys is None:
+        yield "LOST: all keys in these slots."
+    else:
+        yield f"LOST: all writes to these slots after {described(keys.date_ms)}."
+        if keys.replay.meta.cluster_id != status.cluster_id:
+            yield f"WARNING: the keys are from cluster {keys.replay.meta.cluster_id}, and this is {status.cluster_id}."
+    if status.groups[number].slots:
+        since = "" if keys is None else " since then"
+        yield f"LOST: the part in these slots of each cross-shard transaction{since}. Its other parts remain."
+    if keys is not None and keys.torn:
+        yield f"The archives show {counted(len(keys.torn), 'such commit')}. Among the writes that remain:"
+        for sent in keys.torn[:TORN_SHOWN_MAX]:
+            yield f"  {shown_date(sent.date_ms)}  {shown_command(sent)}"
+    yield "KEPT: all keys of the other groups."
+
+
+def _restored(keys: LostKeys | None, database: int) -> Database | None:
+    databases = [] if keys is None else keyspace_of(keys.replay.state.system_machine).databases
+    return databases[database] if database < len(databases) else None
+
+
+def _refill(admin: AdminClient, number: int, database: int, plan: Plan, keys: LostKeys | None) -> None:
+    restored = _restored(keys, database)
+    total = 0 if restored is None else len(restored.values)
+    date_ahead_ms = 0 if keys is None else keys.replay.meta.taken_ms - keys.replay.meta.time_ms
+    with TERMINAL.progress(f"database {database}", total, in_bytes=False) as advance:
+        for target, slots in plan.items():
+            move_id = admin.execute(["RAFT.GROUP", "REFILL", str(number), str(database), str(target)])
+            sender = secrets.randbits(60)
+            for step in steps_of(move_id, sender, slots, restored, lambda: int(time.time() * 1000) - date_ahead_ms):
+                advance(send_step(admin, step))
+            stop_and_wait(admin)
+    print_line(f"database {database}: {counted(total, 'key', grouped=True)} restored")

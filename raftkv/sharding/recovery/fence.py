@@ -1,0 +1,121 @@
+"""Fencing: a member refuses all keys, because other groups may own them. Two kinds of handshakes prove that.
+
+- Another group says that this one was removed. It was declared lost, and has returned.
+- A member of group 1 is dialled by a group that its log does not list. A group begins only when group 1 has committed
+  it, so group 1 has lost data. This member may also just be behind, so a linearizable read comes first.
+
+The fence lasts until the member restarts. It is not stored, so a stray member of an earlier cluster with the same id
+does no permanent harm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from raftkv.commands.command import Kind
+from raftkv.commands.failures import FENCED, Failure
+from raftkv.commands.replies import Reply
+from raftkv.group.events import GroupDamaged, WaitEnded
+from raftkv.group.part import Part
+from raftkv.group.replica import Replica
+from raftkv.group.request import INTERNAL, OwnResponder, Request
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.settings import FIRST_GROUP
+from raftkv.sharding.state import shard_state
+
+
+class Fence(Part):
+    def __init__(self, replica: Replica, use_router: Callable[[FencedRouter], None]) -> None:
+        super().__init__(replica.group)
+        self.reason = ""
+        """Why this member is fenced, and what to do. Empty: it is not."""
+
+        self.router: FencedRouter | None = None
+        self._replica = replica
+        self._use_router = use_router
+        self._reads: dict[int, _ReadIndex] = {}
+        """Unlisted group -> the read that has begun after its handshake."""
+
+    def on_told_removed(self, peer: int) -> None:
+        self._close(f"member {peer} says that group {self.group.settings.group} was removed from the cluster")
+
+    def on_dialled_by(self, number: int) -> None:
+        """A member of this other group of the same cluster has begun a handshake."""
+        if self.group.settings.group != FIRST_GROUP or self.reason or number in self._reads or self._lists(number):
+            return
+        self._reads[number] = _ReadIndex(self._replica)
+        self.wake()
+
+    def poll(self) -> bool:
+        for number, read in list(self._reads.items()):
+            if self.reason or self._lists(number) or read.has_failed:  # after a failure, the group dials again
+                del self._reads[number]
+            elif read.index is not None and read.index <= self.group.state.applied:
+                self._close(f"group 1 has lost data: the cluster has a group {number}, which its log does not list")
+        return bool(self._reads)
+
+    def _lists(self, number: int) -> bool:
+        table = shard_state(self.group.state.system_machine).groups
+        return table is not None and number in table.groups
+
+    def _close(self, cause: str) -> None:
+        if self.reason:
+            return
+        self.reason = f"This member is fenced, because {cause}. See docs/operations/lost-shard.md#fenced-members"
+        failure = FENCED.format(cause=cause)
+        self.router = FencedRouter(self._replica, failure)
+        self.group.parts = [*self.group.parts, self.router]
+        self._use_router(self.router)
+        self.group.admission.checks.append(lambda _kind, _argv: failure)  # for followers that do not know yet
+        self.group.events.append(GroupDamaged("member_fenced", self.reason))
+        self.group.ask_turn()
+
+
+class FencedRouter(Part):
+    """Replaces `ShardedReplica.router` and its `waiting`. Only commands about members pass."""
+
+    def __init__(self, replica: Replica, failure: Failure) -> None:
+        super().__init__(replica.group)
+        self.waiting = self
+        self._replica = replica
+        self._failure = failure
+        self._refused: list[Request] = []
+
+    def submit(self, request: Request) -> None:
+        if request.kind is Kind.ADMIN:
+            self._replica.submit(request)
+        else:
+            self._refused.append(request)  # no responder is called before `submit` has returned
+            self.wake()
+
+    def poll(self) -> bool:
+        refused, self._refused = self._refused, []
+        for request in refused:
+            request.responder.on_not_done(self._failure)
+        return bool(self._refused)
+
+    def begin(self, ticket: int, _database: int, _command: list[bytes]) -> None:
+        self.group.events.append(WaitEnded(ticket, self._failure))
+        self.wake()
+
+    def stop(self, ticket: int) -> None:
+        if ticket in self._replica.waiting.tickets:
+            self._replica.waiting.stop(ticket)
+
+
+class _ReadIndex(OwnResponder):
+    """Asks for the read index."""
+
+    def __init__(self, replica: Replica) -> None:
+        self.index: int | None = None
+        self.has_failed = False
+        replica.submit(Request(Kind.READ, [], IN_DATABASE_0, 0, self, INTERNAL))
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self.index = 0  # this member has applied it
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.index = int(replies[0])
+
+    def on_failed(self, error: Failure) -> None:
+        self.has_failed = True
