@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from raftkv.machine.declared.signatures import DeclarationError
     from raftkv.machine.declared.state import Map, StateError
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
+    from raftkv.redis.extensions.database import DatabaseHandle
+    from raftkv.redis.extensions.extension import Extension
     from raftkv.server.embed import local_members, open_server
     from raftkv.server.handle import EmbeddedServer
 
@@ -31,9 +33,11 @@ __all__ = [
     "Client",
     "Command",
     "Context",
+    "DatabaseHandle",
     "DeclarationError",
     "Effect",
     "EmbeddedServer",
+    "Extension",
     "Kind",
     "Machine",
     "Map",
@@ -62,6 +66,8 @@ _MODULES = {
     "raftkv.machine.declared.signatures": ("DeclarationError",),
     "raftkv.machine.declared.state": ("Map", "StateError"),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
+    "raftkv.redis.extensions.database": ("DatabaseHandle",),
+    "raftkv.redis.extensions.extension": ("Extension",),
     "raftkv.server.embed": ("local_members", "open_server"),
     "raftkv.server.handle": ("EmbeddedServer",),
 }

@@ -37,6 +37,7 @@ NAME_PATTERN = r"^[\w.-]{1,64}$"
 MEMORY_PATTERN = r"^([0-9]{1,18}|([0-9]{1,2}|100)%)$"
 BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
+EXTENSIONS_PATTERN = r"^([A-Za-z_][\w.]*:[A-Za-z_]\w*(, ?|\Z))*\Z"
 VERSION_PATTERN = r"^([0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3})?\Z"
 EVENTS_PATTERN = r"^[Ag$lshzxeKEtmdnocaSTIV]*$"
 DURATION_PATTERN = r"^[1-9][0-9]{0,8} ?(ms|s|m|min|h|d)$"
@@ -50,6 +51,7 @@ PATTERN_MEANINGS = {
     MEMORY_PATTERN: "a number of bytes, or a percentage such as 25%",
     VERSION_PATTERN: "three numbers such as 7.4.0, or nothing",
     EVENTS_PATTERN: "letters out of Ag$lshzxeKEtmdnocaSTIV",
+    EXTENSIONS_PATTERN: "package.module:name, or several separated by commas",
     CLASS_PATTERN: "redis, register, or package.module:Class",
 }
 
@@ -813,6 +815,13 @@ class RedisSettings:
         "databases",
         ge=1,
         le=10_000,
+    )
+    extensions: str = _setting(
+        "",
+        "Python extensions that add commands and types. The flag can be repeated. An extension becomes active once all"
+        " members have it, and is required from then on.",
+        alias="extension",
+        pattern=EXTENSIONS_PATTERN,
     )
     memory_bytes_max: int = _setting(
         0,

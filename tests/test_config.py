@@ -52,7 +52,18 @@ def test_spellings_are_unique() -> None:
     for spelling in ("name", "dashed", "variable"):
         assert len({getattr(setting, spelling) for setting in SETTINGS}) == len(SETTINGS)
     aliases = [setting.alias for setting in SETTINGS if setting.alias]
-    assert sorted(aliases) == ["data", "group", "id", "join", "machine", "members", "port", "rebuild", "wait"]
+    assert sorted(aliases) == [
+        "data",
+        "extension",
+        "group",
+        "id",
+        "join",
+        "machine",
+        "members",
+        "port",
+        "rebuild",
+        "wait",
+    ]
     assert not {setting.dashed for setting in SETTINGS} & set(aliases)
 
 

@@ -20,6 +20,7 @@ from typer.core import TyperCommand, TyperGroup
 from raftkv.cli.options import (
     At,
     DataDirectory,
+    Extensions,
     Json,
     KeyFile,
     LostKeysSource,
@@ -167,6 +168,7 @@ def dev(
     machine: Annotated[
         str, typer.Option(metavar="MODULE:CLASS", help="State machine to serve: redis, register, or your own class.")
     ] = "redis",
+    extensions: Extensions = None,
     verbose: Annotated[bool, typer.Option("--verbose", help="Show the whole log of each member.")] = False,
 ) -> None:
     """Run a local cluster until Ctrl-C.
@@ -184,7 +186,12 @@ def dev(
     from raftkv.cli.dev import BasePorts, run_cluster
 
     ports = BasePorts.from_client(base_port, peer_base_port, http_base_port)
-    raise typer.Exit(run_cluster(nodes, data, ports, machine, serve_flags or [], groups, is_verbose=verbose))
+    flags = [*_extension_flags(extensions), *(serve_flags or [])]
+    raise typer.Exit(run_cluster(nodes, data, ports, machine, flags, groups, is_verbose=verbose))
+
+
+def _extension_flags(extensions: list[str] | None) -> list[str]:
+    return [word for name in extensions or () for word in ("--extension", name)]
 
 
 # ---- ask and change a running cluster
@@ -657,6 +664,7 @@ def restore(
     key_file: KeyFile = None,
     password: Password = "",
     machine: MachineClass = "",
+    extensions: Extensions = None,
     config: SettingsFile = None,
 ) -> None:
     """Restore a backup, or recover to a point in time.
@@ -682,7 +690,7 @@ def restore(
     """
     from raftkv.archive.present import wait_for_present
     from raftkv.archive.take_back import Wanted, check_cluster
-    from raftkv.cli.archive import keys_matcher, machine_maker
+    from raftkv.cli.archive import check_extensions, keys_matcher, machine_maker
     from raftkv.cli.options import full_address
     from raftkv.cli.past import state_at
     from raftkv.cli.progress import TERMINAL
@@ -691,6 +699,7 @@ def restore(
     from raftkv.cli.take_back import take_back
     from raftkv.client.admin import AdminClient
 
+    machine_for = machine_maker(machine, config, extensions or ())
     with opened(address, key_file) as source:
         if keys or into or replace or dry_run:
             if not (keys and into):
@@ -700,17 +709,16 @@ def restore(
             wanted, at = Wanted(keys_matcher(keys)), full_address(into)
             check_cluster(at, password)
             wait = None if no_wait else partial(wait_for_present, admin=AdminClient(at, password), reporter=TERMINAL)
-            replay = state_at(
-                source, until, before, machine_maker(machine, config), wait, group=group, trim=wanted.trim
-            )
+            replay = state_at(source, until, before, machine_for, wait, group=group, trim=wanted.trim)
             raise typer.Exit(0 if take_back(replay, wanted, at, password, replace=replace, dry_run=dry_run) else 1)
         member = new_member(data, member_id, members, peer_port, cluster_id)
         flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
         if source.is_folder or until or before:
-            replay = state_at(source, until, before, machine_maker(machine, config), group=group)
-            restore_replayed(replay, member, flags)
+            replay = state_at(source, until, before, machine_for, group=group)
+            restore_replayed(replay, member, flags, _extension_flags(extensions))
         else:
-            restore_file(source, member, flags, group)
+            check_extensions(source.files, source.path, machine_for)
+            restore_file(source, member, flags, group, _extension_flags(extensions))
 
 
 @app.command(cls=WithoutGuess)
@@ -729,6 +737,7 @@ def history(
     until: Until = "",
     key_file: KeyFile = None,
     machine: MachineClass = "",
+    extensions: Extensions = None,
     config: SettingsFile = None,
 ) -> None:
     """Search an archive for mass deletions or changes to a key.
@@ -748,7 +757,9 @@ def history(
     from raftkv.cli.source import opened
 
     with opened(directory, key_file) as source:
-        is_whole = show_history(source, [*filter(None, keys or ())], since, until, machine_maker(machine, config))
+        is_whole = show_history(
+            source, [*filter(None, keys or ())], since, until, machine_maker(machine, config, extensions or ())
+        )
     raise typer.Exit(0 if is_whole else 1)
 
 
@@ -1023,10 +1034,11 @@ def help_(
     machine: Annotated[
         str, typer.Option(metavar="MODULE:CLASS", help="State machine: redis, register, or your own class.")
     ] = "redis",
+    extensions: Extensions = None,
 ) -> None:
     """Show the supported Redis commands.
 
-    With --machine, show the commands of your own state machine.
+    With --machine or --extension, show your own commands.
 
     \b
     Examples:
@@ -1036,7 +1048,7 @@ def help_(
     """
     from raftkv.cli.machine_commands import show_commands
 
-    show_commands(command or [], machine)
+    show_commands(command or [], machine, extensions or ())
 
 
 @app.command()

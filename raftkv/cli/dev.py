@@ -56,7 +56,10 @@ def run_cluster(
     each group has."""
     require_linux()
     if groups > 1 and machine != "redis":
-        raise YourFault("--groups needs the machine redis: raftkv does not know the keys of other state machines")
+        raise YourFault(
+            "--groups needs the machine redis: raftkv does not know the keys of other state machines. To add commands"
+            " to a sharded cluster, use --extension"
+        )
     data = Path(with_home(str(data)))
     members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags], groups)
     check_directories(data, nodes, groups)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import typer
@@ -21,15 +21,16 @@ from raftkv.commands.documentation import usage
 from raftkv.errors import YourFault
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
-from raftkv.server.machine_loading import load_class
+from raftkv.redis.extensions.extension import definitions_of
+from raftkv.server.machine_loading import load_class, load_extension
 
 KINDS = {Kind.WRITE: "write", Kind.READ: "read", Kind.DIRTY: "dirty read", Kind.LOCAL: ""}
 
 
-def show_commands(args: list[str], machine: str) -> None:
+def show_commands(args: list[str], machine: str, extensions: Sequence[str] = ()) -> None:
     """Print the usage of a command such as GET or CLIENT LIST. For CLIENT, or without arguments, print a list. Raises
     YourFault for an unknown command."""
-    specs = _specs(machine)
+    specs = _extension_specs(extensions) if extensions else _specs(machine)
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
     name = " ".join(args).lower()
     if name in specs:
@@ -39,6 +40,10 @@ def show_commands(args: list[str], machine: str) -> None:
     if not found:
         raise YourFault(f"there is no command {name!r}. `raftkv help` lists all commands")
     _list(console, found)
+
+
+def _extension_specs(names: Sequence[str]) -> dict[str, Command]:
+    return {spec.name: spec for name in names for spec in definitions_of(load_extension(name))[-1].specs}
 
 
 def _specs(machine: str) -> dict[str, Command]:

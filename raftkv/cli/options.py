@@ -45,6 +45,9 @@ LostKeysSource = Annotated[
 ]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 MachineClass = Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Your own state machine, if you have one.")]
+Extensions = Annotated[
+    list[str] | None, typer.Option("--extension", metavar="MODULE:NAME", help="Extension to load. Can be repeated.")
+]
 SettingsFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Settings of a member, if your state machine has options.")
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Sequence
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -49,7 +50,9 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
     return NewMember(data, member_id, table, given_id)
 
 
-def restore_file(source: Source, member: NewMember, flags: list[str], group: int = 0) -> None:
+def restore_file(
+    source: Source, member: NewMember, flags: list[str], group: int = 0, extension_flags: Sequence[str] = ()
+) -> None:
     """Make the member's data directory from one backup, and print how to start the member. `flags`: what
     the user has said about the state machine, for `raftkv serve`. `group`: as for `state_at`."""
     backup = examined(source.files, source.path, TERMINAL)
@@ -62,10 +65,11 @@ def restore_file(source: Source, member: NewMember, flags: list[str], group: int
             restore_backup(backup, str(member.data), member.id, cluster, on_bytes, source.files)
         else:
             restore_state(*alone(snapshot, TERMINAL), str(member.data), member.id, cluster, source.files)
-    _finish(member, cluster, backup.meta, flags or _machine_flags(source.files, backup.path))
+    flags = flags or _machine_flags(source.files, backup.path)
+    _finish(member, cluster, backup.meta, [*flags, *extension_flags])
 
 
-def restore_replayed(replay: Replay, member: NewMember, flags: list[str]) -> None:
+def restore_replayed(replay: Replay, member: NewMember, flags: list[str], extension_flags: Sequence[str] = ()) -> None:
     """The same from a state that was replayed."""
     meta, state = replay.meta, replay.state
     typer.echo(f"the newest write of this moment: {described(meta.taken_ms)}")
@@ -75,7 +79,8 @@ def restore_replayed(replay: Replay, member: NewMember, flags: list[str]) -> Non
         made_id = cluster_id(f"restored from {meta.cluster_id} {meta.index} {digest}", member.members)
         cluster = ClusterOrigin(member.cluster_id or made_id, member.members)
         restore_state(meta, replay.slices(), str(member.data), member.id, cluster, Files())
-    _finish(member, cluster, meta, flags or _machine_flags(replay.files, replay.path))
+    flags = flags or _machine_flags(replay.files, replay.path)
+    _finish(member, cluster, meta, [*flags, *extension_flags])
 
 
 def _machine_flags(files: Files, path: str) -> list[str]:

@@ -84,8 +84,13 @@ def _with_settings(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def _option(name: str, flags: list[str], doc: str) -> inspect.Parameter:
-    kind = Annotated[str | None, typer.Option(*flags, metavar="TEXT", help=doc, hidden=not doc)]
+    option = typer.Option(*flags, metavar="TEXT", help=doc, hidden=not doc)
+    kind = Annotated[list[str] | None, option] if name == "extension" else Annotated[str | None, option]
     return inspect.Parameter(name.replace("-", "_"), inspect.Parameter.KEYWORD_ONLY, default=None, annotation=kind)
+
+
+def _joined(text: str | list[str]) -> str:
+    return text if isinstance(text, str) else ",".join(text)
 
 
 def end_at_signals() -> None:
@@ -96,7 +101,7 @@ def end_at_signals() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the settings are being read right now
 
 
-def serve(config: ConfigOption = None, **texts: str | None) -> None:
+def serve(config: ConfigOption = None, **texts: str | list[str] | None) -> None:
     """Run one member of a cluster, until SIGTERM or Ctrl-C.
 
     Flags override environment variables, which override the settings file. SIGHUP reloads the file.
@@ -108,7 +113,7 @@ def serve(config: ConfigOption = None, **texts: str | None) -> None:
     """
     require_linux()
     end_at_signals()
-    flags = {name.replace("_", "-"): text for name, text in texts.items() if text is not None}
+    flags = {name.replace("_", "-"): _joined(text) for name, text in texts.items() if text is not None and text != []}
     read = partial(load, config, dict(os.environ), flags)
     settings = read()
 

@@ -12,7 +12,7 @@ LEFT_OUT: Final = {
     "migrate": "no command can call another server, because every member carries it out; use DUMP and RESTORE",
     "memory|malloc-stats": "it is about Redis's allocator; MEMORY STATS has what is known here",
     **dict.fromkeys(
-        ["module|load", "module|loadex", "module|unload"], "the command set is extended by state machines in Python"
+        ["module|load", "module|loadex", "module|unload"], "Python extensions are loaded at startup, with --extension"
     ),
     "psync": _BY_RAFT,
     "replicaof": _BY_RAFT,

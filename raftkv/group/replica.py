@@ -215,7 +215,7 @@ class Replica:
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
-        machine_config = MachineConfig(group)
+        self.machine_config = machine_config = MachineConfig(group)
         system_machine.options.before_reload = self.snapshots.interrupt
         self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)

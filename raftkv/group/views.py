@@ -68,6 +68,7 @@ class MachineView:
         self._system_machine = state.system_machine
         self.name = machine.name
         self.options = state.system_machine.options
+        self.extensions = state.system_machine.loaded_extensions
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions

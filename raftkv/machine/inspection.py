@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from raftkv.machine.extensions import LoadedExtensions
+
 KeySize = tuple[int, bytes, str, int]
 """(database, key, its type, the estimated bytes of name and value)"""
 
 
 class Inspection:
     can_have_groups = False
+    extensions = LoadedExtensions()
 
     def last_deadline_ms(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> int | None:
         """The last deadline up to `now_ms` on which the replies to these reads may depend. 0: there is none. None: the

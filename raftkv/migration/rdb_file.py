@@ -31,6 +31,7 @@ from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
 from raftkv.redis.registry import BUILT_IN
+from raftkv.redis.types.module.rdb import MODULE_ID
 from raftkv.redis.types.registry import Registry
 
 _HEADER_BYTES: Final = 9
@@ -68,7 +69,6 @@ _NEWER: Final = {b"aof-preamble": BEHIND, b"aof-base": BESIDE}
 _MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
 """Behind a key, KeyDB writes these two fields for each of its members that expires."""
 
-_MODULE_2: Final = 7
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
 
@@ -301,14 +301,14 @@ class RdbFile:
     def _value(self, type_number: int, start: int) -> Value | None:
         """Find the end of the value at `start`. None: the type is not known."""
         walk, reason = ValueWalk(self.data, start), ""
-        if (form := self.registry.rdb_forms.get(type_number)) is not None:
+        if type_number == type_numbers.MODULE and length_at(self.data, start)[0] != MODULE_ID:
+            reason = f"value of the module type {_module_name(walk.length())}"
+            walk.skip_module_fields()
+        elif (form := self.registry.rdb_forms.get(type_number)) is not None:
             form.skip(walk)
         elif type_number == _ARRAY:
             reason = "value of the type array"
             _skip_array(walk)
-        elif type_number == _MODULE_2:
-            reason = f"value of the module type {_module_name(walk.length())}"
-            walk.skip_module_fields()
         else:
             return None
         plain_bytes = walk.at - start + walk.saved_bytes

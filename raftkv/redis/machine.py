@@ -51,6 +51,8 @@ from raftkv.redis.engine.versions import (
     SECOND_RELEASE,
 )
 from raftkv.redis.eviction import KeyEvictor, evict
+from raftkv.redis.extensions import loading
+from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
@@ -100,14 +102,10 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if registry is not BUILT_IN:
             self.commands = {**registry.commands, **self.commands}
             vars(self)["long_commands"] = registry.long_commands | self.long_commands
-        # With two underscores, because subclasses may have tables of their own.
-        self.__write_handlers = _table(registry, Use(is_entry=True))
-        self.__silent_handlers = _table(registry, Use(is_entry=True, wants_replies=False))
-        self.__read_handlers = _table(registry, Use(is_entry=False))
+        self.__make_tables(registry)
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
-        deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
-        self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
+        self.__make_inspection()
         self._meter = Meter()
         self._unsaved = 0
         """How many commands the entries have had since the last snapshot began."""
@@ -115,6 +113,29 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.keyspace = Keyspace(databases, registry)
         self.evictor = KeyEvictor(self.keyspace)
         self._use(self.keyspace)
+
+    # With two underscores, because subclasses may have names of their own.
+
+    def __make_tables(self, registry: Registry) -> None:
+        self.__write_handlers = _table(registry, Use(is_entry=True))
+        self.__silent_handlers = _table(registry, Use(is_entry=True, wants_replies=False))
+        self.__read_handlers = _table(registry, Use(is_entry=False))
+
+    def __make_inspection(self) -> None:
+        deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
+        self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
+
+    def __use_registry(self, registry: Registry) -> None:
+        self.keyspace.registry = registry
+        self.__make_tables(registry)
+        self.changes_part.connect()
+
+    def _load_extensions(self, extensions: Sequence[Extension]) -> None:
+        """Call this once, before `init`. The log activates them. Raises DeclarationError."""
+        loaded = loading.load(self.keyspace.registry, extensions, self.__use_registry)
+        self.commands = {**self.commands, **self.keyspace.registry.loaded}
+        self.__make_inspection()
+        self.inspection_part.extensions = loaded
 
     def same_everywhere(self) -> str:
         return f"{self.name} with {len(self.keyspace.databases)} databases"
@@ -314,6 +335,15 @@ old_names.pass_on(RedisMachine, "waiting_part", Waiting)
 old_names.pass_on(RedisMachine, "changes_part", Changes)
 
 
+def with_extensions(extensions: Sequence[Extension]) -> RedisMachine:
+    """Return a machine for use without a log, in which the newest versions are active."""
+    machine = RedisMachine()
+    machine._load_extensions(extensions)
+    loaded = machine.inspection_part.extensions
+    loaded.activate(loaded.newest)
+    return machine
+
+
 class WaitingForKeys(Waiting):
     """BLPOP and its relatives. `serving.py` serves them."""
 
@@ -362,8 +392,8 @@ class KeyChanges(Changes):
         self._machine = machine
         self._tracked: Container[bytes] | None = None
         self._notifier = Notifier("", lambda _channel, _message: None)
-        self._hosts: dict[bool, ScriptHost] = {}
-        """Whether events are wanted -> what runs the scripts."""
+        self._hosts: dict[tuple[Registry, bool], ScriptHost] = {}
+        """(registry, whether events are wanted) -> what runs the scripts."""
 
     def report_changes(self, keys: Container[bytes] | None) -> None:
         self._tracked = keys
@@ -381,9 +411,10 @@ class KeyChanges(Changes):
         keyspace.on_stream_setting = self.connect
         keyspace.track(self._tracked)
         keyspace.notify(notifier if notifies else None)
-        if notifies not in self._hosts:
-            self._hosts[notifies] = ScriptHost(_script_commands(keyspace.registry, notifies))
-        keyspace.host = self._hosts[notifies]
+        use = keyspace.registry, notifies
+        if use not in self._hosts:
+            self._hosts[use] = ScriptHost(_script_commands(*use))
+        keyspace.host = self._hosts[use]
 
 
 @has_compiled

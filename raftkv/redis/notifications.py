@@ -38,6 +38,7 @@ from raftkv.redis.engine.values import type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
+from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.types.registry import Registry
 
 MISSING: Final = "m"
@@ -85,7 +86,7 @@ def notifying(registry: Registry, spec: Command, handler: Handler) -> Handler:
     if spec.name in WHOLE_DATABASES:
         return keeping_stream(handler)
     execute = _telling_misses(spec, handler)
-    if spec.name not in events_in(registry):
+    if spec.name not in events_in(registry) or MODULE in spec.flags:  # `call` and `put` have their own events
         return execute
     return lambda db, argv: publishing_events(db.keyspace, argv, lambda: execute(db, argv))
 

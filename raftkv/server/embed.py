@@ -24,7 +24,7 @@ import contextlib
 import dataclasses
 import os
 import socket
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Literal
@@ -37,6 +37,7 @@ from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
 from raftkv.net.listeners import Listeners
+from raftkv.redis.extensions.extension import Extension
 from raftkv.runtime import clock as clock
 from raftkv.runtime.logs import library_log
 from raftkv.server.file_modes import exposed_files
@@ -64,6 +65,7 @@ async def open_server(
     members: Mapping[int, str] | None = None,
     settings: Settings | Mapping[str, Any] | None = None,
     restart: Literal["on-failure", "never"] | None = None,
+    extensions: Sequence[Extension | str] = (),
 ) -> AsyncIterator[EmbeddedServer]:
     """Run a member for the duration of an `async with` block, under trio or asyncio.
 
@@ -78,6 +80,7 @@ async def open_server(
     settings: further settings by name, as in conf/raftkv.toml: {"raft.heartbeat_interval_ms": 50}; or a Settings
         object, for example from `raftkv.config.load`. The arguments above override it.
     restart: what happens when the machine or raftkv raises an exception (`supervision.restart`).
+    extensions: `Extension` objects or "module:name" strings, in addition to the setting `redis.extensions`.
 
     The block is entered once the log is loaded and the ports are open; call `server.await_leader()` if you need a
     leader. The member stops when the block exits. On cancellation, it does not wait for clients.
@@ -93,7 +96,10 @@ async def open_server(
         "cluster.members": None if members is None else dict(members),
         "supervision.restart": restart,
     }
-    make, chosen = _machine(machine, _settings(settings, {name: v for name, v in given.items() if v is not None}))
+    if isinstance(extensions, str | Extension):
+        raise ConfigError(SOURCE, "extensions", extensions, "it must be a list")
+    arguments = {name: value for name, value in given.items() if value is not None}
+    make, chosen = _machine(machine, _settings(settings, arguments), extensions)
     log = library_log(chosen.node.id)
     member = run_server(chosen, make, log=log, make_event_loop=SharedEventLoop)
     async with on_any_loop(member, THREAD_NAME, stopped_error) as server:
@@ -113,19 +119,21 @@ def _settings(given: Settings | Mapping[str, Any] | None, arguments: dict[str, o
     return config.with_values(values, SOURCE)
 
 
-def _machine(machine: MachineLike, settings: Settings) -> tuple[Callable[[], StateMachine], Settings]:
+def _machine(
+    machine: MachineLike, settings: Settings, extensions: Sequence[Extension | str]
+) -> tuple[Callable[[], StateMachine], Settings]:
     """Return the function that makes the state machine of each incarnation, and the settings that fit it."""
     if isinstance(machine, str):
         chosen = config.with_values({"machine.class": machine}, SOURCE, settings)
-        return lambda: make_machine(chosen), chosen
+        return lambda: make_machine(chosen, extensions=extensions), chosen
     if isinstance(machine, StateMachine):
         # After a failure, nobody knows what this state machine contains. Applying the log to it again would give a
         # wrong state.
         settings = config.with_values({"supervision.restart": "never"}, SOURCE, settings)
         instance, named = machine, _named(settings, type(machine))
-        return lambda: ready(instance, named), named
+        return lambda: ready(instance, named, extensions), named
     make, named = machine, _named(settings, machine)
-    return lambda: ready(_made(make), named), named
+    return lambda: ready(_made(make), named, extensions), named
 
 
 def _made(make: Callable[[], StateMachine]) -> StateMachine:

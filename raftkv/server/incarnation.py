@@ -58,6 +58,7 @@ from raftkv.runtime.counter_log import CounterLog
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
 from raftkv.runtime.effect_runner import EffectRunner
+from raftkv.runtime.extensions_log import ExtensionsLog
 from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
 from raftkv.runtime.options_log import OptionsLog
@@ -278,6 +279,7 @@ class Incarnation:
 
         self._bootstrap_log = BootstrapLog(self.replica.node, plan.settings, plan.identity.began_empty, plan.log)
         self._options_log = OptionsLog(self.replica.machine_view.options, plan.log)
+        self._extensions_log = ExtensionsLog(self.replica.machine_view.extensions, plan.log)
         self._health_watch = HealthWatch(self.frontend)
         self._counter_log = CounterLog(self.replica, plan.log)
         self._voters = self.replica.node.membership.voters
@@ -545,6 +547,7 @@ class Incarnation:
             self._peers.on_tick()
         self._bootstrap_log.on_tick()
         self._options_log.on_tick()
+        self._extensions_log.on_tick()
         self._health_watch.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node

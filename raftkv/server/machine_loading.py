@@ -1,4 +1,4 @@
-"""Makes the state machine that the setting `machine.class` names."""
+"""Makes the state machine that the setting `machine.class` names, with the extensions of `redis.extensions`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import os
 import re
 import sys
 import typing
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -15,8 +16,11 @@ import msgspec
 from raftkv.errors import ConfigError
 from raftkv.frontend.command_table import is_free
 from raftkv.machine.construction import signature_of
+from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.strict import watch
+from raftkv.redis.extensions.extension import Extension
+from raftkv.redis.machine import RedisMachine
 from raftkv.settings import Settings
 
 SHIPPED = {
@@ -26,7 +30,9 @@ SHIPPED = {
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}").fullmatch
 
 
-def make_machine(settings: Settings, recorded: Mapping[str, object] | None = None) -> StateMachine:
+def make_machine(
+    settings: Settings, recorded: Mapping[str, object] | None = None, extensions: Sequence[Extension | str] = ()
+) -> StateMachine:
     """Make the state machine that `machine.class` names, with its options. `recorded`: the options that a
     backup has. Raises ConfigError."""
     name = settings.machine.class_
@@ -35,32 +41,60 @@ def make_machine(settings: Settings, recorded: Mapping[str, object] | None = Non
         options = {"databases": settings.redis.databases}
     kind = load_class(name)
     options |= {option: value for option, value in (recorded or {}).items() if option in signature_of(kind).parameters}
-    return ready(_instance(name, kind, options), settings)
+    return ready(_instance(name, kind, options), settings, extensions)
 
 
-def ready(machine: StateMachine, settings: Settings) -> StateMachine:
+def ready(machine: StateMachine, settings: Settings, extensions: Sequence[Extension | str] = ()) -> StateMachine:
     """Return a state machine that is ready to be served: its names are checked, and with `machine.strict` its calls are
-    checked as well. Raises ConfigError."""
+    checked as well. `extensions` are loaded in addition to those of the settings. Raises ConfigError."""
+    if wanted := [*settings.redis.extensions.replace(",", " ").split(), *extensions]:
+        _extend(machine, wanted)
     _check_names(settings.machine.class_, machine)
     machine = as_state_machine(machine)
     return watch(machine) if settings.machine.strict else machine
 
 
-def load_class(name: str) -> type[StateMachine]:
-    """Return the class for ``package.module:Class``, "redis" or "register". Raises ConfigError."""
-    module_name, _, attribute = SHIPPED.get(name, name).partition(":")
+def _extend(machine: StateMachine, wanted: Sequence[Extension | str]) -> None:
+    wrong = partial(_wrong_extension, ",".join(map(str, wanted)))
+    if not isinstance(machine, RedisMachine):
+        raise wrong("extensions add to the Redis commands, so they need machine.class = redis")
+    try:
+        machine._load_extensions(list(dict.fromkeys(map(load_extension, wanted))))
+    except DeclarationError as error:
+        raise wrong(str(error)) from error
+
+
+def load_extension(name: Extension | str) -> Extension:
+    """Return the extension for ``package.module:name``. Raises ConfigError."""
+    wrong = partial(_wrong_extension, name)
+    found = _imported(name, wrong) if isinstance(name, str) else name
+    if not isinstance(found, Extension):
+        raise wrong(f"is {_article(type(found).__name__)}, not a raftkv.Extension")
+    return found
+
+
+def _imported(name: str, wrong: Callable[[str], ConfigError]) -> object:
+    module_name, _, attribute = name.partition(":")
     if os.getcwd() not in sys.path:
         # Do the same as `python -m`: a state machine in the current directory can be served without being installed.
         sys.path.insert(0, os.getcwd())
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
-        raise _wrong(name, f"{error}; is it installed, or in the present directory?") from error
+        raise wrong(f"{error}; is it installed, or in the present directory?") from error
     except Exception as error:
-        raise _wrong(name, f"importing {module_name!r} raised {type(error).__name__}: {error}") from error
+        raise wrong(f"importing {module_name!r} raised {type(error).__name__}: {error}") from error
     found = getattr(module, attribute, None)
     if found is None:
-        raise _wrong(name, f"the module {module_name!r} has no {attribute!r}")
+        raise wrong(f"the module {module_name!r} has no {attribute!r}")
+    return found
+
+
+def load_class(name: str) -> type[StateMachine]:
+    """Return the class for ``package.module:Class``, "redis" or "register". Raises ConfigError."""
+    found = _imported(SHIPPED.get(name, name), partial(_wrong, name))
+    if isinstance(found, Extension):
+        raise _wrong(name, "is an extension: load it with --extension")
     if not isinstance(found, type):
         raise _wrong(name, f"is {_article(type(found).__name__)}, not a class")
     if not issubclass(found, StateMachine):
@@ -122,6 +156,10 @@ def _check_names(name: str, machine: StateMachine) -> None:
 
 def _wrong(name: str, reason: str) -> ConfigError:
     return ConfigError("settings", "machine.class", name, reason)
+
+
+def _wrong_extension(name: object, reason: str) -> ConfigError:
+    return ConfigError("settings", "redis.extensions", name, reason)
 
 
 def _article(word: str) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.secret import find as find_secret
 from raftkv.errors import CommandError, ConfigError, StorageCorrupt
+from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.net.listeners import Listeners
 from raftkv.runtime import audit, clock
 from raftkv.runtime.certificates import Certificates
@@ -60,7 +61,9 @@ def _check_group(settings: Settings, files: Files) -> None:
     """Raises ConfigError if the state machine or the data directory do not fit `cluster.group`."""
     group, data_dir = settings.cluster.group, settings.node.data_dir
     if group != FIRST_GROUP and settings.machine.class_ != "redis":
-        reason = "needs machine.class = redis: raftkv does not know the keys of other state machines"
+        reason = (
+            f"needs machine.class = redis: raftkv does not know the keys of other state machines. {USE_AN_EXTENSION}"
+        )
         raise ConfigError("cluster", "group", group, reason)
     try:
         stored = origin.load(files, data_dir)

@@ -42,6 +42,7 @@ from raftkv.errors import (
     WrongMachine,
 )
 from raftkv.frontend.connection import ClientConnection
+from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners
@@ -49,6 +50,7 @@ from raftkv.runtime import clock as clock
 from raftkv.runtime.cluster_setup import SetupRequest
 from raftkv.server.incarnation import Held, Incarnation, MemberPlan, open_stores
 from raftkv.server.planning import auto_plan
+from raftkv.server.subclass_warnings import subclass_warnings
 from raftkv.settings import FIRST_GROUP, SupervisionSettings
 from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
@@ -191,6 +193,8 @@ class Supervisor:
         plan, ports = self._plan, self._ports
         with health_checks(ports.http(), "this member is loading its data", plan.log):
             machine = self._make_machine()
+            for reason in subclass_warnings(machine, plan.settings):
+                plan.log.warning("subclass_limited", reason=reason, to_do=USE_AN_EXTENSION)
             store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
             event_loop = self._make_event_loop()
             try:

@@ -52,7 +52,15 @@ def shared_of(state: ShardState, table: GroupTable) -> Shared:
     keyspace, users = keyspace_of(state), state.system.users
     settings, libraries = sharing.settings_of(keyspace), sharing.libraries_of(keyspace)
     table = replace(table, given=None, arrival=None)
-    return Shared(table, dict(state.system.settings), users.index, dict(users.texts), settings, libraries)
+    return Shared(
+        table,
+        dict(state.system.settings),
+        users.index,
+        dict(users.texts),
+        settings,
+        libraries,
+        state.system.active_extensions,
+    )
 
 
 def versions_of(state: ShardState) -> tuple[object, object]:
@@ -62,6 +70,7 @@ def versions_of(state: ShardState) -> tuple[object, object]:
     return sharing.libraries_of(keyspace), (
         state.system.settings,
         state.system.users.index,
+        state.system.active_extensions,
         sharing.settings_of(keyspace),
     )
 
@@ -234,6 +243,7 @@ def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable 
 
 def _copy(state: ShardState, change: CopyShared, context: Context) -> Reply:
     shared, keyspace = change.shared, keyspace_of(state)
+    state.system.activate_extensions(shared.extensions)
     first, before = shared.table, state.groups or GroupTable(change.number, {})
     # If group 1 is the source, it knows of a portion before the target has it. Only `Take` may bring it here.
     owners = first.owners | ({} if first.move is None else {first.move.database: first.move.before})

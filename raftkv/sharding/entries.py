@@ -14,6 +14,7 @@ from typing import Final, TypeVar, cast
 import msgspec
 
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges
+from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
 from raftkv.sharding.moves.entries import MoveChange
@@ -33,6 +34,7 @@ class Shared(msgspec.Struct, array_like=True, frozen=True):
     users: dict[bytes, bytes]
     machine_settings: sharing.SharedMachineSettings
     libraries: sharing.Libraries | None
+    extensions: ActiveVersions = {}
 
 
 # ---- changes in group 1

@@ -21,7 +21,7 @@ from raftkv.group.replica import Replica
 from raftkv.group.request import Request, Responder
 from raftkv.group.status import GroupSummary, LockStatus
 from raftkv.machine.interface import Batch, Context, changes_of
-from raftkv.redis.engine.versions import SLOW_COMMANDS_SINCE
+from raftkv.redis.engine.versions import EXTENSIONS_SINCE, SLOW_COMMANDS_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.entries import Change, groups_command
@@ -46,6 +46,7 @@ from raftkv.wire.peer import (
     GroupState,
     KnownMoment,
     LeaderSync,
+    MachineOffer,
     PeerMessage,
     SharedState,
     SharedWanted,
@@ -55,7 +56,7 @@ from raftkv.wire.peer import (
 )
 
 _FOR_OWN_GROUP: Final = frozenset(
-    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, SlowCommand, KnownMoment}
+    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, SlowCommand, KnownMoment, MachineOffer}
 )
 """What a foreign member may send to this group. All else that it may send is about its own."""
 
@@ -81,6 +82,7 @@ class Groups(Part):
 
         self._proposer, self._sync_sender, self._users = proposer, sync_sender, replica.users
         self._queue, self._replica, self._on_routing = queue, replica, on_routing
+        replica.admission.versions.activation.foreign_members = lambda: self.addresses
         self._parts: tuple[Part, ...] = ()
         self._seen: GroupTable | None = None
         self._reported: Container[bytes] | None = None
@@ -305,6 +307,7 @@ class Groups(Part):
         self.group.ask_turn()
         self.group.admission.versions.known[peer] = machine_version
         self.group.links.on_foreign_up(peer, number, self.group.node.now_ms)
+        self._replica.machine_config.greet(peer, reads_offers=machine_version >= EXTENSIONS_SINCE)
         self._users.on_link(peer, is_up=True)
         self._sync_sender.on_link(peer, is_up=True)
 

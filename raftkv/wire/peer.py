@@ -398,6 +398,8 @@ class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
     base_version: MachineVersion
     is_subclass: bool
     options: dict[str, bytes]
+    extensions: dict[str, list[tuple[int, int]]] = {}
+    """See `LoadedExtensions.offered`."""
 
 
 PROBLEM_LENGTH_MAX: Final = 500

@@ -65,16 +65,17 @@ def docs(client: ClientState, argv: list[bytes]) -> Reply:
 def list_(client: ClientState, argv: list[bytes]) -> Reply:
     specs = client.frontend.commands.with_subcommands()
     if len(argv) == 5 and argv[2].lower() == b"filterby":
-        specs = _filtered(specs, argv[3].lower(), argv[4])
+        specs = _filtered(client.frontend, specs, argv[3].lower(), argv[4])
     elif len(argv) != 2:
         return SYNTAX
     return [spec.name.encode() for spec in specs]
 
 
-def _filtered(specs: list[Command], kind: bytes, value: bytes) -> list[Command]:
+def _filtered(frontend: Frontend, specs: list[Command], kind: bytes, value: bytes) -> list[Command]:
     """Raises Refused."""
     if kind == b"module":
-        return []  # there are no modules
+        owners = frontend.replica.machine_view.extensions.owners
+        return [spec for spec in specs if owners.get(spec.name.encode()) == value.decode("utf-8", "replace")]
     if kind == b"aclcat":
         category = "@" + value.decode("utf-8", "replace").lower()
         return [spec for spec in specs if category in spec.categories]

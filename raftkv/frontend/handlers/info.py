@@ -1,7 +1,7 @@
 """INFO and MODULE LIST. Each section of INFO is a function from the server to its fields. The fields have Redis's names
 where the thing exists here.
 
-Fields of things that do not exist here, such as modules, are left out, except a few that monitoring tools need.
+Fields of things that do not exist here are left out, except a few that monitoring tools need.
 There is no section Sentinel: clients take a server that has one for a sentinel without data.
 """
 
@@ -65,7 +65,15 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("module|list", 2, "admin noscript")
 def list_modules(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return []
+    return modules(client.frontend)
+
+
+def modules(frontend: Frontend) -> Reply:
+    """The active extensions, for MODULE LIST and HELLO."""
+    active = frontend.replica.machine_view.extensions.active
+    return [
+        {b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, (version, _) in active.items()
+    ]
 
 
 def fields_of(frontend: Frontend, *sections: str) -> Fields:
@@ -365,8 +373,13 @@ def _cpu(frontend: Frontend) -> Fields:  # noqa: ARG001
     }
 
 
-def _nothing(frontend: Frontend) -> Fields:  # noqa: ARG001
-    return {}
+def _modules(frontend: Frontend) -> Fields:
+    extensions = frontend.replica.machine_view.extensions
+    active = {name: version for name, (version, _) in extensions.active.items()}
+    return {
+        f"extension_{name}": f"loaded={loaded},active={active.get(name, 0)}"
+        for name, (loaded, _) in extensions.newest.items()
+    }
 
 
 def _commandstats(frontend: Frontend) -> Fields:
@@ -505,7 +518,7 @@ SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
     "stats": _stats,
     "replication": _replication,
     "cpu": _cpu,
-    "modules": _nothing,
+    "modules": _modules,
     "commandstats": _commandstats,
     "errorstats": _errorstats,
     "latencystats": _latencystats,

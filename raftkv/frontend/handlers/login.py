@@ -16,6 +16,7 @@ from raftkv.commands.replies import OK, Error, Reply, Simple, printable
 from raftkv.frontend.access import note_refusal
 from raftkv.frontend.cluster_view import mode, redis_version, reports_master
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState
+from raftkv.frontend.handlers.info import modules
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 
@@ -145,7 +146,7 @@ def _greeting(client: ClientState) -> Reply:
         b"id": client.id,
         b"mode": mode(client.frontend).encode(),
         b"role": b"master" if reports_master(client.frontend) else b"replica",
-        b"modules": [],
+        b"modules": modules(client.frontend),
     }
 
 

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
+from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
+from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import MACHINE_RECORD_PROTOCOL, MachineOffer
 
 
@@ -19,8 +21,13 @@ class MachineConfig(Part):
         super().__init__(group)
         self._system = system = group.state.system_machine
         self._versions = group.admission.versions
-        self._own = MachineOffer(system.lineage.base_version, bool(system.lineage.subclass), system.options.configured)
-        self._needs_offers = self._own.is_subclass or bool(system.options.in_use)
+        self._own = MachineOffer(
+            system.lineage.base_version,
+            bool(system.lineage.subclass),
+            system.options.configured,
+            system.loaded_extensions.offered,
+        )
+        self._needs_offers = self._own.is_subclass or bool(system.options.in_use or self._own.extensions)
         """Other machines only answer offers."""
 
         self._offers = self._versions.offers
@@ -30,10 +37,13 @@ class MachineConfig(Part):
         return {MachineOffer: self._on_offer}
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
-        if not is_up:
-            return
+        if is_up:
+            self.greet(peer, reads_offers=self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL)
+
+    def greet(self, peer: int, *, reads_offers: bool) -> None:
+        """There is a new link to a member of any group."""
         self._offers.pop(peer, None)
-        if self._needs_offers and self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL:
+        if self._needs_offers and reads_offers:
             self.group.links.send(peer, self._own)
 
     def _on_offer(self, sender: int, offer: MachineOffer) -> None:
@@ -81,7 +91,15 @@ class MachineConfig(Part):
         subclass = system.record.subclass if system.record else ""
         if is_new or all(self._offers.get(member, self._own).is_subclass for member in members):
             subclass = subclass or lineage.subclass
-        return MachineRecord(version, base_version, subclass, dict(lineage.fixed_options), self._wanted_options())
+        options, extensions = self._wanted_options(), self._wanted_extensions(is_new=is_new)
+        return MachineRecord(version, base_version, subclass, dict(lineage.fixed_options), options, extensions)
+
+    def _wanted_extensions(self, *, is_new: bool) -> ActiveVersions:
+        group = self.group
+        if group.settings.group != FIRST_GROUP or not self._system.loaded_extensions.has_pending:
+            return self._system.active_extensions
+        connected = {group.node.id, *group.links.connected, *group.links.foreign}
+        return self._versions.activation.wanted(connected, is_new=is_new)
 
     def _versions_of(self, member: int) -> tuple[int, int]:
         version = self._versions.known.get(member, self._system.machine.version)

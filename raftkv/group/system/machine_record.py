@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import WrongMachine
+from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS, Lineage
 
 SET_VERSION: Final = b"RAFT.VERSION"
@@ -25,6 +26,7 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
     version, base_version, subclass, fixed_options: see `machine/lineage.py`.
     options: see `machine/options.py`.
+    extensions: see `machine/extensions.py`.
     """
 
     version: int
@@ -32,11 +34,12 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     subclass: str = ""
     fixed_options: dict[str, int] = {}
     options: dict[str, bytes] = {}
+    extensions: ActiveVersions = {}
 
     @property
     def version_for_old_releases(self) -> int:
         """Releases up to 0.4.0 read only this number. They would ignore the record, so the number makes them stop."""
-        return UNREACHABLE_VERSION if self.subclass or self.options else self.version
+        return UNREACHABLE_VERSION if self.subclass or self.options or self.extensions else self.version
 
     def command(self) -> list[bytes]:
         return [SET_VERSION, b"%d" % self.version_for_old_releases, msgspec.msgpack.encode(self)]

@@ -17,6 +17,7 @@ from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
+from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.interface import Batch, Effect, StateMachine
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.options import Options, Values, as_flag
@@ -93,6 +94,7 @@ class SystemState:
         self._only_copies = only_copies
         self.lineage = Lineage(machine)
         self.options = Options(machine, self.lineage.fixed_options)
+        self.loaded_extensions = machine.inspection_part.extensions
         self.record: MachineRecord | None = None
         self.version_offset = 0
         """How far the logged version of a subclass is above `version`, which is its base version."""
@@ -159,11 +161,27 @@ class SystemState:
         """Raises MachineTooOld, WrongMachine and MemberFailed."""
         if self.options.changes_in(record.options).keys() - self.recorded_options.keys():
             raise ReplayNeeded(f"the machine options {as_flag(record.options)}", "start again with these options")
-        self._use_record(record, keeps_state=True)
+        self._use_record(self._with_extensions(record, self.active_extensions), keeps_state=True)
+
+    @property
+    def active_extensions(self) -> ActiveVersions:
+        return {} if self.record is None else self.record.extensions
+
+    def activate_extensions(self, versions: ActiveVersions) -> None:
+        """Follow another group, which has activated these versions. Raises WrongMachine."""
+        if versions:
+            record = self.record or MachineRecord(self.logged_version, self.version)
+            self._use_record(self._with_extensions(record, versions), keeps_state=True)
+
+    @staticmethod
+    def _with_extensions(record: MachineRecord, versions: ActiveVersions) -> MachineRecord:
+        """An active version never falls, even if a record was proposed before its activation."""
+        return msgspec.structs.replace(record, extensions=newest_of(record.extensions, versions))
 
     def _use_record(self, record: MachineRecord, *, keeps_state: bool) -> None:
         if not self._only_copies:
             record.check(self.lineage)
+            self.loaded_extensions.activate(record.extensions)
         self._use_versions(record.version, record.base_version)
         self.options.use(record.options, keeps_state=keeps_state)
         self.record = record

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
+from raftkv.group.system.activation import Activation
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import StateMachine
 from raftkv.wire.peer import MachineOffer
@@ -35,6 +36,7 @@ class Versions:
         self.offers: dict[int, MachineOffer] = {}
         """Member -> what it has said since that handshake (`parts/machine_config.py`)."""
 
+        self.activation = Activation(system_machine.loaded_extensions, members, self.offers)
         self._lineage = system_machine.lineage
         self._members = members
         self._machine = machine
@@ -51,7 +53,7 @@ class Versions:
     def has_too_new(self) -> bool:
         """Whether any command has to be refused."""
         system = self._system_machine
-        return self._lacks_commands(system.own_version, system.version)
+        return system.loaded_extensions.has_pending or self._lacks_commands(system.own_version, system.version)
 
     def _lacks_commands(self, own_version: int, base_version: int) -> bool:
         if self._newest > own_version or min(self._newest, self._lineage.base_version) > base_version:
@@ -74,13 +76,24 @@ class Versions:
         return self._lineage.renumbered(version, base_version), base_version
 
     def refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
-        return self._refusal_above(self._system_machine.own_version, self._system_machine.version, argv)
+        system = self._system_machine
+        return self.activation.refusal(argv) or self._refusal_above(system.own_version, system.version, argv)
 
     def refusal_for(self, leader_id: int) -> Check | None:
         """Return what finds the commands that another member must not send to this leader. None: it knows all.
 
         A leader with older software takes a newer command for a wrong one, and lets it into the log. Newer members
         would execute it, and older ones would not."""
+        by_version = self._version_check_for(leader_id)
+        if not self._system_machine.loaded_extensions.has_pending:
+            return by_version
+
+        def check(kind: Kind, argv: list[bytes]) -> Error | None:
+            return self.activation.refusal(argv, leader_id) or (by_version(kind, argv) if by_version else None)
+
+        return check
+
+    def _version_check_for(self, leader_id: int) -> Check | None:
         if not self._lineage.subclass and self.known.get(leader_id, 1) >= self._newest:
             return None
         versions = self._versions_of(leader_id)

@@ -54,7 +54,9 @@ from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.state import Map, StateError, UndoLog
 from raftkv.machine.declared.values import checked
 from raftkv.machine.digests import part_hash
+from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
+from raftkv.machine.lineage import BaseVersion
 
 _log = logging.getLogger("raftkv.machine")
 
@@ -117,6 +119,10 @@ class Machine(StateMachine):
 
     def __init_subclass__(cls, **more: Any) -> None:
         super().__init_subclass__(**more)
+        if any(
+            isinstance(vars(base).get("version"), BaseVersion) and not issubclass(base, Machine) for base in cls.__mro__
+        ):
+            raise DeclarationError(f"{cls.__name__} cannot be both a Machine and a RedisMachine. {USE_AN_EXTENSION}")
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
         cls._fields, cls._first_values = declared_fields(cls, Machine)

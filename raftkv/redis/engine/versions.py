@@ -93,5 +93,8 @@ SLOW_COMMANDS_SINCE: Final = 13
 LOST_GROUPS_SINCE: Final = 13
 """A group can be declared lost, and one that has missed a move drops the keys that it no longer owns."""
 
+EXTENSIONS_SINCE: Final = 13
+"""RESTORE reads the values of extensions, and members of different groups exchange `MachineOffer`."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

@@ -17,6 +17,7 @@ from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
 from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.module.value import ModuleValue
 from raftkv.redis.types.stream.value import Stream
 from raftkv.redis.types.string.rope import String
 
@@ -81,6 +82,8 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     except Malformed:
         return _MALFORMED
     keyspace = db.keyspace
+    if isinstance(value, ModuleValue):
+        _check_extension(db, value)
     if isinstance(value, Stream):
         value.cut_long_nodes()
     deadline_ms = ttl_ms + (-keyspace.date_ahead_ms if b"ABSTTL" in options else keyspace.log_time_ms)
@@ -97,6 +100,14 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     if ttl_ms:
         db.expire_at(name, deadline_ms)
     return OK
+
+
+def _check_extension(db: Database, value: ModuleValue) -> None:
+    if not 1 <= value.version <= db.keyspace.registry.type_versions.get(value.type_name, 0):
+        raise Refused(
+            f"ERR the type {value.type_name[:100]!r} needs version {value.version} of its extension, which is not"
+            " active in this cluster"
+        )
 
 
 def _options(args: list[bytes]) -> set[bytes]:

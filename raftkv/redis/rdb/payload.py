@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
-from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, NEWEST, NEWEST_PAYLOADS_SINCE
+from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, EXTENSIONS_SINCE, NEWEST, NEWEST_PAYLOADS_SINCE
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -77,6 +77,8 @@ def value_of(
         machine_version < CANDIDATE_HASHES_SINCE or _version_of(payload) >= type_numbers.VERSION_OF_VALKEY
     ):
         raise Malformed("a type of the release candidates of Redis 7.4")
+    if type_number == type_numbers.MODULE and machine_version < EXTENSIONS_SINCE:
+        raise Malformed("a value of a module")
     return read_value(registry, type_number, reader, thresholds)
 
 

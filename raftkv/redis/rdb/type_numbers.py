@@ -1,7 +1,7 @@
 """The numbers of value types in RDB.
 
 One type of value has several numbers: for its compact form, for its large form, and for the forms of older Redis
-versions. Values of modules (6, 7) are not supported.
+versions. The only module values that raftkv reads are those of its own extensions.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ SET: Final = 2
 ZSET: Final = 3
 HASH: Final = 4
 ZSET_2: Final = 5
+MODULE: Final = 7
 HASH_ZIPMAP: Final = 9
 LIST_ZIPLIST: Final = 10
 SET_INTSET: Final = 11

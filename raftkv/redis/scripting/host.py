@@ -30,6 +30,7 @@ class ScriptHost:
     """
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
+        self.commands = commands
         self.runner = Runner(commands)
         self.scripts: dict[bytes, Script] = {}
 

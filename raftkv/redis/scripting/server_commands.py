@@ -19,6 +19,7 @@ from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, integer, option_pairs
 from raftkv.redis.scripting.conversions import lua_value
+from raftkv.redis.types.module.value import ModuleValue
 
 NAMED_VERSION: Final = "7.4.0"
 """The version of Redis that scripts see."""
@@ -143,6 +144,9 @@ def _memory_usage(handler_of: Callable[[bytes], Handler], db: Database, argv: li
     value = db.peek_stored(key)
     if value is None:
         return None
+    if isinstance(value, ModuleValue):
+        db.keyspace.budget.add(len(value))
+        return _KEY_BYTES + len(key) + sum(map(len, value.chunks))
     sampling, length = db.keyspace.registry.type_of(value).size_sample, costs.length_of(value)
     if sampling is None:
         return _KEY_BYTES + len(key) + length

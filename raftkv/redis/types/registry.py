@@ -10,6 +10,8 @@ from raftkv.commands.specs import Spec
 from raftkv.errors import StorageCorrupt
 from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.types.data_type import DataType
+from raftkv.redis.types.module.record import MODULE_TYPE
+from raftkv.redis.types.module.value import MODULE, is_module_type
 from raftkv.redis.used_keys import CommandKeys
 
 T = TypeVar("T")
@@ -20,9 +22,18 @@ class Registry:
     """It never changes, so machines may share one, and tables that are derived from it may be cached.
 
     general: the commands that belong to no data type. Raises TypeError if two types claim the same thing.
+    loaded: the newest commands of all extensions, active or not. Clients' commands are routed by them.
+    type_versions: type of an active extension -> the version of that extension.
     """
 
-    def __init__(self, general: Iterable[Spec], types: Iterable[DataType]) -> None:
+    def __init__(
+        self,
+        general: Iterable[Spec],
+        types: Iterable[DataType],
+        loaded: Iterable[Spec] = (),
+        type_versions: Mapping[str, int] | None = None,
+    ) -> None:
+        self.type_versions = type_versions or {}
         self._general = tuple(general)
         self.types = tuple(types)
         self._by_name = _unique("type name", ((each.name, each) for each in self.types))
@@ -32,24 +43,34 @@ class Registry:
         """Name, in lower and in upper case -> spec."""
 
         self.long_commands = frozenset(spec.name.encode() for spec in self.specs if spec.cost is not None)
-        self.keys = CommandKeys(self.commands)
-        self.rdb_types = _unique("RDB type", ((number, each) for each in self.types for number in each.rdb.forms()))
-        self.rdb_forms = {number: form for each in self.types for number, form in each.rdb.forms().items()}
+        self.loaded = command_table(loaded)
+        self.keys = CommandKeys({**self.commands, **self.loaded})
+        stored = (*self.types, MODULE_TYPE)
+        self.rdb_types = _unique("RDB type", ((number, each) for each in stored for number in each.rdb.forms()))
+        self.rdb_forms = {number: form for each in stored for number, form in each.rdb.forms().items()}
         of_types = [(spec.group, each.events) for each in self.types for spec in each.specs]
+        of_types.append((MODULE, MODULE_TYPE.events))
         self.event_classes = _unique("command group", [("generic", "g"), ("server", ""), ("scripting", ""), *of_types])
         """Group of commands -> the class of its keyspace notifications. Scripts, FLUSHALL and SWAPDB have none."""
 
     def with_types(self, *types: DataType) -> Registry:
         return Registry(self._general, (*self.types, *types))
 
+    def with_extensions(
+        self, active: Iterable[Spec], loaded: Iterable[Spec], type_versions: Mapping[str, int]
+    ) -> Registry:
+        return Registry((*self._general, *active), self.types, loaded, type_versions)
+
     def type_of(self, value: Stored) -> DataType:
-        return self._by_name[type_name(value)]
+        return self.type_named(type_name(value))
 
     def type_named(self, name: str) -> DataType:
         """Return the type that stored data names. Raises StorageCorrupt."""
-        if name not in self._by_name:
-            raise StorageCorrupt(f"the snapshot holds a {name!r}, which this version of raftkv does not know")
-        return self._by_name[name]
+        if name in self._by_name:
+            return self._by_name[name]
+        if is_module_type(name):
+            return MODULE_TYPE
+        raise StorageCorrupt(f"the snapshot holds a {name!r}, which this version of raftkv does not know")
 
 
 def _unique(what: str, pairs: Iterable[tuple[K, T]]) -> dict[K, T]:

@@ -1,0 +1,79 @@
+"""Compares the CPU time of `examples/stock.py` with the same logic in Lua, and of built-in commands with and without
+extensions::
+
+    python -m benchmarks.extensions
+"""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+from typing import Annotated, Final
+
+import hiredis
+import typer
+
+from benchmarks.commands import PIPELINE, Server
+from benchmarks.processes import free_ports
+
+EXAMPLES: Final = "examples.stock:stock,examples.bloom:bloom"
+RESERVE_IN_LUA: Final = """
+local count = tonumber(ARGV[2])
+if not count or count % 1 ~= 0 then return redis.error_reply('ERR value is not an integer or out of range') end
+if count < 1 then return redis.error_reply('ERR count must be positive') end
+local available = tonumber(redis.call('HGET', KEYS[1], ARGV[1]) or 0)
+if available < count then return redis.error_reply('SOLDOUT only ' .. available .. ' left') end
+redis.call('HSET', KEYS[1], ARGV[1], available - count)
+return available - count
+"""
+
+
+def start(stack: ExitStack, extensions: str) -> Server:
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    port, peer_port = free_ports(2)
+    serve = ["env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "raftkv", "serve"]
+    flags = ["--port", str(port), "--peer-port", str(peer_port), "--storage-fsync", "off", "--extension", extensions]
+    server = Server([*serve, *flags], port, directory / "raftkv")
+    stack.callback(server.process.stop)
+    return server
+
+
+def cpu_us(server: Server, line: str, pipeline: int) -> float:
+    """Return the server's CPU time per command, in microseconds."""
+    reply = server.client.command(*line.split())
+    assert not isinstance(reply, hiredis.ReplyError), reply
+    data = hiredis.pack_command(tuple(line.split())) * pipeline  # type: ignore[arg-type]
+    began_s = server.process.cpu_seconds()
+    server.client.pipeline(data, pipeline)
+    return (server.process.cpu_seconds() - began_s) / pipeline * 1e6
+
+
+def main(
+    pipeline: Annotated[int, typer.Option(min=1, help="Commands per pipeline.")] = PIPELINE,
+    turns: Annotated[int, typer.Option(min=1, help="Pipelines per case. The cases take turns.")] = 300,
+) -> None:
+    """Print the median CPU time per command. The exit code is 1 if the extension is slower than Lua."""
+    with ExitStack() as stack:
+        extended, plain = start(stack, EXAMPLES), start(stack, "")
+        extended.client.command("HSET", "shop", "apples", "1000000000")
+        extended.client.command("BLOOM.RESERVE", "seen", "1000000")
+        sha = extended.client.command("SCRIPT", "LOAD", RESERVE_IN_LUA).decode()
+        cases = {
+            "STOCK.RESERVE": (extended, "STOCK.RESERVE shop apples 1"),
+            "the same in Lua": (extended, f"EVALSHA {sha} 1 shop apples 1"),
+            "BLOOM.EXISTS": (extended, "BLOOM.EXISTS seen item"),
+        }
+        for line in ("SET a value", "GET a"):
+            cases |= {f"{line[:3]} with extensions": (extended, line), f"{line[:3]} without": (plain, line)}
+        samples = [{name: cpu_us(*case, pipeline) for name, case in cases.items()} for _ in range(turns)]
+    medians = {name: median(sample[name] for sample in samples) for name in cases}
+    for name, time_us in medians.items():
+        typer.echo(f"{name:24}{time_us:7.2f} us")
+    raise typer.Exit(int(medians["STOCK.RESERVE"] > medians["the same in Lua"]))
+
+
+if __name__ == "__main__":
+    typer.run(main)

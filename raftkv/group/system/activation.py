@@ -1,0 +1,67 @@
+"""Which versions of extensions all members have, and which commands have to wait for that.
+
+The leader of group 1 logs a version once all members of all groups are connected and offer it. The other groups copy
+that decision, as they copy users and settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Mapping
+
+from raftkv.commands.replies import Error
+from raftkv.machine.extensions import ActiveVersions, ExtensionVersion, LoadedExtensions, newest_of
+from raftkv.wire.peer import MachineOffer
+
+
+class Activation:
+    def __init__(
+        self, extensions: LoadedExtensions, members: Callable[[], Iterable[int]], offers: Mapping[int, MachineOffer]
+    ) -> None:
+        self.foreign_members: Callable[[], Iterable[int]] = tuple
+        self._extensions = extensions
+        self._members = members
+        self._offers = offers
+
+    def _all_members(self) -> list[int]:
+        return sorted({*self._members(), *self.foreign_members()})
+
+    def _offered_by(self, member: int, name: str) -> list[ExtensionVersion]:
+        offer = self._offers.get(member)
+        return [] if offer is None else offer.extensions.get(name, [])
+
+    def wanted(self, connected: Container[int], *, is_new: bool) -> ActiveVersions:
+        """Return the versions to log. A new cluster does not wait for members that it has not heard."""
+        extensions, members = self._extensions, self._all_members()
+        if is_new:
+            members = [each for each in members if each in self._offers]
+        elif not all(each in connected for each in members):
+            return extensions.active
+        common = {}
+        for name, own in extensions.offered.items():
+            if versions := set(own).intersection(*(self._offered_by(each, name) for each in members)):
+                common[name] = max(versions)
+        return newest_of(extensions.active, common)
+
+    def refusal(self, argv: list[bytes], leader_id: int | None = None) -> Error | None:
+        """`leader_id`: the member that would get the command. If it has the same version, it decides, because this
+        member may not have applied the activation yet."""
+        name = self._extensions.awaited_by(argv)
+        if name is None:
+            return None
+        version = self._extensions.newest[name]
+        if leader_id is not None and version in self._offered_by(leader_id, name):
+            return None
+        return Error(
+            f"ERR unknown command for now: '{argv[0].lower().decode()}' needs version {version[0]} of the extension"
+            f" {name!r} on every member, and {self._who_lacks(name, version)}; it was not carried out"
+        )
+
+    def _who_lacks(self, name: str, version: ExtensionVersion) -> str:
+        for member in self._all_members():
+            offered = self._offered_by(member, name)
+            if version in offered:
+                continue
+            if any(number == version[0] for number, _ in offered):
+                return f"member {member} has other commands under this version"
+            return f"member {member} has not reported it"
+        return "it is activated once all members are connected"

@@ -1,0 +1,90 @@
+"""The extensions that a member has loaded, and the versions of them that its log has activated.
+
+Only the Redis machine has any (`redis/extensions/`). `group/parts/machine_config.py` decides when to activate one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from raftkv.commands.command import Command
+from raftkv.errors import WrongMachine
+
+USE_AN_EXTENSION: Final = "To add commands or types to those of Redis, use raftkv.Extension (docs/guides/extensions.md)"
+
+ExtensionVersion = tuple[int, int]
+"""The version number, and a checksum of the commands and types that this version declares."""
+
+ActiveVersions = dict[str, ExtensionVersion]
+"""By the name of the extension."""
+
+
+class LoadedVersion(NamedTuple):
+    name: str
+    version: ExtensionVersion
+    commands: Mapping[bytes, Command]
+
+
+def newest_of(*choices: ActiveVersions) -> ActiveVersions:
+    """Return the highest version of each extension, sorted by name."""
+    return dict(sorted(pair for each in choices for pair in each.items()))
+
+
+class LoadedExtensions:
+    def __init__(
+        self, versions: Iterable[LoadedVersion] = (), on_activated: Callable[[ActiveVersions], None] = lambda _: None
+    ) -> None:
+        self.active: ActiveVersions = {}
+        self.offered: dict[str, list[ExtensionVersion]] = {}
+        """All versions that this member can execute."""
+
+        self.owners: dict[bytes, str] = {}
+        """Command -> the name of its extension."""
+
+        self._commands: dict[tuple[str, ExtensionVersion], Mapping[bytes, Command]] = {}
+        self._on_activated = on_activated
+        for name, version, commands in versions:
+            self.offered.setdefault(name, []).append(version)
+            self.owners |= dict.fromkeys(commands, name)
+            self._commands[name, version] = commands
+        self.newest: ActiveVersions = {name: max(each) for name, each in self.offered.items()}
+
+    @property
+    def has_pending(self) -> bool:
+        return self.active != self.newest
+
+    def awaited_by(self, argv: list[bytes]) -> str | None:
+        """Return the extension whose activation or upgrade this command needs, if any."""
+        command = argv[0].lower() if argv else b""
+        name = self.owners.get(command)
+        if name is None or name not in self.active:
+            return name
+        active = self._commands[name, self.active[name]].get(command)
+        if active is None:
+            return name
+        newest = self._commands[name, self.newest[name]][command]
+        return name if newest.takes(len(argv)) and not active.takes(len(argv)) else None
+
+    def activate(self, versions: ActiveVersions) -> None:
+        """Raises WrongMachine if one of them is not loaded."""
+        for name, version in versions.items():
+            if (name, version) not in self._commands:
+                raise WrongMachine(f"version {version[0]} of the extension {name!r}", self._advice(name, version[0]))
+        if versions != self.active:
+            self._on_activated(versions)
+            self.active = versions
+
+    def _advice(self, name: str, needed: int) -> str:
+        numbers = [number for number, _ in self.offered.get(name, ())]
+        if not numbers:
+            return "load it with --extension MODULE:NAME (setting redis.extensions)"
+        if needed in numbers:
+            return (
+                f"the loaded version {needed} has other commands, arguments or types. Undo this change, and make it in"
+                f" a new version: raftkv.Extension({name!r}, version={max(numbers) + 1}, previous=...). During"
+                " development, you can use a new data directory instead"
+            )
+        if needed > max(numbers):
+            return f"install that version instead of version {max(numbers)}"
+        return f"pass version {needed} as previous= to the version that follows it"

@@ -1,0 +1,129 @@
+"""Turns a decorated function into the spec of a command, with a handler like those of the built-in commands."""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Any, Final
+
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import OK, Reply, wrong_arity
+from raftkv.commands.specs import Spec, Specs
+from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic
+from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.signatures import DeclarationError, Signature
+from raftkv.redis.engine.database import Database, Handler
+from raftkv.redis.engine.limits import Budget
+from raftkv.redis.extensions.database import DatabaseHandle
+from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.handlers.costs import Cost
+from raftkv.redis.types.module.value import MODULE
+
+_COMMAND_COST: Final = Cost(5)
+
+
+class ExtensionFailed(Exception):
+    """Replaces an exception that would stop all members at the same entry, again after each restart."""
+
+
+class DeclaredCommand:
+    def __init__(self, function: Callable[..., Any], name: str, flags: str, since: int) -> None:
+        """`flags`: as in Redis. `since`: the version of the extension. Raises DeclarationError."""
+        where = function.__name__
+        if inspect.iscoroutinefunction(function):
+            raise DeclarationError(f"{where} is async, but a command must not wait")
+        self.name = name
+        self.writes = "write" in flags
+        self._function, self._flags, self._since = function, flags, since
+        self._signature = Signature.of(function, name, where)
+        _check_annotations(function)
+        self._first_key, self._last_key = _key_positions(function)
+        self.arity = self._signature.arity
+        if self._last_key < 0:  # at least one key
+            self.arity = min(self.arity, -1 - self._first_key)
+
+    @property
+    def routing(self) -> tuple[bool, int, int]:
+        """What members with different versions have to agree on."""
+        return self.writes, self._first_key, self._last_key
+
+    def spec(self, extension: str, types: Mapping[type, ValueType]) -> Spec:
+        access = "RW access update" if self.writes else "RO access"
+        command = Specs(MODULE, acl=extension, in_redis=False)
+        add = command(
+            self.name,
+            self.arity,
+            f"{self._flags} module",
+            keys=f"{access} at {self._first_key} to {self._last_key}",
+            summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
+            since=f"{self._since}.0.0",
+            arguments=tuple(map(self._documented, self._signature.arguments)),
+            cost=lambda _db, _argv: _COMMAND_COST,
+            cost_use="upper limit",  # so each call is timed for SLOWLOG
+        )
+        add(self._handler(types))
+        return command.specs[0]
+
+    def _documented(self, argument: Mapping[str, Any]) -> Mapping[str, Any]:
+        if argument["name"] == "keys" and self._signature.arity != self.arity:
+            return {**argument, "flags": ["multiple"]}
+        return {**argument, "type": "key", "key_spec_index": 0} if _is_key(argument["name"]) else argument
+
+    def _handler(self, types: Mapping[type, ValueType]) -> Handler:
+        function, signature, writes = self._function, self._signature, self.writes
+        key_places = slice(self._first_key, self._last_key + 1 or None)
+        answers_ok = signature.returns in (None, type(None))
+
+        def execute(db: Database, argv: list[bytes]) -> Reply:
+            if not signature.fits(len(argv)):
+                return wrong_arity(signature.name)
+            arguments, options = signature.convert(argv)
+            keyspace = db.keyspace
+            outer_budget, in_script = keyspace.budget, keyspace.is_scripting
+            outer_budget.spend(_COMMAND_COST.units)
+            budget = keyspace.budget = Budget(inf)  # a command that has begun is not cut short
+            keyspace.is_scripting = in_script or writes
+            try:
+                result = function(DatabaseHandle(db, argv, {*argv[key_places]}, types, writes), *arguments, **options)
+                return OK if answers_ok and result is None else reply_of(result)
+            except Refused as refused:
+                return reply_of(refused.reply)
+            except NonDeterministic:
+                raise
+            except (*ONE_MEMBER_ALONE, SystemExit) as error:
+                raise ExtensionFailed(type(error).__name__) from error
+            finally:
+                keyspace.budget, keyspace.is_scripting = outer_budget, in_script
+                outer_budget.add(budget.units)
+                if not in_script:
+                    keyspace.script_keys.clear()
+
+        return execute
+
+
+def _check_annotations(function: Callable[..., Any]) -> None:
+    annotations = typing.get_type_hints(function)
+    first = next(iter(inspect.signature(function).parameters), "")
+    if annotations.get(first) is not DatabaseHandle:
+        raise DeclarationError(f"{function.__name__}: its first parameter must be db: raftkv.DatabaseHandle")
+
+
+def _is_key(parameter: str) -> bool:
+    return parameter in ("key", "keys") or parameter.endswith("_key")
+
+
+def _key_positions(function: Callable[..., Any]) -> tuple[int, int]:
+    """Return the positions of the first and the last key among the arguments. -1: the last argument."""
+    where, parameters = function.__name__, list(inspect.signature(function).parameters.values())
+    positions = [at for at, parameter in enumerate(parameters) if at and _is_key(parameter.name)]
+    if not positions:
+        raise DeclarationError(f"{where} has no key: name a parameter key, *keys, or ..._key such as source_key")
+    first, last = positions[0], positions[-1]
+    if len(positions) != last - first + 1:
+        raise DeclarationError(f"{where}: its keys must be next to each other")
+    for parameter in parameters[first : last + 1]:
+        if parameter.kind is parameter.KEYWORD_ONLY or parameter.default is not parameter.empty:
+            raise DeclarationError(f"{where}: the key {parameter.name!r} must be positional, and have no default")
+    return first, -1 if parameters[last].kind is inspect.Parameter.VAR_POSITIONAL else last

@@ -1,0 +1,194 @@
+"""`raftkv.Extension`: collects the commands and types of one version of an extension."""
+
+from __future__ import annotations
+
+import builtins
+import re
+import zlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Literal, TypeVar, overload
+
+import msgspec
+
+from raftkv.commands.specs import CATEGORIES, Spec
+from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.extensions import ExtensionVersion
+from raftkv.redis.extensions.commands import DeclaredCommand
+from raftkv.redis.extensions.value_types import ValueType, value_type
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+Class = TypeVar("Class", bound=type)
+
+_is_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}").fullmatch
+_is_dotted_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}\.[a-z0-9_.-]{1,64}").fullmatch
+_RESERVED: Final = frozenset({"raft", "all", *CATEGORIES})
+_WRITE_FLAGS: Final = {"uses": "write denyoom", "frees": "write"}
+_VERSION_MAX: Final = 2**31 - 1
+
+
+@dataclass(frozen=True, eq=False)
+class Definition:
+    """A complete version, with all that it inherits."""
+
+    name: str
+    version: ExtensionVersion
+    commands: Mapping[str, DeclaredCommand]
+    types: Mapping[type, ValueType]
+    specs: tuple[Spec, ...]
+
+
+class Extension:
+    """Commands and value types to add to those of Redis. Load it with ``--extension module:variable``.
+
+    name: identifies the extension in the log and in MODULE LIST. It is also the ACL category of its commands.
+    version: once a version has executed writes, its behavior must not change. Make changes in a higher version.
+    previous: the version before this one, whose commands and types this one inherits. It executes the log entries from
+        before the upgrade. Without it, a member refuses data of earlier versions.
+    """
+
+    def __init__(self, name: str, *, version: int = 1, previous: Extension | None = None) -> None:
+        if not _is_name(name):
+            raise DeclarationError(f"{name!r} cannot name an extension: use a letter and up to 31 of a-z, 0-9, _ and -")
+        if name in _RESERVED:
+            raise DeclarationError(f"{name!r} cannot name an extension: it is a built-in prefix or ACL category")
+        if type(version) is not int or not 1 <= version <= _VERSION_MAX:
+            raise DeclarationError(f"{name}: the version must be an integer from 1 to {_VERSION_MAX}, not {version!r}")
+        if previous is not None and not _precedes(previous, name, version):
+            raise DeclarationError(f"{name}: previous must be an Extension with the same name and a lower version")
+        self.name: Final = name
+        self.version: Final = version
+        self._previous = previous
+        self._commands: dict[str, DeclaredCommand] = {}
+        self._types: dict[type, ValueType] = {}
+        self._definitions: tuple[Definition, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"Extension({self.name!r}, version={self.version})"
+
+    @overload
+    def write(self, function: Function, /) -> Function: ...
+
+    @overload
+    def write(
+        self, /, *, name: str | None = None, memory: Literal["uses", "frees"] = "uses"
+    ) -> Callable[[Function], Function]: ...
+
+    def write(self, function: Any = None, /, *, name: str | None = None, memory: str = "uses") -> Any:
+        """Declare a write command, which every member executes from the log. The function takes a `DatabaseHandle`,
+        and then the command's arguments.
+
+        name: the command's name, which must contain a dot. The default is ``extension.function``.
+        memory: "uses" if the command gets -OOM above `maxmemory`, "frees" if it still runs.
+        """
+        if memory not in _WRITE_FLAGS:
+            raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
+        return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory]))
+
+    @overload
+    def read(self, function: Function, /) -> Function: ...
+
+    @overload
+    def read(self, /, *, name: str | None = None) -> Callable[[Function], Function]: ...
+
+    def read(self, function: Any = None, /, *, name: str | None = None) -> Any:
+        """Declare a linearizable read, which needs no log entry. `name` is as in `write`."""
+        return _decorate(function, lambda each: self._add_command(each, name, "readonly"))
+
+    @overload
+    def type(self, cls: Class, /) -> Class: ...
+
+    @overload
+    def type(self, /, *, name: str | None = None) -> Callable[[Class], Class]: ...
+
+    def type(self, cls: Any = None, /, *, name: str | None = None) -> Any:
+        """Declare a value type for `DatabaseHandle.get` and `DatabaseHandle.put`.
+
+        A dataclass or `msgspec.Struct` is stored as MessagePack. To encode a class yourself, give it the method
+        ``to_chunks(self) -> list[bytes]`` and the class method ``from_chunks(cls, chunks, version)``, which gets the
+        version of the extension that wrote the chunks.
+
+        name: the reply of TYPE, which must contain a dot. The default is ``extension.class``, in lowercase.
+        """
+        return _decorate(cls, lambda each: self._add_type(each, name))
+
+    def _add_command(self, function: Callable[..., Any], name: str | None, flags: str) -> None:
+        name = self._new_name(function, name, list(self._commands))
+        self._commands[name] = DeclaredCommand(function, name, flags, self.version)
+
+    def _add_type(self, cls: builtins.type, name: str | None) -> None:
+        name = self._new_name(cls, name, [each.name for each in self._types.values()])
+        self._types[cls] = value_type(cls, name, self.version)
+
+    def _new_name(self, declared: Callable[..., Any], given: str | None, taken: list[str]) -> str:
+        where = declared.__name__
+        name = (given or f"{self.name}.{where}").lower()
+        if self._definitions:
+            raise DeclarationError(f"{where}: {self!r} is already loaded. Declare everything when it is imported")
+        if not _is_dotted_name(name):
+            raise DeclarationError(f"{where}: {name!r} must have the form prefix.name, with a-z, 0-9, _ and -")
+        if name in taken:
+            raise DeclarationError(f"{where}: {self!r} already has {name!r}")
+        return name
+
+
+def _precedes(previous: object, name: str, version: int) -> bool:
+    return isinstance(previous, Extension) and previous.name == name and previous.version < version
+
+
+def _decorate(declared: Any, add: Callable[[Any], None]) -> Any:
+    def decorator(declared: Any) -> Any:
+        if not callable(declared):
+            raise DeclarationError(f"{declared!r} is not a function or class. To set a name, write name={declared!r}")
+        add(declared)
+        return declared
+
+    return decorator if declared is None else decorator(declared)
+
+
+def definitions_of(extension: Extension) -> tuple[Definition, ...]:
+    """Return all its versions, the oldest first. They accept no further declarations. Raises DeclarationError."""
+    if not extension._definitions:
+        earlier = () if extension._previous is None else definitions_of(extension._previous)
+        extension._definitions = (*earlier, _definition(extension, earlier[-1] if earlier else None))
+    return extension._definitions
+
+
+def _definition(extension: Extension, previous: Definition | None) -> Definition:
+    commands, types = extension._commands, extension._types
+    if previous is not None:
+        for name in sorted(commands.keys() & previous.commands.keys()):
+            _check_replacement(previous.commands[name], commands[name])
+        commands = {**previous.commands, **commands}
+        types = _inherited_types(extension, previous) | types
+    if not commands:
+        raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
+    specs = tuple(command.spec(extension.name, types) for command in commands.values())
+    return Definition(extension.name, (extension.version, _checksum(commands, types)), commands, types, specs)
+
+
+def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:
+    """A replaced class keeps its last version, so that it cannot read newer values and drop their fields."""
+    replaced = {each.name for each in extension._types.values()}
+    types = dict(previous.types)
+    for cls, each in previous.types.items():
+        if each.version == previous.version[0] and each.name not in replaced:
+            types[cls] = each._replace(version=extension.version)
+    return types
+
+
+def _check_replacement(old: DeclaredCommand, new: DeclaredCommand) -> None:
+    """A member routes and checks each call by its newest version, whichever version executes it."""
+    takes_old_calls = new.arity == old.arity or 0 < -new.arity <= abs(old.arity)
+    if new.routing != old.routing or not takes_old_calls:
+        raise DeclarationError(
+            f"{new.name} must keep its kind (read or write) and its keys, and new parameters need defaults."
+            " Otherwise, give the command a new name"
+        )
+
+
+def _checksum(commands: Mapping[str, DeclaredCommand], types: Mapping[type, ValueType]) -> int:
+    """Logs contain the result, so this must never change."""
+    shapes = sorted((each.name, each.arity, *each.routing) for each in commands.values())
+    type_names = sorted({each.name for each in types.values()})
+    return zlib.crc32(msgspec.msgpack.encode((shapes, type_names)))

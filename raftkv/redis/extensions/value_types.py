@@ -1,0 +1,67 @@
+"""Converts between instances of an extension's class and the chunks that the keyspace stores."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec import inspect
+
+from raftkv.machine.declared.signatures import DeclarationError
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class ValueType(NamedTuple):
+    """version: the newest version of the extension in which this class implements the type."""
+
+    name: str
+    version: int
+    to_chunks: Callable[[Any], Iterable[bytes]]
+    from_chunks: Callable[[list[bytes], int], Any]
+
+
+def value_type(cls: Any, name: str, version: int) -> ValueType:
+    """Raises DeclarationError."""
+    methods = [getattr(cls, each) for each in ("to_chunks", "from_chunks") if hasattr(cls, each)]
+    if len(methods) == 2:
+        return ValueType(name, version, *methods)
+    if methods:
+        raise DeclarationError(f"{cls.__name__} needs both to_chunks and from_chunks, or neither")
+    decode = _decoder(cls)
+
+    def to_chunks(value: Any) -> list[bytes]:
+        encoded = _encode(value)
+        decode(encoded)  # a field of the wrong type would make the key unreadable
+        return [encoded]
+
+    return ValueType(name, version, to_chunks, lambda chunks, _version: decode(b"".join(chunks)))
+
+
+def _decoder(cls: Any) -> Callable[[bytes], Any]:
+    if not (dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct)):
+        raise DeclarationError(
+            f"{cls.__name__} must be a dataclass (put @dataclass directly above the class) or a msgspec.Struct, or"
+            " have the methods to_chunks and from_chunks"
+        )
+    try:
+        _check(inspect.type_info(cls), set())
+        return msgspec.msgpack.Decoder(cls).decode
+    except (NameError, TypeError) as error:
+        raise DeclarationError(f"{cls.__name__} cannot be stored: {error}") from error
+
+
+def _check(node: object, seen: set[int]) -> None:
+    """Raise TypeError if a part of this type description has no deterministic encoding."""
+    if isinstance(node, inspect.SetType | inspect.FrozenSetType):
+        raise TypeError("the order of a set differs between members. Use a list, or the keys of a dict")
+    if isinstance(node, inspect.CustomType):
+        raise TypeError(f"MessagePack has no {node.cls.__name__}. Use another type, or write to_chunks and from_chunks")
+    if isinstance(node, inspect.Type | inspect.Field) and id(node) not in seen:
+        seen.add(id(node))
+        node = msgspec.structs.astuple(node)
+    if isinstance(node, tuple):
+        for part in node:
+            _check(part, seen)

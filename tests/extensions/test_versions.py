@@ -1,0 +1,104 @@
+"""Activation and upgrades by a rolling restart, and members that lack what the log needs."""
+
+import pytest
+
+from raftkv.commands.replies import OK
+from raftkv.errors import WrongMachine
+from tests.frontend.test_groups import ask, kill, pipeline
+from tests.support.extensions import BLOOM, BLOOM_2, restart_with
+
+TRY_IN_SCRIPT = "EVAL redis.call('rpush','tried',cjson.encode(redis.pcall('bloom.add','k',unpack(ARGV)))) 0"
+
+
+def versions(cluster) -> set[int]:
+    return {each.system_machine.active_extensions.get("bloom", (0,))[0] for each in cluster.replicas.values()}
+
+
+def assert_same_state(cluster) -> None:
+    cluster.advance(200, 100)
+    cluster.frontend = cluster.open(2)._frontend  # the replay takes its settings
+    replicas = [*cluster.replicas.values(), cluster.replayed(1)]
+    assert len({(each.machine.state_hash(), each.system_machine.digest()) for each in replicas}) == 1
+
+
+@pytest.mark.parametrize("last", [1, 3], ids=["leader last", "follower last"])
+def test_an_extension_is_unknown_until_all_members_have_it(make_cluster, last):
+    cluster = make_cluster(voters=3, newest=True)
+    restart_with(cluster, BLOOM, *sorted({1, 2, 3} - {last}))
+    client = cluster.connect(at=2)
+    session = ask(client, "RAFT.SESSION OPEN")
+    for line in ("BLOOM.ADD k a", "BLOOM.EXISTS k a", f"RAFT.ONCE {session} 1 BLOOM.ADD k a"):
+        assert f"extension 'bloom' on every member, and member {last} has not" in ask(client, line).text
+    assert "'bloom'" in pipeline(client, "MULTI", "SET k 1", "BLOOM.ADD k a", "EXEC")[-1].text
+    assert pipeline(client, f"{TRY_IN_SCRIPT} a", "EXISTS k", "MODULE LIST") == [None, 0, []]
+    assert b"extension_bloom:loaded=1,active=0" in ask(client, "INFO modules")
+    assert_same_state(cluster)
+    restart_with(cluster, BLOOM, last)
+    assert pipeline(client, f"{TRY_IN_SCRIPT} a", "BLOOM.EXISTS k a") == [None, 1]
+    assert_same_state(cluster)
+
+
+def test_each_entry_is_executed_by_the_version_of_its_time(make_cluster):
+    cluster = make_cluster(voters=3, newest=True, extension=BLOOM)
+    restart_with(cluster, BLOOM_2, 2, 1)
+    client = cluster.connect(at=2)
+    session = ask(client, "RAFT.SESSION OPEN")
+    assert pipeline(client, "BLOOM.ADD k OLD", f"{TRY_IN_SCRIPT} a b") == [1, None]
+    for line in ("BLOOM.BLOCKS k", "BLOOM.ADD k a b", f"RAFT.ONCE {session} 1 BLOOM.ADD k a b"):
+        assert "needs version 2" in ask(client, line).text
+    assert_same_state(cluster)
+    restart_with(cluster, BLOOM_2, 3)
+    assert pipeline(client, "BLOOM.ADD k NEW b", "BLOOM.BLOCKS k") == [2, 1]
+    assert pipeline(client, *(f"BLOOM.EXISTS k {item}" for item in ("OLD", "old", "NEW", "new"))) == [1, 0, 0, 1]
+    assert_same_state(cluster)
+
+
+@pytest.mark.parametrize("from_snapshot", [False, True])
+@pytest.mark.parametrize(
+    ("active", "loaded", "advice"),
+    [
+        (BLOOM, "", "--extension"),
+        (BLOOM_2, BLOOM, "install that version"),
+        (BLOOM, "tests.support.extensions:without_previous", "pass version 1 as previous="),
+        (BLOOM, "tests.support.extensions:edited", "other commands"),
+    ],
+)
+def test_a_member_that_lacks_the_version_names_it(make_cluster, active, loaded, advice, from_snapshot):
+    cluster = make_cluster(voters=3, newest=True, extension=active)
+    cluster.does_jobs = True
+    pipeline(cluster.connect(at=2), "BLOOM.ADD k a", "RAFT.SNAPSHOT NOW" if from_snapshot else "PING")
+    with pytest.raises(WrongMachine, match=f"of the extension 'bloom'.*{advice}"):
+        restart_with(cluster, loaded, 2)
+    restart_with(cluster, active, 2)
+    assert ask(cluster.connect(at=2), "BLOOM.EXISTS k a") == 1
+
+
+def test_a_member_that_is_down_delays_the_activation(make_cluster):
+    cluster = make_cluster(voters=3, newest=True)
+    restart_with(cluster, BLOOM, 1, 3)
+    kill(cluster, 3)
+    restart_with(cluster, BLOOM, 2)
+    assert versions(cluster) == {0}
+
+
+def test_activation_waits_for_all_shards(make_cluster):
+    cluster = make_cluster(voters=3, newest=True)
+    cluster.add_group(2, [4, 5, 6])
+    for extension, version, line in ((BLOOM, 1, "BLOOM.ADD k a"), (BLOOM_2, 2, "BLOOM.ADD k a b")):
+        restart_with(cluster, extension, 1, 2, 3, 4, 5)
+        assert versions(cluster) == {version - 1}
+        assert "member 6 has not" in ask(cluster.connect(at=2), line).text
+        restart_with(cluster, extension, 6)
+        assert versions(cluster) == {version}
+
+
+def test_a_new_shard_takes_the_active_version_or_stops(make_cluster):
+    cluster = make_cluster(newest=True, extension=BLOOM)
+    cluster._flags["extension"] = BLOOM_2
+    cluster.add_group(2, [2])
+    client = cluster.connect()
+    assert pipeline(client, "BLOOM.ADD k A", "RAFT.GROUP MOVE 0 2", "BLOOM.EXISTS k A") == [1, OK, 1]
+    assert versions(cluster) == {1}
+    cluster._flags["extension"] = ""
+    with pytest.raises(WrongMachine, match="extension 'bloom'"):
+        cluster.add_group(3, [3])
