@@ -13,6 +13,7 @@ from typing import Any
 from typer.main import get_command
 
 import raftkv
+import raftkv.testing
 from raftkv.cli.commands import app
 from raftkv.commands.documentation import usage
 from raftkv.frontend.command_table import LOCAL_COMMANDS
@@ -99,6 +100,9 @@ def python() -> Iterator[str]:
             yield autodoc(f"autofunction:: raftkv.{name}")
     yield "## raftkv.config"
     yield autodoc("autofunction:: raftkv.config.load")
+    yield "## raftkv.testing"
+    for name in raftkv.testing.__all__:
+        yield autodoc(f"autoclass:: raftkv.testing.{name}", ":members:")
     already_shown = [name for name in raftkv.__all__ if name[0].isupper()]
     excluded = ", ".join([*already_shown, "main"])
     for module in WHOLE_MODULES:

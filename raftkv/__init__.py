@@ -1,8 +1,8 @@
 """raftkv: a durable, linearizable key-value server for Redis clients, replicated with Raft.
 
 As a program: ``raftkv serve``, ``raftkv dev``. As a library: write a `Machine` (or a `StateMachine`, which decides
-more itself), and serve it with ``raftkv serve --machine package.module:Class``, or inside a trio program with
-`open_server`.
+more itself), and serve it with ``raftkv serve --machine package.module:Class``, or inside a trio or asyncio program
+with `open_server`.
 """
 
 from __future__ import annotations

@@ -47,9 +47,9 @@ LAYERS = {
     "frontend": 7,
     "archive": 7,
     "web": 8,
-    "testing": 8,
     "server": 9,
     "cli": 10,
+    "testing": 10,
 }
 INTERFACE = "replica request status events views"
 GROUP_MODULES = {
@@ -296,8 +296,10 @@ def no_rare_names(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def no_test_tools(path: str, tree: ast.Module) -> Iterator[Finding]:
     """The server does not import its test tools, nor the libraries of its tests and benchmarks. They are not installed
-    with it."""
+    with it. Only pytest itself loads testing/fixtures.py."""
     for line, name in imports(tree):
+        if (path, name) == ("raftkv/testing/fixtures.py", "pytest"):
+            continue
         parts = name.split(".")
         if part_of(path) != "testing" and parts[:2] == ["raftkv", "testing"]:
             yield line, name

@@ -35,8 +35,12 @@ from raftkv.machine.interface import StateMachine
 GUARDED: Final = ("handle_write", "handle_read", "is_command", "handle_system_write")
 """The methods that strict mode watches."""
 
-_CLOCK: Final = "context.time_ms (in a read: context.now_ms), or context.date_ms for a date"
-_CHANCE: Final = "context.random, which is the same on every member (a read must do without)"
+_CLOCK: Final = (
+    "context.time_ms (in a read: context.now_ms), or context.date_ms for a date; in an extension, db.date_ms"
+)
+_CHANCE: Final = (
+    "context.random, which is the same on every member (a read must do without); in an extension, db.random"
+)
 _HASH: Final = "zlib.crc32 or hashlib: hash() of text differs between processes"
 _IDENTITY: Final = "a counter in the state, or the object's key: id() is an address in memory"
 _SURROUNDINGS: Final = "an argument of the machine (machine.options), the same on every member"

@@ -96,10 +96,8 @@ async def open_server(
         "cluster.members": None if members is None else dict(members),
         "supervision.restart": restart,
     }
-    if isinstance(extensions, str | Extension):
-        raise ConfigError(SOURCE, "extensions", extensions, "it must be a list")
     arguments = {name: value for name, value in given.items() if value is not None}
-    make, chosen = _machine(machine, _settings(settings, arguments), extensions)
+    make, chosen = machine_factory(machine, _settings(settings, arguments), extensions)
     log = library_log(chosen.node.id)
     member = run_server(chosen, make, log=log, make_event_loop=SharedEventLoop)
     async with on_any_loop(member, THREAD_NAME, stopped_error) as server:
@@ -119,10 +117,14 @@ def _settings(given: Settings | Mapping[str, Any] | None, arguments: dict[str, o
     return config.with_values(values, SOURCE)
 
 
-def _machine(
-    machine: MachineLike, settings: Settings, extensions: Sequence[Extension | str]
+def machine_factory(
+    machine: MachineLike | Extension, settings: Settings, extensions: Sequence[Extension | str]
 ) -> tuple[Callable[[], StateMachine], Settings]:
     """Return the function that makes the state machine of each incarnation, and the settings that fit it."""
+    if isinstance(extensions, str | Extension):
+        raise ConfigError(SOURCE, "extensions", extensions, "it must be a list")
+    if isinstance(machine, Extension):
+        raise ConfigError(SOURCE, "machine", machine, "is an extension: pass it in extensions=[...]")
     if isinstance(machine, str):
         chosen = config.with_values({"machine.class": machine}, SOURCE, settings)
         return lambda: make_machine(chosen, extensions=extensions), chosen

@@ -1,5 +1,25 @@
-"""Tools for testing raftkv and state machines that run on it.
+"""Tools for testing state machines and extensions (docs/guides/testing.md), and raftkv itself.
 
-conformance.py   checks your own state machine; start there when you use raftkv as a library
+harness.py       `Harness` executes commands without a server
+cluster.py       `EmbeddedCluster` runs real members in this process
+fixtures.py      the pytest fixture for such a cluster
+conformance.py   finds nondeterminism
 simulator/       simulates whole clusters with faults, to test raftkv itself: `python -m raftkv.testing --seed 7`
 """
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+__all__ = ["EmbeddedCluster", "Harness"]
+
+if TYPE_CHECKING:
+    from raftkv.testing.cluster import EmbeddedCluster
+    from raftkv.testing.harness import Harness
+else:
+    # Imported on first use, because the other tools do not need the server.
+    _MODULES = {"EmbeddedCluster": "raftkv.testing.cluster", "Harness": "raftkv.testing.harness"}
+
+    def __getattr__(name: str) -> object:
+        if name not in _MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(_MODULES[name]), name)

@@ -1,4 +1,4 @@
-"""Conformance tests for custom state machines. Run them before deploying a machine.
+"""Conformance tests for custom state machines and extensions. Run them before each deployment.
 
 All members must reach the same state from the same log. A machine that reads the clock or depends on set order can pass
 unit tests, yet diverge in production. This suite detects such nondeterminism.
@@ -10,6 +10,8 @@ In a test, with a machine `Votes` in the file votes.py:
 
     def test_votes() -> None:
         check(Votes)
+
+An extension is checked in the same way: ``check(stock)``.
 
 On the command line, in the folder of votes.py:
 
@@ -34,6 +36,7 @@ these rules:
   every argv is answered                   malformed commands too; `handle_write` and `handle_read` must not raise
   a command raises only Refused            any other exception is a bug, even if raftkv answers for it with an error
   system writes are taken                  `handle_system_write` must not raise
+  every command is reached                 each command of an extension must succeed at least once; see `commands`
   one reply for each command, replies are encodable
 
 The contract itself is described in `raftkv.machine.interface`. For a machine that is declared with `raftkv.Machine`,
@@ -60,7 +63,9 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from raftkv.machine import declared
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
+from raftkv.redis.extensions.extension import Extension
 from raftkv.testing.conformance_checks import ConformanceChecks
+from raftkv.testing.conformance_extensions import ExtensionFactory, require_successes, with_plausible_calls
 from raftkv.testing.conformance_log import CommandGenerator, make_log
 from raftkv.testing.conformance_run import ContractBroken, MachineFactory, new_machine
 from raftkv.testing.failure import RuleBroken
@@ -103,7 +108,7 @@ class _OncePerBug(logging.Filter):
 
 
 def check(
-    factory: MachineFactory,
+    factory: MachineFactory | Extension,
     *,
     seed: int = 1,
     entries: int = ENTRIES,
@@ -112,12 +117,12 @@ def check(
     processes: int = 2,
     track: Callable[[Sequence[Callable[[], None]]], Iterable[Callable[[], None]]] = iter,
 ) -> None:
-    """Check a state machine, and raise `ConformanceFailed` at the first violation.
+    """Check a state machine or an extension, and raise `ConformanceFailed` at the first violation.
 
-    factory     makes a new machine at each call: the class, or a function without arguments. For `processes` it must be
-                defined at the top level of a module, so that another process can import it.
+    factory     a machine's class, a function without arguments that makes a machine, or an extension. For `processes`
+                it must be defined at the top level of a module, so that another process can import it.
     seed        another seed gives another log
-    entries     the length of the log. Each entry has up to six commands.
+    entries     the length of the log. Each entry has several commands.
     commands    a function that gets a `random.Random` and returns one command as a list of bytes, for instance
                 `[b"poll.vote", b"lunch", b"ann", b"pizza"]`. Half of the commands then come from this function. Use
                 it for commands that random arguments seldom get right.
@@ -125,15 +130,23 @@ def check(
     processes   how many other processes replay the log. 0 is faster, and finds less.
     track       gets the list of all checks and yields them one by one. A progress bar can be put in here.
     """
+    if isinstance(factory, Extension):
+        factory = ExtensionFactory(factory)
+    machine = new_machine(factory)
+    log = make_log(machine, seed, entries, commands)
+    if isinstance(factory, ExtensionFactory):
+        log = with_plausible_calls(log, machine, seed)
+    suite = ConformanceChecks(factory, log, seed)
     once = _OncePerBug()
     logger = logging.getLogger("raftkv.machine")
     logger.addFilter(once)
-    suite = ConformanceChecks(factory, make_log(new_machine(factory), seed, entries, commands), seed)
     try:
         for each in track(suite.checks(strict=strict, processes=processes)):
             each()
         if once.first:
             raise ContractBroken("a command raises only Refused", 0, once.first)
+        if isinstance(factory, ExtensionFactory):
+            require_successes(machine, log, suite.expected)
     except ContractBroken as broken:
         name = f"{factory.__module__}:{factory.__qualname__}" if hasattr(factory, "__qualname__") else repr(factory)
         own = "" if commands is None else f" --commands {commands.__module__}:{commands.__qualname__}"
@@ -144,7 +157,7 @@ def check(
 
 
 def main(
-    machine: Annotated[str, typer.Argument(help="module:Class, or module:function that makes a machine.")],
+    machine: Annotated[str, typer.Argument(help="module:Class, module:function that makes one, or module:extension.")],
     seed: Annotated[int, typer.Option(help="Another seed gives another log.")] = 1,
     entries: Annotated[int, typer.Option(help="Number of entries in the log.", min=1)] = ENTRIES,
     commands: Annotated[
@@ -154,7 +167,7 @@ def main(
         bool, typer.Option(help="Stop forbidden calls (clock, files, randomness) at once, and name them.")
     ] = True,
 ) -> None:
-    """Check whether a state machine does what raftkv needs."""
+    """Check whether a state machine or an extension does what raftkv needs."""
     sys.stdout.write(f"{machine}: seed {seed}, {entries} entries\n")
     generator = _named(commands) if commands else None
     try:

@@ -167,7 +167,8 @@ class ConformanceChecks:
                 return
             before = machine.state_hash()
             log_time_ms = max(log_time_ms, deadline_ms)
-            apply_entry(machine, LoggedCommands(log_time_ms, number, [], {}), index + number)
+            empty = LoggedCommands(log_time_ms, number, [], {}, version=self.log[index - 1].version)
+            apply_entry(machine, empty, index + number)
             after_ms = _deadline_ms(machine, index)
             stuck = stuck + 1 if after_ms is not None and after_ms <= log_time_ms else 0
             if stuck and (stuck == DEADLINES_MAX or machine.state_hash() == before) and after_ms == deadline_ms:

@@ -19,6 +19,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.specs import Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.lineage import Lineage
 
 START_MS: Final = 1_700_000_000_000
 ENTRY_COMMANDS_MAX: Final = 6
@@ -40,13 +41,14 @@ _STEPS_MS: Final = (0, 0, 1, 1, 7, 250, 6000, 200_000)
 
 class LoggedCommands(msgspec.Struct, frozen=True, array_like=True):
     """One entry of the log. The first entry has index 1. `members`: the entry is a change of the members, and has no
-    commands."""
+    commands. `version`: see `Context.version`."""
 
     time_ms: int
     seed: int
     commands: list[Argv]
     databases: dict[int, int]
     members: list[int] | None = None
+    version: int = 1
 
 
 def make_log(
@@ -67,7 +69,13 @@ def make_log(
         commands = [_command(random, specs, time_ms, generator) for _ in range(random.randint(0, ENTRY_COMMANDS_MAX))]
         databases = {position: 1 for position in range(len(commands)) if random.random() < 0.1}
         log.append(LoggedCommands(time_ms, random.getrandbits(63), commands, databases))
-    return log
+    return log if Lineage(machine).has_base else _upgrading(log, machine.version)
+
+
+def _upgrading(log: list[LoggedCommands], newest: int) -> list[LoggedCommands]:
+    """Raise the version from 1 to `newest` during the first half of the log, to reach the code of each version."""
+    versions = (min(newest, 1 + 2 * position * (newest - 1) // len(log)) for position in range(len(log)))
+    return [msgspec.structs.replace(entry, version=version) for entry, version in zip(log, versions, strict=True)]
 
 
 def make_reads(machine: StateMachine, random: Random, time_ms: int) -> list[Argv]:
@@ -84,8 +92,15 @@ def spec_of(machine: StateMachine, argv: Argv) -> Command | None:
     return (machine.commands.get(argv[0]) or machine.commands.get(argv[0].lower())) if argv else None
 
 
+def extension_specs(machine: StateMachine) -> list[Command]:
+    """Return the commands of the machine's extensions. If it has any, only these are checked."""
+    specs = {spec.name: spec for spec in machine.commands.values()}
+    return [spec for spec in specs.values() if isinstance(spec, Spec) and "module" in spec.flags]
+
+
 def _specs(machine: StateMachine, *kinds: Kind) -> dict[str, Command]:
-    specs = (spec for spec in machine.commands.values() if not (isinstance(spec, Spec) and spec.measures_member))
+    checked = extension_specs(machine) or machine.commands.values()
+    specs = (spec for spec in checked if not (isinstance(spec, Spec) and spec.measures_member))
     return {spec.name: spec for spec in specs if spec.kind in kinds}
 
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.errors import NonDeterministic
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
 from raftkv.testing.conformance_log import LoggedCommands
@@ -44,11 +44,12 @@ class ContractBroken(RuleBroken):
 
 class EntryOutcome(msgspec.Struct, array_like=True):
     """The result of one entry. `replies`: repr of each reply in RESP3. `effects`: the requested effects, in order.
-    `state`: the `state_hash()` after the entry."""
+    `state`: the `state_hash()` after the entry. `errors`: the positions of the error replies."""
 
     replies: list[str]
     effects: list[str]
     state: bytes
+    errors: list[int]
 
 
 def new_machine(factory: MachineFactory) -> StateMachine:
@@ -67,6 +68,7 @@ def context_of(entry: LoggedCommands, index: int, *, wants_replies: bool = True)
         seed=entry.seed,
         members=(1, 2, 3),
         databases=entry.databases,
+        version=entry.version,
         wants_replies=wants_replies,
         date_ms=entry.time_ms + _DATES_AHEAD_MS[entry.seed % len(_DATES_AHEAD_MS)],
     )
@@ -126,7 +128,8 @@ def call_system_write(machine: StateMachine, entry: LoggedCommands, context: Con
 
 def outcome_of(machine: StateMachine, replies: list[Reply], context: Context) -> EntryOutcome:
     effects = [f"{position}: {effect}" for position, effect in context.effects]
-    return EntryOutcome([repr(encode(reply, resp3=True)) for reply in replies], effects, machine.state_hash())
+    errors = [position for position, reply in enumerate(replies) if isinstance(reply, Error)]
+    return EntryOutcome([repr(encode(reply, resp3=True)) for reply in replies], effects, machine.state_hash(), errors)
 
 
 def apply_log(

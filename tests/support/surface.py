@@ -63,6 +63,9 @@ def python_names() -> Iterator[str]:
     for name in raftkv.__all__:
         yield from described(f"raftkv.{name}", getattr(raftkv, name))
     yield from described("raftkv.config.load", importlib.import_module("raftkv.config").load)
+    testing = importlib.import_module("raftkv.testing")
+    for name in getattr(testing, "__all__", ()):
+        yield from described(f"raftkv.testing.{name}", getattr(testing, name))
     for name in (*WHOLE_MODULES, *OTHER_MODULES, *REDIS_MACHINE):
         try:
             module = importlib.import_module(name)

@@ -8,17 +8,16 @@ from typing import Any
 
 from msgspec import inspect as kinds
 
-from raftkv.commands.replies import SetReply, Simple, Verbatim
+from raftkv.commands.replies import Simple, Verbatim
 
 
 def typed_reply(reply: Any, annotation: Any) -> Any:
-    """Raises ValueError if the reply does not fit. In a union, the first type that fits is taken."""
-    # `str | bytes` and `bytes | str` are equal, so the cache also needs the spelling.
-    return _converted(reply, _kind_of(annotation, repr(annotation)))
+    """Raises ValueError if the reply does not fit."""
+    return _converted(reply, _kind_of(annotation))
 
 
 @functools.cache
-def _kind_of(annotation: Any, _spelling: str) -> kinds.Type:
+def _kind_of(annotation: Any) -> kinds.Type:
     try:
         return kinds.type_info(annotation)
     except (NameError, RecursionError, TypeError):  # a recursive alias, for example
@@ -38,20 +37,29 @@ def _converted(reply: Any, kind: kinds.Type) -> Any:
         case kinds.Metadata(type=inner), _:
             return _converted(reply, inner)
         case kinds.UnionType(types=choices), _:
-            for choice in choices:
-                with suppress(ValueError):
-                    return _converted(reply, choice)
+            return _converted_union(reply, choices)
         case kinds.LiteralType(values=values), _ if _as_text(reply) in values:
             return _as_text(reply)
         case kinds.EnumType(cls=enum), _:
             return enum(_as_text(reply) if issubclass(enum, str) else reply)
-        case kinds.StructType(cls=struct, fields=fields), _ if struct in (Simple, Verbatim, SetReply):
+        case kinds.StructType(cls=struct, fields=fields), _ if struct in (Simple, Verbatim):
             return struct(_converted(reply, fields[0].type))
         case _, list():
             return _converted_array(reply, kind)
         case _, dict():
             return _converted_map(reply, kind)
     raise ValueError(kind)
+
+
+def _converted_union(reply: Any, choices: tuple[kinds.Type, ...]) -> Any:
+    """Prefer a type that needs no conversion, because Python's caches do not keep the order of a union."""
+    fitting = []
+    for choice in choices:
+        with suppress(ValueError):
+            fitting.append(_converted(reply, choice))
+    if not fitting:
+        raise ValueError(choices)
+    return next((value for value in fitting if value == reply), fitting[0])
 
 
 def _converted_array(reply: list[Any], kind: kinds.Type) -> Any:

@@ -1,0 +1,17 @@
+"""A pytest plugin. Enable it with ``pytest_plugins = ["raftkv.testing.fixtures"]``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from raftkv.testing.cluster import EmbeddedCluster
+
+
+@pytest.fixture
+def raftkv_cluster() -> Iterator[Callable[..., EmbeddedCluster]]:
+    """A function that starts a cluster for this test. It takes the arguments of `raftkv.testing.EmbeddedCluster`."""
+    with ExitStack() as stack:
+        yield lambda *arguments, **options: stack.enter_context(EmbeddedCluster(*arguments, **options))

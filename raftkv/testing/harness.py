@@ -1,0 +1,129 @@
+"""Executes a machine's commands as a single member would, without a log, a socket or a clock."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any, Final
+
+from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
+from raftkv.errors import RaftkvError
+from raftkv.frontend.calls import decode
+from raftkv.machine.declared.state import StateError
+from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
+from raftkv.machine.interface import Context, Effect, ReadContext
+from raftkv.machine.lineage import Lineage
+from raftkv.redis.extensions.extension import Extension
+from raftkv.server.embed import MachineLike, machine_factory
+from raftkv.settings import Settings
+from raftkv.testing.conformance_log import START_MS, spec_of
+from raftkv.wire.arguments import Argument, encode_arguments
+from raftkv.wire.resp_encode import encode
+
+EXPIRING_ENTRIES_MAX: Final = 10_000
+"""A machine may need several entries to remove all that expires at one time. With this many, it is stuck."""
+
+
+class Harness:
+    """Runs a state machine or extensions in a unit test, with a clock that the test controls::
+
+        harness = Harness(Locks)
+        harness.invoke(Locks.acquire, "printer", "alice", ttl_ms=500)
+        harness.advance(ms=500)
+        assert harness.invoke(Locks.holder, "printer") is None
+
+    machine, extensions: as for `raftkv.open_server`. Pass an instance to set its options or to inspect its state.
+    time_ms: the initial time, in Unix milliseconds.
+    seed: determines the random numbers that commands get.
+    """
+
+    def __init__(
+        self,
+        machine: MachineLike = "redis",
+        *,
+        extensions: Sequence[Extension | str] = (),
+        time_ms: int = START_MS,
+        seed: int = 1,
+    ) -> None:
+        self.effects: list[Effect] = []
+        """The effects that commands and timers have requested, in order. They are not run."""
+
+        self._time_ms = time_ms
+        self._random = Random(seed)
+        self._index = 0
+        make, _ = machine_factory(machine, Settings(), extensions)
+        self._machine = make()
+        self._machine.init()
+        loaded = self._machine.inspection_part.extensions
+        loaded.activate(loaded.newest)
+        context = self._next_entry()
+        self._machine.handle_system_write("config", list(context.members), context)
+        self._write([])
+
+    @property
+    def time_ms(self) -> int:
+        """The current time, which is both the running time and the date."""
+        return self._time_ms
+
+    def call(self, *args: Argument) -> Any:
+        """Execute one command, and return its reply as `Client.call` does. An error reply raises `CommandError`. If a
+        write has a bug, its own exception is raised. Blocking commands return at once."""
+        argv = encode_arguments(args)
+        self._expire()
+        [outcome] = decode([encode(self._execute(argv), resp3=True)])
+        if isinstance(outcome, RaftkvError):
+            raise outcome
+        return outcome
+
+    def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a command with types, as `Client.invoke` does. Raises the same as `call`."""
+        typed = TypedCall(command, args, kwargs)
+        return typed.result(self.call(*typed.argv))
+
+    def advance(self, *, ms: int) -> None:
+        """Move the clock forward. It stops at each deadline on the way, so that timers fire at their own times."""
+        if not isinstance(ms, int) or ms < 0:
+            raise ValueError(f"ms must be an integer of at least 0, not {ms!r}")
+        end_ms = self._time_ms + ms
+        while (deadline_ms := self._expire()) is not None and deadline_ms <= end_ms:
+            self._time_ms = deadline_ms
+        self._time_ms = end_ms
+
+    def _expire(self) -> int | None:
+        """Apply empty entries while something is due, as the leader does. Return the next deadline."""
+        for _ in range(EXPIRING_ENTRIES_MAX):
+            deadline_ms = self._machine.deadline_ms()
+            if deadline_ms is None or deadline_ms > self._time_ms:
+                return deadline_ms
+            self._write([])
+        raise StateError(f"deadline_ms() stays at {deadline_ms}, which has passed: on_time must remove what is due")
+
+    def _execute(self, argv: list[bytes]) -> Reply:
+        spec = spec_of(self._machine, argv)
+        if spec is None:
+            return unknown_command(argv)
+        if not spec.takes(len(argv)):
+            return wrong_arity(spec.name)
+        if spec.meant(argv).kind is not Kind.WRITE:
+            return self._machine.handle_read(ReadContext(self._time_ms, index=self._index), [argv])[0]
+        verdict = self._machine.is_command(argv)
+        if isinstance(verdict, Error):
+            return verdict
+        return self._write([argv])[0] if verdict else Error(f"ERR is_command has rejected {spec.name!r}")
+
+    def _write(self, commands: list[list[bytes]]) -> list[Reply]:
+        context = self._next_entry()
+        replies = self._machine.handle_write(context, commands)
+        self.effects += [effect for _, effect in context.effects]
+        for _, error in context.exceptions:
+            raise error
+        return replies
+
+    def _next_entry(self) -> Context:
+        self._index += 1
+        seed = self._random.getrandbits(63)
+        version = self._machine.version
+        context = Context(index=self._index, term=1, time_ms=self._time_ms, seed=seed, members=(1,), version=version)
+        context.base_version = Lineage(self._machine).base_version
+        return context

@@ -1,0 +1,45 @@
+"""Examples and guides that come with tests run as a user's project would: outside the checkout and its pytest setup."""
+
+import ast
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import raftkv.testing
+from tests.support.surface import WHOLE_MODULES
+from tests.test_architecture import imports
+
+ROOT = Path(__file__).parents[2]
+
+
+def code_of(guide):
+    return "\n".join(re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guides" / guide).read_text("utf-8")))
+
+
+@pytest.mark.processes
+def test_the_fastapi_service_and_the_testing_guide_pass_their_tests(tmp_path, monkeypatch):
+    shutil.copytree(ROOT / "examples", tmp_path / "examples", ignore=shutil.ignore_patterns("__pycache__"))
+    (tmp_path / "test_guide.py").write_text(code_of("testing.md"), "utf-8")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    line = [sys.executable, "-m", "pytest", f"--basetemp={tmp_path / 'temp'}", "examples/tickets", "test_guide.py"]
+    ran = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=280)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+@pytest.mark.processes
+def test_the_asyncio_guide_can_be_pasted(tmp_path):
+    line = [sys.executable, "-c", code_of("asyncio.md")]
+    ran = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+    assert (ran.returncode, ran.stdout) == (0, "b'hello'\n"), ran.stderr
+
+
+def test_examples_import_only_public_names():
+    public = {f"{package.__name__}.{name}" for package in (raftkv, raftkv.testing) for name in package.__all__}
+    for path in (ROOT / "examples").rglob("*.py"):
+        for _, name in imports(ast.parse(path.read_text("utf-8"))):
+            if name.startswith("raftkv."):
+                assert name in public or name.rpartition(".")[0] in WHOLE_MODULES, path

@@ -1,0 +1,22 @@
+"""What a type checker sees of `invoke`."""
+
+from typing import assert_type
+
+import raftkv
+import raftkv.testing
+from examples.locks import Locks
+from examples.stock import reserve
+
+
+async def asynchronous(client: raftkv.Client, server: raftkv.EmbeddedServer) -> None:
+    assert_type(await client.invoke(Locks.acquire, "printer", "ann", ttl_ms=1), int)
+    assert_type(await server.invoke(reserve, b"shop", b"pen", count=1), int)
+    await client.invoke(Locks.acquire, "printer", "ann")  # type: ignore[call-arg]
+    await server.invoke(Locks.release, "printer", "1")  # type: ignore[arg-type]
+
+
+def synchronous(client: raftkv.SyncClient, harness: raftkv.testing.Harness) -> None:
+    assert_type(client.invoke(Locks.holder, "printer"), list[object] | None)
+    assert_type(harness.invoke(reserve, b"shop", b"pen", 1), int)
+    harness.invoke(reserve, b"shop", b"pen", 1.5)  # type: ignore[arg-type]
+    raftkv.testing.Harnes()  # type: ignore[attr-defined]
