@@ -1,0 +1,104 @@
+"""Bugs that prove the checks of the simulator's workloads. Random runs with one workload must find each by its rule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.group.parts.machine_config import MachineConfig
+from raftkv.group.parts.moment_snapshots import MomentSnapshots
+from raftkv.machine.eviction import EvictionSettings
+from raftkv.redis import eviction
+from raftkv.sharding import pipelines
+from raftkv.sharding.announcements import Announcements
+from raftkv.sharding.remote_group import RemoteGroup
+from raftkv.testing.failure import SimulationFailed
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.simulation import Simulation
+from tests.simulation.text_mutants import put_back, wrong_code
+
+
+class Bug(NamedTuple):
+    workload: str
+    rule: str
+    function: Callable
+    right: str
+    wrong: str
+
+
+BUGS = {
+    "eviction ignores a late PERSIST": Bug(
+        "eviction", "only volatile keys", eviction.evict, "not evicted.only_expiring or key in database.expires", "True"
+    ),
+    "a leader tells no other shard of changed keys": Bug(
+        "tracking", "no stale cache", Announcements.on_entry, "context.changed and self._watching", "False"
+    ),
+    "one shard takes its snapshot late": Bug(
+        "backups",
+        "consistent backup",
+        MomentSnapshots.plan,
+        "Planned(moment_us,",
+        "Planned(moment_us + 20_000 * group.settings.group,",
+    ),
+    "the version never rises": Bug(
+        "upgrade", "upgraded", MachineConfig.command, "if system.needs_record and all(", "if is_new and all("
+    ),
+    "commands wait for a shard that is down": Bug(
+        "outage", "fails at once", RemoteGroup._on_down, "self._leaderless_ms < tick.leaderless_ms", "False"
+    ),
+    "a failed read ends its pipeline": Bug(
+        "outage", "healthy shards work", pipelines.in_order, " and not _only_reads(part, keys)", ""
+    ),
+}
+
+
+def with_only(workload: str, seed: int) -> Scenario:
+    """Two shards whose slots move, without faults."""
+    policy = "volatile-lru" if workload == "eviction" else "noeviction"
+    return Scenario(
+        seed=seed,
+        groups=2,
+        replica=replace(Scenario().replica, eviction=EvictionSettings(eviction_policy=policy)),
+        workloads=("types" if workload == "outage" else workload,),
+        outage_ms=10_000 if workload == "outage" else 0,
+        expects_no_errors=True,
+        clients=0,
+        has_data_client=False,
+        operator_pause_us=(100_000, 1_000_000),
+        duration_ms=2000,
+        client_timeout_ms=60_000,
+    )
+
+
+def test_each_bug_fits_the_text_of_its_function() -> None:
+    for bug in BUGS.values():
+        wrong_code(bug.function, bug.right, bug.wrong)
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("name", BUGS)
+def test_a_workload_finds_the_bug(name: str, monkeypatch) -> None:
+    bug, others = BUGS[name], set()
+    for seed in range(8):
+        scenario = with_only(bug.workload, seed)
+        with monkeypatch.context() as patch:
+            put_back(patch, bug.function, bug.right, bug.wrong)
+            rule = broken_rule(scenario)
+        if rule == bug.rule:
+            assert broken_rule(scenario) is None, "the run also fails without the bug"
+            return
+        others.add(rule)
+    pytest.fail(f"no seed found it by this rule; broken instead: {others}")
+
+
+def broken_rule(scenario: Scenario) -> str | None:
+    try:
+        Simulation(scenario).run()
+    except SimulationFailed as failed:
+        print(str(failed)[:300])
+        return failed.rule
+    return None
