@@ -12,7 +12,16 @@ from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.redis import eviction
-from raftkv.sharding import pipelines
+from raftkv.redis.engine.database import Database
+from raftkv.sharding import gathering, pipelines
+from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.routing import Routing
+from raftkv.sharding.scripts import messages
+from raftkv.sharding.scripts.routing import ScriptRouting
+from raftkv.sharding.transactions import sequencer, voting
+from raftkv.sharding.transactions.batches import Batches
+from raftkv.sharding.transactions.locking import Locking
+from raftkv.sharding.transactions.splitting import SplitRequest
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.testing.failure import SimulationFailed
@@ -30,6 +39,50 @@ class Bug(NamedTuple):
 
 
 BUGS = {
+    "locked keys expire": Bug("ttls", "no expiry in a transaction", Database.time_of, "return time_ms", "break"),
+    "new TTLs count from an earlier time": Bug(
+        "ttls", "no early expiry", Database.expire_at, "@@", "@@"
+    ),
+    "shards execute a round in different orders": Bug(
+        "types", "equal copies", sequencer._work_of, "for work in own for each", "for work in own[:: 3 - 2 * number] for each"
+    ),
+    "a transaction does not carry its scripts": Bug(
+        "scripts", "one script cache", ScriptRouting._crossing, "== SEVERAL_GROUPS", "is None"
+    ),
+    "shards vote without comparing libraries": Bug(
+        "functions", "one library version", voting._Voter.refusal_of, "if branch.libraries and", "if False and"
+    ),
+    "FUNCTION LOAD does not wait for the other shards": Bug(
+        "functions", "newest library", Routing._is_shared, "return all(", "return True or all("
+    ),
+    "a flush takes no round": Bug("flushes", "never half an MSET", gathering.needs_round, "return is_flush", "return False"),
+    "a flush skips its work": Bug(
+        "flushes", "flushed keys", SplitRequest.__init__, "add_to_each(commands[0],", "add_to_each([b'DBSIZE'],"
+    ),
+    "a locked key causes an error": Bug(
+        "contention", "only a pause", Locking._hold, "self._waiting[request] = needs", "return _refuse(request, LOCKED)"
+    ),
+    "reads ignore locks": Bug(
+        "blocking", "job after its data", Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True"
+    ),
+    "a commit wakes no blocked client": Bug(
+        "blocking", "no idle queue", ShardingExtension.may_serve_waiters, "return ", "return False and "
+    ),
+    "shards publish by themselves": Bug(
+        "publishers", "publisher order", messages.may_publish, "return text is not None", "return False"
+    ),
+    "messages are sent in reverse": Bug(
+        "publishers", "publisher order", messages.take_messages, "return messages", "return messages[::-1]"
+    ),
+    "a message is dropped": Bug(
+        "publishers", "certain messages", messages.take_messages, "return messages", "return messages[1:]"
+    ),
+    "shards vote without checking watches": Bug(
+        "eviction", "watched keys", voting._Voter.refusal_of, "if not transactions.are", "if False and transactions.are"
+    ),
+    "any lost shard stops all transactions": Bug(
+        "outage", "healthy shards work", Batches._with_leaders, "if group in request.of_group]", "]"
+    ),
     "eviction ignores a late PERSIST": Bug(
         "eviction", "only volatile keys", eviction.evict, "not evicted.only_expiring or key in database.expires", "True"
     ),
@@ -56,11 +109,11 @@ BUGS = {
 
 
 def with_only(workload: str, seed: int) -> Scenario:
-    """Two shards whose slots move, without faults."""
+    """Shards whose slots move, without faults."""
     policy = "volatile-lru" if workload == "eviction" else "noeviction"
     return Scenario(
         seed=seed,
-        groups=2,
+        groups=3 if workload == "outage" else 2,
         replica=replace(Scenario().replica, eviction=EvictionSettings(eviction_policy=policy)),
         workloads=("types" if workload == "outage" else workload,),
         outage_ms=10_000 if workload == "outage" else 0,

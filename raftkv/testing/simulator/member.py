@@ -75,6 +75,9 @@ class Observer:
     def on_event(self, member: SimulatedMember, event: Event) -> None:
         """The member's replica reports `event`."""
 
+    def on_script_messages(self, member: SimulatedMember, messages: list[tuple[bytes, bytes, bool]]) -> None:
+        """The member has to publish what a script of its own client has published in any shard."""
+
     def after_step(self, member: SimulatedMember) -> None:
         """The member has handled all inputs of one step."""
 
@@ -241,6 +244,7 @@ class SimulatedMember:
             read_clock=self.clock.now_ms,
             applying=_ObservedApplying(self, self._observers) if self._scenario.groups > 1 else None,
         )
+        self.replica.on_script_messages = self._on_script_messages
         self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
         self._users_index, self.replica.retries.is_still_allowed = self.replica.users.index, self._is_still_allowed
@@ -419,6 +423,10 @@ class SimulatedMember:
             for peer, group in replica.groups.foreign.items():
                 if not self.lets_in(group):
                     self._network.break_link(self.id, peer)
+
+    def _on_script_messages(self, messages: list[tuple[bytes, bytes, bool]]) -> None:
+        for observer in self._observers:
+            observer.on_script_messages(self, messages)
 
     def _allow(self, commands: list[list[bytes]]) -> None:
         for observer in self._observers:

@@ -35,7 +35,10 @@ class Outage(Workload):
         super().__init__(testbed)
         self.database = self.scenario.outage_database
         self.is_over = False
-        self._lost = self.random.choice(list(testbed.groups))
+        candidates = list(testbed.groups)
+        if "flushes" in self.scenario.workloads:  # an undecided flush locks all sharded databases
+            candidates.remove(FIRST_GROUP)
+        self._lost = self.random.choice(candidates)
         self._healthy = [group for group in testbed.groups if group != self._lost]
         self._tally = Tally()
 

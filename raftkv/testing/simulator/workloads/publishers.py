@@ -1,9 +1,10 @@
 """Clients publish rising numbers from scripts with keys in different shards, alone, in pipelines and in transactions.
 
-  publisher order    Each member announces the messages of one publisher in order, and at most once (`Published`).
-  certain messages   An acknowledged message is announced by some member, and a refused one by none.
+  publisher order    The client's member sends all its messages, in order and at most once.
+  certain messages   An acknowledged message is sent, and a refused one is not.
 
-The simulator has no front end, so the way from these events to subscribers is not part of it.
+The simulator has no front end. The real one sends these messages to all subscribers, on links that keep their order.
+During an upgrade, the shard of a script may still publish by itself, without an order between shards.
 """
 
 from __future__ import annotations
@@ -27,15 +28,15 @@ class PublisherWorkload(Workload):
         super().__init__(testbed)
         self._numbers = count(1)
         self._outcomes: dict[int, Outcome] = {}
-        self._announced: set[int] = set()
-        self._last: dict[tuple[int, int, bytes], int] = {}
-        """(member, its incarnation, channel) -> the last number."""
+        self._sent: set[int] = set()
+        self._last: dict[bytes, tuple[int, int]] = {}
+        """Channel -> the member that has sent its last message, and the number in it."""
 
     def start(self) -> None:
         self.repeat(self._publish, clients=2, pause_ms_max=500)
 
     def _publish(self) -> Steps[None]:
-        """One connection with a channel of its own. A command with an unknown outcome may run late, so it ends it."""
+        """One connection with a channel of its own. It ends at an error, because that command may run late."""
         member, channel = self.pick_member(), self.new_key()
         for size in self.random.choices((1, 2, 4), k=3):
             keys = {next(self._numbers): key for key in self.new_keys(size)}
@@ -48,16 +49,23 @@ class PublisherWorkload(Workload):
             if not all(answer.is_ok for answer in answers):
                 return
 
+    def on_script_messages(self, member: SimulatedMember, messages: list[tuple[bytes, bytes, bool]]) -> None:
+        for channel, message, _ in messages:
+            number = int(message)
+            sender, last = self._last.get(channel, (member.id, 0))
+            what = f"member {member.id} sends {number} after member {sender} has sent {last}"
+            self.require(sender == member.id and number > last, "publisher order", what)
+            self._last[channel] = member.id, number
+            self._sent.add(number)
+
     def on_event(self, member: SimulatedMember, event: Event) -> None:
-        for channel, message, _ in event.messages if isinstance(event, Published) else ():
-            subscription, number = (member.id, member.incarnation, channel), int(message)
-            last = self._last.get(subscription, 0)
-            self.require(number > last, "publisher order", f"member {member.id} announces {number} after {last}")
-            self._last[subscription] = number
-            self._announced.add(number)
+        if isinstance(event, Published):
+            what = f"group {member.group} publishes {event.messages} by itself"
+            self.require("upgrade" in self.scenario.workloads, "publisher order", what)
+            self._sent.update(int(message) for _, message, _ in event.messages)
 
     def verify(self) -> Steps[None]:
         yield from super().verify()
         for number, outcome in self._outcomes.items():
-            impossible = Outcome.NOT_DONE if number in self._announced else Outcome.OK
+            impossible = Outcome.NOT_DONE if number in self._sent else Outcome.OK
             self.require(outcome is not impossible, "certain messages", f"message {number} was {outcome.value}")

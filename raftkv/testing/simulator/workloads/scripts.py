@@ -1,7 +1,7 @@
 """Clients that send a new script once with EVAL, and then call it with EVALSHA for keys of other shards.
 
-one script cache   EVALSHA finds the script of an earlier EVAL of its transaction. If no shard was unavailable, it also
-                   finds that of its pipeline or of an earlier request, wherever its key has moved.
+one script cache   EVALSHA finds the script of any earlier EVAL, wherever its key is or has moved. Only outside of a
+                   transaction may it get NOSCRIPT, and only while a shard is unavailable.
 all or nothing     A transaction runs its scripts in all shards or in none.
 """
 
@@ -37,35 +37,38 @@ class ScriptWorkload(Workload):
 
     def _load_in_transaction(self) -> Steps[None]:
         sha, lines = self._new_script(self._counters)
-        answer = yield from self.multi(WRITE, lines)
-        self._tally.add(answer)
-        if answer.is_ok:
-            self._require_found(lines, answer.reply)
-            self.require_equal(answer.reply, "all or nothing")
+        if (yield from self._increment_counters(lines)):
             self._loaded.append(sha)
 
     def _load_in_pipeline(self) -> Steps[None]:
         sha, lines = self._new_script(self._others)
-        answers = yield from self.pipeline(WRITE, lines[: self.random.choice((1, len(lines)))])
-        if answers[0].is_ok:
+        if (yield from self._send_plain(lines[: self.random.choice((1, len(lines)))])):
             self._loaded.append(sha)
-        if self.is_undisturbed:
-            self._require_found(lines, [answer.reply for answer in answers])
 
     def _call_loaded(self) -> Steps[None]:
         if not self._loaded:
             return
         sha = self.random.choice((self._loaded[-1], self.random.choice(self._loaded)))
-        lines = [f"EVALSHA {sha} 1 {key}" for key in self._counters]
+        if self.random.random() < 0.5:
+            yield from self._increment_counters([f"EVALSHA {sha} 1 {key}" for key in self._counters])
+        else:
+            yield from self._send_plain([f"EVALSHA {sha} 1 {self.random.choice(self._others)}"])
+
+    def _send_plain(self, lines: list[str]) -> Steps[bool]:
+        """Return whether the first command was executed."""
+        answers = yield from self.pipeline(WRITE, lines)
+        if self.is_undisturbed:
+            self._require_found(lines, [answer.reply for answer in answers])
+        return answers[0].is_ok
+
+    def _increment_counters(self, lines: list[str]) -> Steps[bool]:
+        """Return whether the transaction was executed."""
         answer = yield from self.multi(WRITE, lines)
-        if answer.is_ok:
-            replies = [answer.reply] if is_error(answer.reply) else answer.reply
-            if self.is_undisturbed:
-                self._require_found(lines, replies)
-            self.require_equal(replies, "all or nothing")
-            if is_error(replies[0]):
-                return
         self._tally.add(answer)
+        if answer.is_ok:
+            self._require_found(lines, answer.reply)
+            self.require_equal(answer.reply, "all or nothing")
+        return answer.is_ok
 
     def _require_found(self, lines: list[str], replies: list[object]) -> None:
         is_missing = is_error(replies) or any(map(is_error, replies))

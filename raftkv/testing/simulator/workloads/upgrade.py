@@ -1,6 +1,6 @@
 """A rolling upgrade under load. Members start with the machine version of the last release, and restart one by one.
 
-  upgraded           In the end, the newest version is in force on every member.
+  upgraded           In the end, every member knows that all shards have the newest version.
 
 All members run today's code. The fault tests upgrade from the released code itself.
 """
@@ -36,12 +36,13 @@ class RollingUpgrade(Workload):
             member.start()
 
     def _outdated(self) -> list[int]:
-        return [
-            member.id
-            for member in self._members
-            if member.replica is None or member.replica.system_machine.version < RedisMachine.version
-        ]
+        return [member.id for member in self._members if _cluster_version_at(member) < RedisMachine.version]
 
     def verify(self) -> Steps[None]:
         is_done = yield from self.wait_for(lambda: not self._outdated(), self.scenario.converge_ms_max / 2)
         self.require(is_done, "upgraded", f"members {self._outdated()} have an old version in force")
+
+
+def _cluster_version_at(member: SimulatedMember) -> int:
+    table = None if member.replica is None else member.replica.groups.table
+    return 0 if table is None else table.cluster_version
