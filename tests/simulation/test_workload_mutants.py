@@ -14,7 +14,9 @@ from raftkv.machine.eviction import EvictionSettings
 from raftkv.redis import eviction
 from raftkv.redis.engine.database import Database
 from raftkv.sharding import gathering, pipelines
+from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts import messages
 from raftkv.sharding.scripts.routing import ScriptRouting
@@ -22,8 +24,6 @@ from raftkv.sharding.transactions import sequencer, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest
-from raftkv.sharding.announcements import Announcements
-from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
@@ -41,10 +41,18 @@ class Bug(NamedTuple):
 BUGS = {
     "locked keys expire": Bug("ttls", "no expiry in a transaction", Database.time_of, "return time_ms", "break"),
     "new TTLs count from an earlier time": Bug(
-        "ttls", "no early expiry", Database.expire_at, "@@", "@@"
+        "ttls",
+        "no early expiry",
+        Database.expire_at,
+        "_set_deadline(key, deadline_ms)",
+        "_set_deadline(key, deadline_ms - 20)",
     ),
     "shards execute a round in different orders": Bug(
-        "types", "equal copies", sequencer._work_of, "for work in own for each", "for work in own[:: 3 - 2 * number] for each"
+        "types",
+        "equal copies",
+        sequencer._work_of,
+        "for work in own for each",
+        "for work in own[:: 3 - 2 * number] for each",
     ),
     "a transaction does not carry its scripts": Bug(
         "scripts", "one script cache", ScriptRouting._crossing, "== SEVERAL_GROUPS", "is None"
@@ -55,7 +63,9 @@ BUGS = {
     "FUNCTION LOAD does not wait for the other shards": Bug(
         "functions", "newest library", Routing._is_shared, "return all(", "return True or all("
     ),
-    "a flush takes no round": Bug("flushes", "never half an MSET", gathering.needs_round, "return is_flush", "return False"),
+    "a flush takes no round": Bug(
+        "flushes", "never half an MSET", gathering.needs_round, "return is_flush", "return False"
+    ),
     "a flush skips its work": Bug(
         "flushes", "flushed keys", SplitRequest.__init__, "add_to_each(commands[0],", "add_to_each([b'DBSIZE'],"
     ),
