@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from raftkv.archive import merging
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.machine.eviction import EvictionSettings
@@ -20,7 +21,7 @@ from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts import messages
 from raftkv.sharding.scripts.routing import ScriptRouting
-from raftkv.sharding.transactions import sequencer, voting
+from raftkv.sharding.transactions import apply, sequencer, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest
@@ -46,6 +47,22 @@ BUGS = {
         Database.expire_at,
         "_set_deadline(key, deadline_ms)",
         "_set_deadline(key, deadline_ms - 20)",
+    ),
+    "a transaction sets no TTL": Bug(
+        "ttls", "no lost TTL", Database.expire_at, "self._set_deadline(key, deadline_ms)", "self.persist(key)"
+    ),
+    "a round is executed twice": Bug(
+        "types", "exactly once", apply._run, "mark = ", "machine.handle_write(context, commands); mark = "
+    ),
+    "one shard commits its batches in reverse": Bug(
+        "contention",
+        "all or nothing",
+        apply._commit,
+        "prepare.work.sub_batches",
+        "prepare.work.sub_batches[:: 3 - 2 * machine.keyspace.group]",
+    ),
+    "a backup has no strings": Bug(
+        "backups", "complete backup", merging._Share.of_strings, "if self.has(name)", "if False"
     ),
     "shards execute a round in different orders": Bug(
         "types",

@@ -253,7 +253,8 @@ class Tally:
 
     def verify(self, workload: Workload, counters: Sequence[str]) -> Steps[None]:
         values = yield from workload.read_finally([f"GET {key}" for key in counters])
-        workload.require_equal(values, "all or nothing")
-        count = int(values[0] or 0)
+        counts = [int(value or 0) for value in values]
+        workload.require_equal(counts, "all or nothing")
+        count = counts[0]
         what = f"{count} writes took effect, not {self.acknowledged} to {self.possible}"
         workload.require(self.acknowledged <= count <= self.possible, "exactly once", what)

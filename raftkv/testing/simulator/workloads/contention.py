@@ -26,7 +26,8 @@ class ContentionWorkload(Workload):
         self.repeat(self._burst, pause_ms_max=1500)
 
     def _burst(self) -> Steps[None]:
-        for client in self.random.choices((self._increment, self._read, self._send_pipeline), k=BURST_CLIENTS):
+        kinds = (self._increment, self._read, self._send_pipeline, self._use_one_key)
+        for client in self.random.choices(kinds, k=BURST_CLIENTS):
             self.spawn(client())
         yield from self.wait_for(lambda: self.running == 1, inf)
 
@@ -41,7 +42,7 @@ class ContentionWorkload(Workload):
         yield from self.sleep_about_a_commit()
         answer = yield from self.call(READ, f"MGET {' '.join(self._counters)}")
         if answer.is_ok:
-            self.require_equal(answer.reply, "all or nothing")
+            self.require_equal([int(value or 0) for value in answer.reply], "all or nothing")
 
     def _send_pipeline(self) -> Steps[None]:
         yield from self.sleep_about_a_commit()
@@ -50,6 +51,14 @@ class ContentionWorkload(Workload):
         answers = yield from self.pipeline(WRITE if writes else READ, reads + writes)
         counts = [int(answer.reply or 0) for answer in answers[: len(reads)] if answer.is_ok]
         self.require(counts == sorted(counts), "pipeline order", f"{reads} replied {counts}")
+
+    def _use_one_key(self) -> Steps[None]:
+        yield from self.sleep_about_a_commit()
+        key, least = self.random.choice(self._counters), self._tally.acknowledged
+        kind, line = self.random.choice(((READ, f"GET {key}"), (WRITE, f"INCRBY {key} 0")))
+        answer = yield from self.call(kind, line)
+        if answer.is_ok:
+            self.require(int(answer.reply or 0) >= least, "exactly once", f"{line} replied {answer.reply}, not {least}")
 
     def verify(self) -> Steps[None]:
         return self._tally.verify(self, self._counters)
