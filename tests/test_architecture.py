@@ -78,7 +78,7 @@ REPLICA_NAMES = {
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
-    " state groups users admission eviction moment_snapshots",
+    " state groups users admission eviction moment_snapshots on_script_messages",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

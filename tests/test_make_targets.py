@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from raftkv.testing.simulator.scenario import draw_scenario
+from raftkv.testing.simulator.scenario import WORKLOAD_SEEDS, draw_scenario
 
 ROOT = Path(__file__).parents[1]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
@@ -42,3 +42,9 @@ def test_every_check_has_a_make_target() -> None:
 def test_sim_long_has_sharded_clusters_by_default() -> None:
     [first] = re.findall(r"(?m)^sim-long: SEED = (\d+)", MAKEFILE)
     assert {draw_scenario(int(first) + offset).groups for offset in range(16)} == {1, 2, 4}
+
+
+def test_sim_long_draws_workloads_for_any_seed() -> None:
+    [(first, count)] = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
+    assert int(first) in WORKLOAD_SEEDS
+    assert int(first) + int(count) in WORKLOAD_SEEDS

@@ -13,8 +13,8 @@ from raftkv.testing.simulator.workloads import WORKLOADS
 from tests.simulation.runs import first_run
 from tests.simulation.test_determinism import PROGRAM
 
-IN_CI = WORKLOAD_SEEDS[:12]
-DEEP = WORKLOAD_SEEDS[12:60]
+IN_CI = WORKLOAD_SEEDS[:9]
+DEEP = WORKLOAD_SEEDS[9:60]
 
 
 @pytest.mark.long

@@ -11,12 +11,13 @@ from hashlib import sha1
 from itertools import count
 
 from raftkv.commands.command import WRITE
+from raftkv.testing.simulator.history import Outcome, outcome_of
 from raftkv.testing.simulator.workloads.base import Steps, Tally, Workload, is_error
 
 
 class ScriptWorkload(Workload):
     kind = "scripts"
-    expected_errors = ("NOSCRIPT",)
+    expected_errors = ("NOSCRIPT", "OOM")
 
     def start(self) -> None:
         self._counters = self.new_keys(3)
@@ -64,6 +65,8 @@ class ScriptWorkload(Workload):
     def _increment_counters(self, lines: list[str]) -> Steps[bool]:
         """Return whether the transaction was executed."""
         answer = yield from self.multi(WRITE, lines)
+        if answer.is_ok and all(outcome_of(reply) is Outcome.NOT_DONE for reply in answer.reply):
+            return False  # within one shard, each script finds out by itself that memory is full
         self._tally.add(answer)
         if answer.is_ok:
             self._require_found(lines, answer.reply)

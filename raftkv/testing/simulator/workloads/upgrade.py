@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.redis.machine import RedisMachine
+from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.workloads.base import Steps, Testbed, Workload
 
 RELEASED_VERSION: Final = 12
