@@ -29,12 +29,12 @@ CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
-_LOST_SHARD: Final = "docs/operations/sharding.md"
+_LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
 _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"
 
 KINDS: Final[Mapping[str, tuple[str, str]]] = {
-    "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}"),
+    "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}#fenced-members"),
     "declared_lost": (CRITICAL, "Repeat `raftkv group remove {group} --lost`"),
     "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
@@ -48,7 +48,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
     "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
     "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
-    "missed_move": (WARNING, f"See {_LOST_SHARD}"),
+    "missed_move": (WARNING, "If it has lost keys, restore them from the archive or a backup"),
     "old_lock": (WARNING, f"Repair the awaited group: see {_TROUBLESHOOTING}#keys-stay-locked"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
@@ -148,9 +148,9 @@ def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
 
 def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
     if fenced := {each.id: each.fenced for each in group.reports if each.fenced}:
-        yield _problem("fenced", group, f"is fenced at {_named(fenced)}: {min(fenced.values())}", fenced)
+        yield _problem("fenced", group, f"refuses all keys at {_named(fenced)}. {min(fenced.values())}", fenced)
     if reasons := [each.missed_move for each in group.reports if each.missed_move]:
-        yield _problem("missed_move", group, f"has missed a move: {reasons[0]}")
+        yield _problem("missed_move", group, f"may lack keys. {reasons[0]}")
 
 
 def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:

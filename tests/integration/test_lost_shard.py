@@ -249,6 +249,7 @@ def test_an_emptied_shard_1_is_fenced(drill, tmp_path):
         wait_until("the member is fenced", lambda member=member: is_fenced(member), PATIENCE_S)
         with member.client() as client, pytest.raises(ReplyError, match="group 1 has lost data"):
             client("SET", "lock", "x", "NX")
+    assert "refuses all keys at members 1, 2, 3" in raftkv("status", f":{member.port}", code=1)
     assert drill.ask("GET", "session", database=1) == b"whole"
     [older] = drill.archive.glob("*-1")
     drill.run("backup", tmp_path / "all", "--partial", "--from", older)
