@@ -193,7 +193,7 @@ def newest_move(status: MemberStatus, admin: AdminClient) -> MoveStatus | None:
 
 
 def _when_no_move_is_left(admin: AdminClient, doing: str, *, is_stopping: bool = False) -> MemberStatus:
-    due_s = admin.clock.now_s() + 2 * RETRY_S
+    due_s = admin.clock.now_s() + (LINE_S if is_stopping else 2 * RETRY_S)
     led_s = admin.clock.now_s()
     while (status := admin.group_status()).moving:
         groups = (status.groups[status.moving.source], status.groups[status.moving.target])

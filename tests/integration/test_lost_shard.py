@@ -92,7 +92,8 @@ class Drill:
 
             def has_commit(pattern=pattern, commit=commit):
                 logs = self.archive.glob(f"{pattern}.log")
-                return any(int(file.name.split("-")[1]) >= commit for file in logs)
+                has_backup = any(self.archive.glob(f"{pattern}.backup"))
+                return has_backup and any(int(file.name.split("-")[1]) >= commit for file in logs)
 
             wait_until(f"shard {number} is archived", has_commit, PATIENCE_S)
         return keys
@@ -165,7 +166,7 @@ def test_shard_2_is_given_up_and_returns(drill, tmp_path):
     drill.destroy(2, keep_disks=True)
     written = {*drill.load.acknowledged}
     gone = {key for key in written if shard_of(key) == 2}
-    assert "--partial" in raftkv("backup", drill.at, file, code=1)
+    assert "--partial" in raftkv("backup", drill.at, file, code=2)
     drill.run("backup", file, "--partial")
     for words in (
         ("backup", "--verify", file),

@@ -30,10 +30,7 @@ def describe_missed_moves(group: ReplicaContext) -> str:
     effects = [each.effect for each in missed if group.state.time.now_ms - each.time_ms < SHOWN_MS]
     if not effects:
         return ""
-    return (
-        f"Group {group.settings.group} was recovered from a member that had missed a move. It"
-        f" {', and '.join(effects)}. See docs/operations/lost-shard.md#a-recovered-shard-has-missed-a-move"
-    )
+    return f"it was recovered from a member with an older slot map, and {', and '.join(effects)}"
 
 
 class RecoveryWatcher(Part):
