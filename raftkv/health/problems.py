@@ -229,6 +229,8 @@ def _move(group: Group, groups: Groups) -> Iterator[Problem]:
     move = next(report for each in groups.values() for report in each.reports).move
     if move is None or move.source != group.number:
         return
+    if not group.members:  # its slots are being refilled, which `raftkv move --stop` would interrupt
+        return
     needed = sorted({FIRST_GROUP, move.source, move.target} & groups.keys())
     reasons = [f"group {number} has no leader" for number in needed if groups[number].leader is None]
     leader = group.leader_report
