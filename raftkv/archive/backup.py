@@ -20,7 +20,8 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
-from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, merge, snapshot_at
+from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, merge
+from raftkv.archive.replay import MachineFor, executable_snapshot
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection
@@ -28,7 +29,7 @@ from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import MemberStatus
 from raftkv.commands.failures import Reason
 from raftkv.datadir.backup import Backup, examine
-from raftkv.errors import CommandError, NotDone, StorageCorrupt
+from raftkv.errors import CommandError, NotDone, StorageCorrupt, WrongMachine
 from raftkv.group.snapshots.slices import Slices
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import snapshot_bytes
@@ -55,11 +56,17 @@ MergeSurvivors = Callable[[Mapping[int, GroupSnapshot]], tuple[SnapshotMeta, Sli
 """See `partial.py`."""
 
 
-def copy_cluster(admin: AdminClient, file: Path, reporter: Reporter, partial: MergeSurvivors | None = None) -> Backup:
+def copy_cluster(
+    admin: AdminClient,
+    file: Path,
+    reporter: Reporter,
+    partial: MergeSurvivors | None = None,
+    machine_for: MachineFor | None = None,
+) -> Backup:
     """Copy all data of a cluster into `file`, and check it. With `partial`, groups may be missing. Raises NotDone."""
     try:
-        return _make(admin, str(file), reporter, partial)
-    except Unreachable as error:
+        return _make(admin, str(file), reporter, partial, machine_for)
+    except (Unreachable, WrongMachine) as error:
         raise NotDone(f"{error}. No backup was made") from error
     except DoNotFit as error:
         raise NotDone(f"{error}. No backup was made. Try again when each group has a leader") from error
@@ -76,10 +83,11 @@ def store_backup(
     keys: list[Key],
     reporter: Reporter,
     partial: MergeSurvivors | None = None,
+    machine_for: MachineFor | None = None,
 ) -> Backup:
     """The same for a file that is encrypted, or in a bucket."""
     with TemporaryDirectory(prefix="raftkv-backup-") as directory:
-        backup = copy_cluster(admin, Path(directory, "backup"), reporter, partial)
+        backup = copy_cluster(admin, Path(directory, "backup"), reporter, partial, machine_for)
         try:
             with reporter.activity(f"writing {file}"):
                 _upload(backup, store, file, keys)
@@ -113,7 +121,9 @@ def warn_if_partial(meta: SnapshotMeta, reporter: Reporter) -> None:
         reporter.warn(f"This is a partial backup: {meta.partial}. Cross-shard transactions may be incomplete")
 
 
-def _make(admin: AdminClient, path: str, reporter: Reporter, partial: MergeSurvivors | None) -> Backup:
+def _make(
+    admin: AdminClient, path: str, reporter: Reporter, partial: MergeSurvivors | None, machine_for: MachineFor | None
+) -> Backup:
     own = admin.status(TIMEOUT_S)
     if own.fenced:
         raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another group")
@@ -132,7 +142,8 @@ def _make(admin: AdminClient, path: str, reporter: Reporter, partial: MergeSurvi
                 reason = absent.get(number, f"the member at {admin.address} has not heard of group {number} yet")
                 raise NotDone(f"{reason}. No backup was made. {ONLY_SURVIVORS}")
             index = indexes.get(number) or _take_snapshot(members[number], "NOW")
-            snapshot = snapshot_at(Files(), _copy(members[number], index, f"{directory}/{number}", reporter).path)
+            copy = _copy(members[number], index, f"{directory}/{number}", reporter)
+            snapshot = executable_snapshot(Files(), copy.path, machine_for)
             if number in leaderless and partial is None:
                 _check_other_moment(number, snapshot, reporter)
             return snapshot

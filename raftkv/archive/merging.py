@@ -54,7 +54,7 @@ class DoNotFit(YourFault):
 
 class GroupSnapshot(NamedTuple):
     """The state of one group. table: None if it knows of no other group. slices: may be called several times.
-    registry: has the types of its values."""
+    registry: has the types of its values, and the commands of its prepared transactions."""
 
     meta: SnapshotMeta
     table: GroupTable | None

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self
 
 import msgspec
 
-from raftkv.archive.merging import GroupSnapshot
+from raftkv.archive.merging import GroupSnapshot, snapshot_at
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt
 from raftkv.group.log_time import LogTime
@@ -39,6 +39,19 @@ NEVER: Final = 2**63
 
 MachineFor = Callable[[Files, str], StateMachine]
 """Takes what reads a backup and its path, and makes a new machine that can load it."""
+
+
+def executable_snapshot(files: Files, path: str, machine_for: MachineFor | None) -> GroupSnapshot:
+    """Like `snapshot_at`, with the active extensions, which prepared transactions may use. Raises WrongMachine if one
+    is missing. It does so even if none is prepared, so that a backup job does not fail only under load."""
+    snapshot = snapshot_at(files, path)
+    record = record_of_snapshot(snapshot.slices())
+    if record is None or not record.extensions:
+        return snapshot
+    machine = RedisMachine() if machine_for is None else machine_for(files, path)
+    machine.inspection_part.extensions.activate(record.extensions)
+    assert isinstance(machine, RedisMachine)
+    return snapshot._replace(registry=machine.keyspace.registry)
 
 
 class Moment(msgspec.Struct, frozen=True):

@@ -24,12 +24,15 @@ from raftkv.storage.interface import SnapshotMeta
 
 
 def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Decisions, registry: Registry) -> Slices:
-    """Yield the snapshot without prepared branches. Its state is in memory from the first slice to the last."""
+    """Yield the snapshot without prepared branches. Its state is in memory from the first slice to the last. Raises
+    WrongMachine."""
     head = records_in(next(data for kind, data in slices() if kind == MACHINE))[0]
     assert isinstance(head, SnapshotHead)
     machine = RedisMachine(head.databases, _registry=registry)
     system = with_sharding(SystemMachine(machine, only_copies=True))
     restore(meta.index, slices(), system, machine)
+    if not registry.loaded:  # the commands of extensions would be skipped as unknown
+        system.loaded_extensions.activate(system.active_extensions)
     system.extension.on_machine_restored()
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)
     state, indexes = shard_state(system), count(meta.index + 1)

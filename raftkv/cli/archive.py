@@ -16,7 +16,7 @@ from raftkv.archive.replay import NEVER, MachineFor, Moment
 from raftkv.cli.tables import print_line
 from raftkv.commands.glob import PATTERN_BYTES_MAX, glob_matcher
 from raftkv.datadir.backup import TAKE_ANOTHER
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import YourFault
 from raftkv.group.machine_start import record_of_snapshot
 from raftkv.group.snapshots.slices import MACHINE
 from raftkv.group.system.machine_record import MachineRecord
@@ -49,16 +49,6 @@ def machine_maker(machine_class: str, settings_file: Path | None, extensions: Se
         return machine
 
     return machine_for
-
-
-def check_extensions(files: Files, path: str, machine_for: MachineFor) -> None:
-    """Raises WrongMachine if a member with these settings would lack an extension that the backup needs."""
-    try:
-        record = record_at(files, path)
-    except (StorageCorrupt, OSError):
-        return  # the restore reports it
-    if record is not None and record.extensions:
-        machine_for(files, path).inspection_part.extensions.activate(record.extensions)
 
 
 def record_at(files: Files, path: str) -> MachineRecord | None:

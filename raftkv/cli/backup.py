@@ -12,6 +12,7 @@ import typer
 from raftkv.archive.backup import MergeSurvivors, copy_cluster, examined, store_backup, warn_if_partial
 from raftkv.archive.merging import is_whole, snapshot_at
 from raftkv.archive.partial import keys_in
+from raftkv.archive.replay import MachineFor
 from raftkv.cli.options import full_address
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source, exists, is_folder, retrying_store
@@ -27,7 +28,13 @@ from raftkv.wire.visible import visible
 
 
 def make_backup(
-    address: str, file: str, force: bool, password: str, encrypt_to: str = "", partial: MergeSurvivors | None = None
+    address: str,
+    file: str,
+    force: bool,
+    password: str,
+    encrypt_to: str = "",
+    partial: MergeSurvivors | None = None,
+    machine_for: MachineFor | None = None,
 ) -> None:
     """Copy all data of the member at `address` into `file`. Raises YourFault if `file` exists, unless `force`, and
     NotDone if anything fails."""
@@ -38,14 +45,20 @@ def make_backup(
         )
     check_new(file, force)
     if not keys and not is_url(file):
-        _show(fetch_backup(address, password, Path(file), partial))
+        _show(fetch_backup(address, password, Path(file), partial, machine_for))
         return
     admin = AdminClient(full_address(address), password)
-    _show(store_backup(admin, store, file, keys, TERMINAL, partial), made_s=time.time())
+    _show(store_backup(admin, store, file, keys, TERMINAL, partial, machine_for), made_s=time.time())
 
 
-def fetch_backup(address: str, password: str, file: Path, partial: MergeSurvivors | None = None) -> Backup:
-    return copy_cluster(AdminClient(full_address(address), password), file, TERMINAL, partial)
+def fetch_backup(
+    address: str,
+    password: str,
+    file: Path,
+    partial: MergeSurvivors | None = None,
+    machine_for: MachineFor | None = None,
+) -> Backup:
+    return copy_cluster(AdminClient(full_address(address), password), file, TERMINAL, partial, machine_for)
 
 
 def check_new(file: Path | str, force: bool) -> None:

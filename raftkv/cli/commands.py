@@ -505,6 +505,7 @@ def group_remove(
     until: Until = "",
     key_file: KeyFile = None,
     machine: MachineClass = "",
+    extensions: Extensions = None,
     config: SettingsFile = None,
     yes: Yes = False,
 ) -> None:
@@ -531,7 +532,7 @@ def group_remove(
 
     if bool(source) == empty:
         raise typer.BadParameter("--lost needs either --from SOURCE, an archive or backup with its keys, or --empty")
-    restore_lost = lost_keys_from(source, until, key_file, machine, config)
+    restore_lost = lost_keys_from(source, until, key_file, machine, config, extensions or ())
     return remove_lost(AdminClient(full_address(at), password), number, to, restore_lost, yes=yes)
 
 
@@ -580,6 +581,7 @@ def backup(
     lost_source: LostKeysSource = "",
     until: Until = "",
     machine: MachineClass = "",
+    extensions: Extensions = None,
     config: SettingsFile = None,
 ) -> None:
     """Back up a running cluster to a file, or verify a backup.
@@ -595,6 +597,7 @@ def backup(
       raftkv backup --verify monday.raftkv
     """
     from raftkv.archive.partial import merge_survivors
+    from raftkv.cli.archive import machine_maker
     from raftkv.cli.backup import check_backup, list_keys, make_backup
     from raftkv.cli.past import lost_keys_from
     from raftkv.cli.source import opened
@@ -615,8 +618,9 @@ def backup(
         raise typer.BadParameter("name a member and a file (HOST:PORT FILE), or a backup to check (--verify FILE)")
     if lost_source and not is_partial:
         raise typer.BadParameter("--from needs --partial")
-    merge = partial(merge_survivors, lost_keys_from(lost_source, until, key_file, machine, config))
-    return make_backup(address, file, force, password, " ".join(encrypt_to or ()), merge if is_partial else None)
+    merge = partial(merge_survivors, lost_keys_from(lost_source, until, key_file, machine, config, extensions or ()))
+    keys, machine_for = " ".join(encrypt_to or ()), machine_maker(machine, config, extensions or ())
+    return make_backup(address, file, force, password, keys, merge if is_partial else None, machine_for)
 
 
 @app.command(cls=WithoutGuess)
@@ -690,7 +694,7 @@ def restore(
     """
     from raftkv.archive.present import wait_for_present
     from raftkv.archive.take_back import Wanted, check_cluster
-    from raftkv.cli.archive import check_extensions, keys_matcher, machine_maker
+    from raftkv.cli.archive import keys_matcher, machine_maker
     from raftkv.cli.options import full_address
     from raftkv.cli.past import state_at
     from raftkv.cli.progress import TERMINAL
@@ -717,8 +721,7 @@ def restore(
             replay = state_at(source, until, before, machine_for, group=group)
             restore_replayed(replay, member, flags, _extension_flags(extensions))
         else:
-            check_extensions(source.files, source.path, machine_for)
-            restore_file(source, member, flags, group, _extension_flags(extensions))
+            restore_file(source, member, flags, group, _extension_flags(extensions), machine_for)
 
 
 @app.command(cls=WithoutGuess)
@@ -840,6 +843,7 @@ def export(
     ] = "redis",
     force: Annotated[bool, typer.Option("--force", help="Replace FILE if it exists.")] = False,
     password: Password = "",
+    extensions: Extensions = None,
 ) -> None:
     """Export all data to an RDB file for Redis 7.0 or later.
 
@@ -850,9 +854,10 @@ def export(
       raftkv export dump.rdb --at :7002
       raftkv export dump.rdb --backup monday.raftkv
     """
+    from raftkv.cli.archive import machine_maker
     from raftkv.cli.migration import export_file
 
-    export_file(file, at, backup, password, force, functions, server)
+    export_file(file, at, backup, password, force, functions, server, machine_maker("", None, extensions or ()))
 
 
 @app.command()

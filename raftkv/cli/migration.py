@@ -18,6 +18,7 @@ from rich.table import Table
 from raftkv.archive.backup import warn_if_partial
 from raftkv.archive.descriptions import shown_args
 from raftkv.archive.merging import check_whole, snapshot_at
+from raftkv.archive.replay import MachineFor
 from raftkv.cli.backup import check_new, fetch_backup
 from raftkv.cli.options import full_address
 from raftkv.cli.progress import TERMINAL, progress_bar
@@ -228,6 +229,7 @@ def export_file(
     force: bool,
     only_functions: bool = False,
     server: TargetServer = "redis",
+    machine_for: MachineFor | None = None,
 ) -> None:
     """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises YourFault,
     NotDone and StorageCorrupt."""
@@ -237,7 +239,7 @@ def export_file(
     part = path.with_name(f"{path.name}.part")
     try:
         with TemporaryDirectory(prefix="raftkv-export-", dir=None if is_output else path.parent) as directory:
-            source = str(backup or fetch_backup(at, password, Path(directory) / "backup").path)
+            source = str(backup or fetch_backup(at, password, Path(directory) / "backup", None, machine_for).path)
             if not only_functions:  # each group has all of them
                 snapshot = snapshot_at(Files(), source)
                 check_whole(source, snapshot.table, "Export the cluster, or a file of `raftkv backup`")

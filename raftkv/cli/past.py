@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -41,11 +42,11 @@ def state_at(
 
 
 def lost_keys_from(
-    address: str, until: str, key_file: Path | None, machine: str, config: Path | None
+    address: str, until: str, key_file: Path | None, machine: str, config: Path | None, extensions: Sequence[str] = ()
 ) -> RestoreLost | None:
     """Takes the option --from and those that go with it. None: it is not given."""
     if address:
-        return partial(_restore_lost, address, until, key_file, machine_maker(machine, config))
+        return partial(_restore_lost, address, until, key_file, machine_maker(machine, config, extensions))
     if until:
         raise typer.BadParameter("--until needs --from")
     return None

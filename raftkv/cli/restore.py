@@ -12,9 +12,8 @@ from typing import NamedTuple
 import typer
 
 from raftkv.archive.backup import examined, warn_if_partial
-from raftkv.archive.merging import snapshot_at
 from raftkv.archive.moments import described
-from raftkv.archive.replay import Replay
+from raftkv.archive.replay import MachineFor, Replay, executable_snapshot
 from raftkv.archive.restore import alone, check_group
 from raftkv.cli.archive import record_at, settings_for
 from raftkv.cli.progress import TERMINAL, progress_bar
@@ -51,14 +50,19 @@ def new_member(data: Path, member_id: int, members: str, peer_port: int, given_i
 
 
 def restore_file(
-    source: Source, member: NewMember, flags: list[str], group: int = 0, extension_flags: Sequence[str] = ()
+    source: Source,
+    member: NewMember,
+    flags: list[str],
+    group: int = 0,
+    extension_flags: Sequence[str] = (),
+    machine_for: MachineFor | None = None,
 ) -> None:
     """Make the member's data directory from one backup, and print how to start the member. `flags`: what
     the user has said about the state machine, for `raftkv serve`. `group`: as for `state_at`."""
     backup = examined(source.files, source.path, TERMINAL)
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     warn_if_partial(backup.meta, TERMINAL)
-    snapshot = snapshot_at(source.files, source.path)
+    snapshot = executable_snapshot(source.files, source.path, machine_for)
     check_group(source.path, snapshot.table, group, TERMINAL)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
         if snapshot.table is None:

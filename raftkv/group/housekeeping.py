@@ -45,7 +45,7 @@ class Housekeeping(Part):
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
-                if is_new and configuration:
+                if configuration and (is_new or state.system_machine.loaded_extensions.has_pending):
                     group.barrier_index = self._index  # clients wait for it, or their commands would be refused
         return False
 

@@ -18,7 +18,7 @@ def subclass_warnings(machine: StateMachine, settings: Settings) -> Iterator[str
     attributes = {name: value for each in own_classes for name, value in vars(each).items()}
     if marked := sorted(name for name, value in attributes.items() if hasattr(value, MARK)):
         yield f"the decorators of {', '.join(marked)} have no effect outside a raftkv.Machine"
-    known = machine.keyspace.registry.keys.commands
+    known = machine.keyspace.registry.routing_keys.commands
     if added := sorted({spec.name for name, spec in machine.commands.items() if name not in known}):
         is_handled = "handle_write" in attributes or "handle_read" in attributes
         limit = "unknown in scripts and MULTI" if is_handled else "listed, but never executed"

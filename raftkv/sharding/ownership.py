@@ -43,7 +43,7 @@ class Ownership:
         self._retries = retries
         self._state = shard_state(group.state.system_machine)
         self._databases = len(keyspace_of(self._state).databases)
-        self._keys = keyspace_of(self._state).registry.keys
+        self._keys = keyspace_of(self._state).registry.routing_keys
         self.placement = self._own_placement = Placement({}, self._databases, self._keys)
         """The hints, and what this group's own state says."""
 

@@ -111,6 +111,16 @@ def test_full_memory_refuses_only_writes_that_use_it(cluster, client):
     assert client.pipeline("BLOOM.EXISTS k a", "PROBE.FREE k DEL k") == [1, b"1"]
 
 
+def test_values_are_evicted_by_their_size(make_cluster):
+    cluster = make_cluster(newest=True, extension=BLOOM, redis_eviction_policy="allkeys-lru")
+    client = cluster.connect()
+    client.pipeline(*(f"BLOOM.ADD {number} a" for number in range(100)))
+    eviction = cluster.replicas[1].eviction
+    eviction.on_measured(excess_bytes=eviction.uncounted_bytes + 50 * 8192, room_bytes=50 * 8192)
+    client.ask("DEL other")  # the next entry has the deletions
+    assert 30 < client.ask("DBSIZE") < 70
+
+
 def test_introspection(cluster):
     client = cluster.connect(resp3=True)
     modules = client.ask("MODULE LIST")

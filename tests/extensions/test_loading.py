@@ -42,6 +42,14 @@ async def test_an_embedded_member(tmp_path, machine, caplog):
             await server.read("DBSIZE")
 
 
+@pytest.mark.parametrize(("method", "command"), [("write", "BLOOM.ADD"), ("read", "BLOOM.EXISTS")])
+async def test_the_first_command_after_a_restart_waits_for_the_activation(tmp_path, method, command):
+    async with raftkv.open_server(data=tmp_path, settings=SETTINGS) as server:
+        await server.write("SET", "a", "1")
+    async with raftkv.open_server(data=tmp_path, settings=SETTINGS, extensions=[BLOOM]) as server:
+        assert await getattr(server, method)(command, "k", "a") == (method == "write")
+
+
 @pytest.mark.parametrize(
     ("flags", "error"),
     [

@@ -74,7 +74,7 @@ def test_a_filter_survives_a_failover_a_move_an_upgrade_and_a_restore(tmp_path):
 
 
 @pytest.mark.long
-def test_backup_export_and_import_need_no_code(tmp_path):
+def test_backup_export_and_import(tmp_path):
     flags = ("--extension", STOCK, "--extension", BLOOM)
     with GroupedCluster(tmp_path, (1, 1), *flags) as cluster, cluster.members[1].client() as client:
         at = f":{cluster.members[1].port}"
@@ -82,7 +82,8 @@ def test_backup_export_and_import_need_no_code(tmp_path):
         add(cluster.members[1], "a")
         before = dumps(client)
         for words in (("backup", at, tmp_path / "backup"), ("export", tmp_path / "dump.rdb", "--at", at)):
-            code, output = run_raftkv(*words)
+            assert "extension 'bloom'" in run_raftkv(*words)[1]
+            code, output = run_raftkv(*words, *flags)
             assert code == 0, output
         client("FLUSHALL")
         code, output = run_raftkv("import", tmp_path / "dump.rdb", "--at", at)

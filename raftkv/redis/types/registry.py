@@ -44,7 +44,10 @@ class Registry:
 
         self.long_commands = frozenset(spec.name.encode() for spec in self.specs if spec.cost is not None)
         self.loaded = command_table(loaded)
-        self.keys = CommandKeys({**self.commands, **self.loaded})
+        self.keys = CommandKeys(self.commands)
+        self.routing_keys = CommandKeys({**self.commands, **self.loaded}) if self.loaded else self.keys
+        """It differs between members during a rolling restart, so entries must not use it."""
+
         stored = (*self.types, MODULE_TYPE)
         self.rdb_types = _unique("RDB type", ((number, each) for each in stored for number in each.rdb.forms()))
         self.rdb_forms = {number: form for each in stored for number, form in each.rdb.forms().items()}
