@@ -43,6 +43,7 @@ from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
 from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import as_sent
 from raftkv.settings import HttpSettings, join_address
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
@@ -358,7 +359,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _collect(self, kind: Kind, argv: list[bytes], *, system: bool) -> None:
         """Add a command for the machine."""
         client = self.client
-        client.last_command = argv[0]
+        client.last_command = as_sent(argv)[0]
         if client.db:
             self.databases[len(self.commands)] = client.db
         entry, account = argv, client.account

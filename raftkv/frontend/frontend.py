@@ -47,7 +47,7 @@ from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
 from raftkv.frontend.table import CommandTable
 from raftkv.group.events import Event
-from raftkv.machine.internal_commands import WATCH, WatchStamp, on_behalf_command
+from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, on_behalf_command
 from raftkv.net.event_loop import Transport
 from raftkv.net.rate_limit import RateLimit
 from raftkv.net.tls import TlsSocket
@@ -485,7 +485,7 @@ class ClientState(Transport, ABC):
         client may be at another member than the one that leads, so both must be in the log."""
         argv = self.account.limited(argv)
         tracking = self.tracking
-        if tracking is None or not tracking.signs or kind is not Kind.WRITE or argv[0] == WATCH:
+        if tracking is None or not tracking.signs or kind is not Kind.WRITE or argv[0] in (WATCH, REWATCH):
             return argv
         return on_behalf_command(tracking.ticket, argv)
 

@@ -26,7 +26,7 @@ from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
+from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, exec_command, keeping_watches
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -119,9 +119,14 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
     database = client.db
     for key in keys:
         watched[database, key] = None
+    argv, reused = client.frontend.ended_watches.begin_watch(database, keys)
 
     def note(reply: Reply) -> Reply:
         stamps = value_of(reply)
+        if isinstance(stamps, int) and stamps < 0:  # see `rewatch_command`
+            stamps = -stamps
+        else:
+            client.frontend.ended_watches.release(reused)
         if not isinstance(stamps, int | list):
             return reply
         for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
@@ -131,13 +136,13 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
                 client.frontend.ended_watches.release([(database, key, stamp)])
         return OK
 
-    return ForMachine(WRITE, watch_command(keys), note)
+    return ForMachine(WRITE, argv, note)
 
 
 def outcome_unknown(argv: list[bytes], error: Error) -> Error:
     """The reply to `argv` when nobody knows whether the machine has executed it. A WATCH without a stamp has no
     effect, so the client can safely repeat it."""
-    return LEADERSHIP_LOST if argv[0] == WATCH else error
+    return LEADERSHIP_LOST if argv[0] in (WATCH, REWATCH) else error
 
 
 # ---- EXEC

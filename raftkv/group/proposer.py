@@ -32,6 +32,7 @@ from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.request import LONG_WEIGHT, Request, apart, join
+from raftkv.group.speculation import SpeculativeReads
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command
 from raftkv.machine.interface import Batch, Origin, Waiter
@@ -63,6 +64,7 @@ class Proposer(Part):
         self._opens_session = group.state.system_machine.opens_session
         self._eviction = eviction
         self._waiting = waiting
+        self._speculative_reads = SpeculativeReads(group, lambda: self.has_deadline_passed)
 
     def on_lead(self) -> None:
         self._tell_deadline()
@@ -159,6 +161,9 @@ class Proposer(Part):
                 self._pending.writes.on_answered(requests)
                 return
             requests = admitted
+        requests = self._speculative_reads.take(requests)
+        if not requests:
+            return
         self._eviction.on_writing(requests)
         if self._eviction.next_deletion is not None:
             requests = self._after_deletions(requests)

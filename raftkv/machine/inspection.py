@@ -6,14 +6,37 @@ Only the Redis machine knows the answers (`redis/inspection.py`). These are the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
+from raftkv.commands.replies import Reply
 from raftkv.machine.extensions import LoadedExtensions
 
 KeySize = tuple[int, bytes, str, int]
 """(database, key, its type, the estimated bytes of name and value)"""
 
 
+class NeedsEntry(Exception):
+    """A speculative read has to go through the log. `script`: the one that has caused this, if any."""
+
+    def __init__(self, script: bytes = b"") -> None:
+        super().__init__()
+        self.script = script
+
+
+class Speculation:
+    """Finds writes that change nothing (`group/speculation.py`)."""
+
+    def is_candidate(self, commands: list[list[bytes]]) -> bool:
+        """Whether to try the commands of a write request as reads. Hot."""
+        return False
+
+    def read(self, context: Any, commands: list[list[bytes]]) -> list[Reply] | None:
+        """Execute candidates in a `ReadContext`, without changing the state. None: they need a log entry."""
+        return None
+
+
 class Inspection:
+    speculation = Speculation()
     can_have_groups = False
     extensions = LoadedExtensions()
 

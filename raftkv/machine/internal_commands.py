@@ -55,6 +55,19 @@ def watch_command(keys: list[bytes]) -> list[bytes]:
     return [WATCH, *keys]
 
 
+REWATCH: Final = b"REWATCH"
+
+
+def rewatch_command(stamp: int, keys: list[bytes]) -> list[bytes]:
+    """Make the internal command for a WATCH of keys that are watched again and again.
+
+    stamp: the sender holds an unreleased watch of each key, and this is their lowest stamp. 0: it does not.
+
+    A negative reply is a new stamp for these watches, negated. A positive reply is the stamp of additional watches.
+    """
+    return [REWATCH, b"%d" % stamp, *watch_command(keys)]
+
+
 ON_BEHALF: Final = b"ONBEHALF"
 
 
@@ -86,7 +99,7 @@ def with_messages_command(argv: list[bytes]) -> list[bytes]:
     return [WITH_MESSAGES, b"", *argv]
 
 
-WRAPPERS: Final = (ON_BEHALF, WITH_MESSAGES, LIMITED)
+WRAPPERS: Final = (ON_BEHALF, WITH_MESSAGES, LIMITED, REWATCH)
 """Each has one argument, followed by a command. They nest in this order."""
 
 

@@ -65,6 +65,7 @@ from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
+from raftkv.redis.speculation import READ_ONLY_FORMS, KeyspaceSpeculation
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.reading import later_reads
 from raftkv.redis.types.string.rope import String
@@ -124,6 +125,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
     def __make_inspection(self) -> None:
         deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
         self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
+        if type(self) is RedisMachine:  # a subclass may want to see each script in `handle_write`
+            self.inspection_part.speculation = KeyspaceSpeculation(lambda: self.keyspace, self.__read_speculatively)
 
     def __use_registry(self, registry: Registry) -> None:
         self.keyspace.registry = registry
@@ -188,6 +191,12 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return replies
 
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        return self.__read(self.__read_handlers, context, commands)
+
+    def __read_speculatively(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        return self.__read(_speculative_table(self.keyspace.registry), context, commands)
+
+    def __read(self, handlers: _Handlers, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         self.keyspace.entry = None
         self.keyspace.clock_ms = max(context.now_ms, self.keyspace.log_time_ms)
         self.keyspace.date_ahead_ms, self.keyspace.read_index = context.date_ahead_ms, context.index
@@ -196,7 +205,6 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if self.evictor.notes_use:
             with self._meter.contained("use of keys"):
                 self.evictor.on_reads(commands, context.now_ms)
-        handlers = self.__read_handlers
         if self.keyspace.notifier is not None and self.keyspace.notifier.wants(MISSING):
             self.keyspace.notifier.entry = None
             handlers = _table(self.keyspace.registry, Use(is_entry=False, notifies=True))
@@ -488,6 +496,16 @@ def _table(registry: Registry, use: Use) -> _Handlers:
     return _with_origins(_LOG_ONLY | handlers) if use.is_entry else _READS_ONLY | handlers
 
 
+@cache
+def _speculative_table(registry: Registry) -> _Handlers:
+    """Return the table of reads, with the writes that may change nothing (`speculation.py`)."""
+    handlers = dict(_commands_for(registry, Use(is_entry=False)))
+    for name, read_only in READ_ONLY_FORMS.items():
+        handlers[name] = handlers[name.upper()] = handlers[read_only]
+    handlers |= _internal(internal_commands.REWATCH, transactions.rewatch_as_read, -4)
+    return _with_messages(_with_limits(handlers))
+
+
 def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
     """Return the table for one internal command."""
     return {name: (handler, arity), name.lower(): (handler, arity)}
@@ -618,6 +636,7 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
 
 _LOG_ONLY: Final = (
     _internal(internal_commands.WATCH, transactions.watch, -2)
+    | _internal(internal_commands.REWATCH, transactions.rewatch, -4)
     | _internal(internal_commands.EVICT, evict, 2)
     | _internal(internal_commands.ADD_LIBRARIES, add_prepared, 3)
     | _internal(CONFIGURE, _configure, -3)

@@ -90,7 +90,7 @@ class Keyspace:
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
-    is_scripting: whether a script is running that all members run.
+    is_scripting: whether a script is running that all members run, or would run if it wrote.
     script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
     has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
@@ -395,7 +395,7 @@ class Keyspace:
     def read_random(self) -> Random:
         """Return the random generator for commands that only read. It is kept, because creating a generator takes ten
         times as long as drawing a member. A script may store what it has read, so it needs the entry's generator."""
-        return self.entry_random if self.is_scripting else self._reading_random
+        return self.entry_random if self.is_scripting and self.entry is not None else self._reading_random
 
 
 class OldContents:
@@ -813,10 +813,10 @@ class Database:
 
     # Watched keys
 
-    def watch(self, key: bytes) -> None:
+    def watch(self, key: bytes, extra_ms: int = 0) -> None:
         """Note changes of the key from now on, for a limited time."""
         self.fetch_stored(key)  # an overdue key is already gone for this client: its later removal is no change
-        self.keyspace.watches.enter(self.watched, key, self.keyspace.log_time_ms)
+        self.keyspace.watches.enter(self.watched, key, self.keyspace.log_time_ms + extra_ms)
         self.has_observers = True
 
     def unwatch(self, key: bytes, stamp: int) -> None:

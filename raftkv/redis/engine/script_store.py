@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from hashlib import sha256
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -113,6 +114,10 @@ class ScriptStore:
             return self.loaded.get(sha)
         self.evaled[sha] = text
         return text
+
+    def is_far_from_eviction(self, sha: bytes) -> bool:
+        """Whether the script is cached, and will stay so for a while even without `use`."""
+        return sha in self.loaded or sha in islice(reversed(self.evaled), EVALED_MAX // 2)
 
     def has_room_for(self, text: bytes) -> bool:
         """Whether `add_evaled` would evict nothing."""

@@ -73,7 +73,7 @@ SCRIPTS_CHECK_MEMORY_SINCE: Final = 13
 """An entry says whether memory is full, and a script fails at its first write if that write needs memory."""
 
 KEPT_WATCHES_SINCE: Final = 13
-"""EXEC can check a watch without releasing it (`keeping_watches`)."""
+"""EXEC can check a watch without releasing it (`keeping_watches`), and REWATCH can reuse it."""
 
 CAPPED_THRESHOLDS_SINCE: Final = 13
 """Thresholds of encodings take effect only up to a cap (`thresholds.capped`)."""

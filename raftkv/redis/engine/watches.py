@@ -31,6 +31,9 @@ from raftkv.machine.internal_commands import WATCHED_BYTES_MAX, WATCHED_KEYS_MAX
 WATCH_MS: Final = 600_000
 """A transaction must come within this log time after its WATCH. This is enough for a person who types it."""
 
+REUSE_MS: Final = 10_000
+"""An entry of REWATCH lasts this much longer. Meanwhile a read can give out new stamps that are good for WATCH_MS."""
+
 ENDED_MAX: Final = 1000
 """One log entry drops at most this many entries whose time is over: less than a millisecond of work."""
 
@@ -56,7 +59,7 @@ WatchEntry = tuple[int, bytes, WatchedKey]
 """(database, key, its entry)"""
 
 WatchTable = OrderedDict[bytes, WatchedKey]
-"""Key -> its entry, in the order of the last WATCH. This is also the order of `ends_ms`."""
+"""Key -> its entry, in the order of the last WATCH. This is also the order of `ends_ms`, give or take REUSE_MS."""
 
 
 class Watches:

@@ -68,6 +68,10 @@ class TooMuchWork(OutOfSteps):
     """The commands of a script have used up their budget. Nothing in the script can catch this."""
 
 
+class SpeculativeWrite(OutOfSteps):
+    """A script that runs as a speculative read is about to write. Nothing in the script can catch this."""
+
+
 def _commands_of(commands: Mapping[bytes, ScriptCommand], runtime: Runtime, version: int) -> dict[bytes, PlainCommand]:
     known = known_in(max(version, SECOND_RELEASE), commands)
     if version < LONG_SCRIPTS_SINCE:
@@ -80,6 +84,7 @@ class Caller:
 
     database: the `Database` that the script has selected.
     is_read_only: whether the script may not write.
+    is_speculative: whether a write ends the script with `SpeculativeWrite`, instead of getting an error.
     refuses_growth: whether commands that need memory get -OOM. The first write of the script ends this.
     resp3: whether the script has called `redis.setresp(3)`.
     rights: the rights of the user who runs the script. None: everything is allowed.
@@ -95,6 +100,7 @@ class Caller:
         "database",
         "execute",
         "is_read_only",
+        "is_speculative",
         "refuses_growth",
         "resp3",
         "rights",
@@ -111,6 +117,7 @@ class Caller:
         self.runtime = runtime
         self.database: Any = None
         self.is_read_only = False
+        self.is_speculative = False
         self.refuses_growth = False
         self.resp3 = False
         self.rights: Rights | None = None
@@ -134,7 +141,7 @@ class Caller:
         if not fits(arity, len(argv)):
             raise _refused(WRONG_ARITY)
         if writes and self.is_read_only:
-            raise _refused(READ_ONLY)
+            raise SpeculativeWrite if self.is_speculative else _refused(READ_ONLY)
         if self.rights is not None and not self.rights.passes(argv):
             denial = self._denial(argv)
             if denial is not None:

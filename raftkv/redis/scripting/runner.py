@@ -37,8 +37,9 @@ from raftkv.lua.values import (
     first,
     type_name,
 )
+from raftkv.machine.inspection import NeedsEntry
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.limits import COMMAND_TOO_LATE, SCRIPT_COST_MAX, Budget
+from raftkv.redis.engine.limits import COMMAND_TOO_LATE, ENTRY_COST_MAX, SCRIPT_COST_MAX, Budget
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, SCRIPT_BYTES_MAX, STEPS_MAX
 from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
@@ -112,6 +113,7 @@ class Runner:
     work: SHA-1 of a script, or name of a function in lower case -> how much work its last runs were; 0 if that was
         little. Long pipelines are cut by it. It differs between members, so nothing else may depend on it.
     messages: collects what a script publishes inside WITHMESSAGES. None: its log entry publishes it.
+    speculated: collects the names of the scripts of a speculative read (`redis/speculation.py`). None: this is none.
     """
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
@@ -119,6 +121,7 @@ class Runner:
         self.caller = Caller(self.runtime, commands)
         self.work: dict[bytes, int] = {}
         self.messages: list[Reply] | None = None
+        self.speculated: list[bytes] | None = None
         self._budget: Budget = _StepBudget(runtime=self.runtime)
         self._older_budget = Budget(SCRIPT_COST_MAX)
 
@@ -126,7 +129,8 @@ class Runner:
         self, db: Database, script: Script, keys: list[bytes], arguments: list[bytes], is_read: bool = False
     ) -> Reply:
         """Run a script with a budget of its own. is_read: the client has sent a command that must not write. Hot."""
-        if is_read and script.must_write:
+        is_speculative = self.speculated is not None
+        if is_read and script.must_write and not is_speculative:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
         slots = caller.slots = slots_of_keys(keys) if db.number in keyspace.spread else None
@@ -136,12 +140,18 @@ class Runner:
         if memory_is_full and needs_memory(script.flags):
             return OUT_OF_MEMORY
         whole = keyspace.budget
+        if self.speculated is not None:
+            if whole.units >= ENTRY_COST_MAX:  # an entry can defer the rest
+                raise NeedsEntry
+            self.speculated.append(script.name.lower())
         if whole.units > whole.units_max:
             whole.spend(0)
         version = keyspace.version
         if version >= LONG_SCRIPTS_SINCE:
             budget, rules, steps_max = self._budget, RULES, keyspace.scripts.steps_max or STEPS_MAX
-            if is_read or whole.script_steps:
+            if is_speculative:
+                steps_max = min(steps_max, ENTRY_COST_MAX)
+            elif is_read or whole.script_steps:
                 steps_max = _steps_left(keyspace, steps_max, is_read=is_read)
         else:
             budget, steps_max = self._older_budget, keyspace.scripts.steps_max or FIRST_STEPS_MAX
@@ -157,6 +167,7 @@ class Runner:
         may_write = script.may_write and not is_read
         caller.database = db
         caller.is_read_only = not may_write
+        caller.is_speculative = is_speculative
         caller.commands = caller.commands_of(version)
         caller.refuses_growth = memory_is_full and script.flags is None
         is_unrestricted = may_write and caller.rights is None and slots is None and not memory_is_full
@@ -164,6 +175,7 @@ class Runner:
         caller.resp3 = False
         try:
             if is_read:
+                keyspace.is_scripting = is_speculative  # commands reply as they would in an entry
                 seed = keyspace.read_random().getrandbits(64)
             else:
                 keyspace.is_scripting = True
@@ -180,6 +192,8 @@ class Runner:
         except NestedTooDeep:
             return _NESTED_TOO_DEEP
         except OutOfSteps as end:
+            if is_speculative:
+                raise NeedsEntry(script.name.lower()) from None
             if isinstance(end, TooMuchWork) and version >= LONG_SCRIPTS_SINCE:
                 runtime.steps = iter(())  # nothing is left for other scripts, either
             return _ended(script, end, runtime, version)

@@ -10,7 +10,7 @@ Start reading in `simulation.py`, which puts the parts together:
   member.py                  one member: the real code of a Raft group, with simulated surroundings
   disk.py network.py clock.py faults.py
                              the surroundings, and what goes wrong in them
-  clients.py session_clients.py transaction_clients.py waiting_clients.py pipeline_clients.py
+  clients.py session_clients.py transaction_clients.py speculating_clients.py waiting_clients.py pipeline_clients.py
   data_client.py bank_clients.py history.py
                              the clients, and what they asked and were answered
   group_operator.py          with several groups: adds and removes them, moves databases, changes what they share

@@ -525,7 +525,7 @@ class SimulatedMember:
         if group != self.group:
             replica.groups.on_link_up(peer, group, version)
         else:
-            is_newest = self._scenario.waiting_clients or self._scenario.groups > 1
+            is_newest = self._scenario.waiting_clients or self._scenario.groups > 1 or self._scenario.speculates
             replica.on_link_up(peer, version if is_newest else 1)
 
     def _link_down(self, replica: ShardedReplica, peer: int, link: SimulatedLink) -> None:

@@ -77,6 +77,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     session_ttl_ms: int = 60_000
     transaction_clients: int = 0
     """Clients that count with transactions (transaction_clients.py). Only with machine "redis"."""
+    speculates: bool = False
+    """Whether they also send scripts, and reuse watches (speculating_clients.py)."""
 
     waiting_clients: int = 0
     """Clients that wait for numbered jobs (waiting_clients.py). Only with machine "redis"."""

@@ -50,6 +50,7 @@ from raftkv.testing.simulator.recovery import RecoveryProgress
 from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
+from raftkv.testing.simulator.speculating_clients import SpeculatingClients
 from raftkv.testing.simulator.transaction_clients import TransactionClients
 from raftkv.testing.simulator.waiting_clients import JobClients
 from raftkv.testing.simulator.workloads import WORKLOADS
@@ -106,7 +107,7 @@ class Simulation:
         self._all_faults = [group.faults for group in self.groups.values()]
         self.clients = Clients(self.schedule, self.random, scenario, self.members, self.events)
         self.session_clients = SessionClients(self.clients)
-        self.transaction_clients = TransactionClients(self.clients)
+        self.transaction_clients = (SpeculatingClients if scenario.speculates else TransactionClients)(self.clients)
         self.waiting_clients = JobClients(self.clients)
         self.pipeline_clients = PipelineClients(self.clients)
         self.data_client = DataClient(self.clients)

@@ -45,13 +45,19 @@ class TransactionClients(SpecialClients):
         else:
             key = self.random.choice(self._pair)
             then = partial(self._on_watched, database, key)
-            self.ask(Kind.WRITE, [watch_command([key])], then, redirected_to, database)
+            self.ask(Kind.WRITE, [self._watch_command(database, key)], then, redirected_to, database)
+
+    def _watch_command(self, database: int, key: bytes) -> list[bytes]:  # noqa: ARG002
+        return watch_command([key])
+
+    def _watch_of(self, database: int, key: bytes, stamp: int) -> WatchStamp:
+        return database, key, stamp
 
     def _on_watched(self, database: int, key: bytes, attempt: Operation) -> None:
         stamp = attempt.replies[0] if attempt.outcome is Outcome.OK else None
         if isinstance(stamp, int):
             both = transaction(database, [[b"GET", each] for each in self._pair], [])
-            self.ask(Kind.READ, [both], partial(self._on_read, (database, key, stamp)), None, database)
+            self.ask(Kind.READ, [both], partial(self._on_read, self._watch_of(database, key, stamp)), None, database)
         else:
             self.think(self._begin, attempt.redirected_to)
 

@@ -1,0 +1,113 @@
+"""Speculative reads: the leader answers writes that turn out to change nothing, without a log entry.
+
+Just before it would propose them, the leader executes likely candidates as reads (`redis/speculation.py`). If one of
+them tries to write, the replies are dropped, and all enter the log in the same turn. Otherwise the replies wait for the
+next read round. This is linearizable for the same reason as reading ahead (`reads.py`): the state had all committed
+entries, and a quorum has confirmed afterwards that no newer leader existed.
+
+The requests have passed all checks for writes by then: owner, locks and admission.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.commands.command import READ
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
+from raftkv.group.part import ReplicaContext
+from raftkv.group.request import INTERNAL, OwnResponder, Request, answer, join
+from raftkv.group.system.stored_replies import is_longer
+from raftkv.machine.interface import IN_DATABASE_0, ReadContext
+
+_ENCODED_GROWTH_MAX: Final = 32
+"""A number in an array counts 1 for `is_longer`, and takes up to this many bytes in RESP."""
+
+
+class SpeculativeReads:
+    def __init__(self, group: ReplicaContext, has_deadline_passed: Callable[[], bool]) -> None:
+        self._has_deadline_passed = has_deadline_passed
+        self._group = group
+        self._state = group.state
+        self._speculation = group.state.machine.inspection_part.speculation
+
+    def take(self, requests: list[Request]) -> list[Request]:
+        """Take over the writes that need no entry, and return the others. Hot."""
+        is_candidate = self._speculation.is_candidate
+        candidates = [request for request in requests if is_candidate(request.commands)]
+        if not candidates or not self._is_state_current():
+            return requests
+        self._group.executing = candidates
+        replies = self._read(candidates)
+        self._group.executing = ()
+        if replies is None:
+            return requests
+        self._confirm(_Unconfirmed(self._group, candidates, replies))
+        taken = set(candidates)
+        return [request for request in requests if request not in taken]
+
+    def _is_state_current(self) -> bool:
+        state = self._state
+        return (
+            state.applied == self._group.node.log.commit
+            and not self._has_deadline_passed()  # only an entry can expire a key
+            and state.system_machine.version == state.machine.version  # reads follow the newest version
+        )
+
+    def _read(self, requests: list[Request]) -> list[Reply] | None:
+        state, meter = self._state, self._state.meter
+        commands, databases = join(requests)
+        context = ReadContext(state.time.now_ms, databases, state.time.applied_date_ahead_ms, state.applied)
+        replies = None
+        mark = meter.begin()
+        with meter.contained("speculative read"):
+            replies = self._speculation.read(context, commands)
+        if replies is None or not self._can_be_sent(requests, replies):
+            meter.end(mark, ())
+            return None
+        meter.end(mark, commands, replies)
+        return replies
+
+    def _can_be_sent(self, requests: list[Request], replies: list[Reply]) -> bool:
+        """A follower can get a reply that fits into no message only by applying an entry."""
+        is_forwarded = any(request.responder.remote for request in requests)
+        return not (is_forwarded and is_longer(replies, self._group.settings.message_bytes_max // _ENCODED_GROWTH_MAX))
+
+    def _confirm(self, unconfirmed: _Unconfirmed) -> None:
+        since_ms = min(request.since_ms for request in unconfirmed.requests)
+        self._group.pending.reads.add(Request(READ, [], IN_DATABASE_0, 0, unconfirmed, INTERNAL, since_ms=since_ms))
+
+
+class _Unconfirmed(OwnResponder):
+    """Holds replies until a read round of the same term has confirmed them."""
+
+    def __init__(self, group: ReplicaContext, requests: list[Request], replies: list[Reply]) -> None:
+        self.requests = requests
+        self._group = group
+        self._replies = replies
+        self._term = group.node.term
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self._on_read_index()
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self._on_read_index()
+
+    def _on_read_index(self) -> None:
+        if self._group.node.term == self._term:
+            self._group.pending.writes.on_answered(self.requests)
+            answer(self.requests, self._replies)
+        else:
+            self._requeue()
+
+    def on_redirect(self, leader_id: int) -> None:
+        self._requeue()
+
+    def on_failed(self, error: Failure) -> None:
+        for request in self.requests:
+            request.responder.on_not_done(error)
+
+    def _requeue(self) -> None:
+        self._group.pending.requeue(self.requests)
+        self._group.ask_turn()
