@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import NOTHING, bad_argument, integer_argument, optional_integer, text_argument, to_int
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, Runtime, Table, Value, shown_key
 
@@ -142,6 +143,7 @@ def _number(number: float) -> bytes:
 # Reading
 
 
+@has_compiled
 def _unpack(runtime: Runtime, text: bytes, limit: int, offset: int) -> list[Value]:
     """Return the values from `offset` on, at most `limit`, and in front of them the place of the next one, or -1.
     Without limit and offset, return all values and no place."""

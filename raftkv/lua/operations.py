@@ -162,6 +162,8 @@ def index(runtime: Runtime, table: Value, key: Value, name: str = "") -> Value:
     """Return `table[key]`."""
     if key.__class__ is bytes and len(key) >= LONG:
         runtime.spend(len(key) // LONG)
+    if table.__class__ is Table and table.meta is None and key.__class__ is not bool:  # hot: a field that is nil
+        return table.hash.get(key)
     for number in range(_INDEX_CHAIN_MAX):
         if number % 4 == 3:
             runtime.spend(1)

@@ -32,6 +32,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from raftkv.compiled import has_compiled
+
 Value = Any
 """None, bool, float, bytes, Table or a function."""
 
@@ -276,6 +278,7 @@ def shown_key(key: Any) -> Value:
     return key is TRUE_KEY if key.__class__ is _Missing else key
 
 
+@has_compiled
 def array(values: list[Value]) -> Table:
     """Make a table with the elements 1, 2, 3 ... There must be no nil among them. Hot: each run of a script makes KEYS
     and ARGV."""

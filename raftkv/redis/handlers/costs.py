@@ -186,6 +186,9 @@ def counting_small(spec: Command, handler: Handler) -> Handler:
         if db.keyspace.is_packing:
             db.keyspace.pack_oldest()
         used = db.keyspace.script_keys
+        if end and len(used) < _FREE_KEYS:  # hot
+            used.add((db.number, argv[1]))
+            return handler(db, argv)
         for name in argv[1:end]:
             if (key := (db.number, name)) not in used:
                 used.add(key)

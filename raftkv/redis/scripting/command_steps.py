@@ -6,16 +6,9 @@ some of them take ten times as long as GET. `python -m benchmarks.script_steps -
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Final
 
-from raftkv.commands.replies import Reply
-from raftkv.lua.values import Runtime
-from raftkv.redis.engine.database import Database, Handler
-
 _FREE: Final = frozenset({b"get", b"set"})
-"""Compiled code knows these by their handlers."""
-
 _QUICK: Final = (
     "decr decrby del exists hdel hexists hget incr incrby llen scard sismember srem type unlink zcard zscore"
 )
@@ -26,22 +19,13 @@ _SLOW: Final = (
 )
 _STEPS: Final = dict.fromkeys(_QUICK.encode().split(), 0) | dict.fromkeys(_SLOW.encode().split(), 6)
 _USUAL_STEPS: Final = 3
-_FREE_WORDS: Final = 3
+FREE_WORDS: Final = 3
 """Each further word of a command takes a step, and two in a slow command."""
 
 
-def taking_steps(name: bytes, handler: Handler, runtime: Runtime) -> Handler:
-    """Return a handler that first takes the steps of this command. If none are left, the script ends at its next loop
-    or call."""
+def steps_of(name: bytes) -> tuple[int, int]:
+    """Return the steps for calling a command, and those for each further word."""
     if name in _FREE:
-        return handler
+        return 0, 0
     least = _STEPS.get(name, _USUAL_STEPS)
-    for_word = 2 if least > _USUAL_STEPS else 1
-
-    def take(db: Database, argv: list[bytes]) -> Reply:
-        more = len(argv) - _FREE_WORDS
-        if steps := least + more * for_word if more > 0 else least:
-            next(islice(runtime.steps, steps, steps), None)
-        return handler(db, argv)
-
-    return take
+    return least, 2 if least > _USUAL_STEPS else 1

@@ -8,6 +8,7 @@ with one field, or as nil. The protocol of the client does not matter here. Its 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import chain
 from math import isfinite
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from raftkv.commands.replies import (
     Verbatim,
     stream_id_text,
 )
+from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.values import FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN
@@ -75,6 +77,7 @@ def _encoded(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
+@has_compiled
 def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> Table:
     runtime.spend(count)
     runtime.allocate(TABLE_BYTES + count * FIELD_BYTES)
@@ -90,7 +93,7 @@ def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> 
 
 def _map(pairs: Iterable[tuple[Any, Any]], count: int, resp3: bool, runtime: Runtime) -> Table:
     if not resp3:
-        return _list((each for pair in pairs for each in pair), 2 * count, resp3, runtime)
+        return _list(chain.from_iterable(pairs), 2 * count, resp3, runtime)
     runtime.spend(2 * count)
     table = Table()
     for key, value in pairs:
@@ -173,6 +176,7 @@ class NestedTooDeep(Exception):
     """The tables of a result are nested too deep, or one contains itself."""
 
 
+@has_compiled
 def reply_of(value: Value, resp3: bool, runtime: Runtime, depth: int = 0) -> Reply:
     """Return a script's result as the reply to the client. `resp3`: whether the script has called `redis.setresp(3)`.
     It only decides how booleans look. Raises OutOfSteps and NestedTooDeep."""

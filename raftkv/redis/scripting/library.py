@@ -13,13 +13,14 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Mapping
 from functools import cache, partial
+from itertools import islice
 from math import isfinite
 from types import MethodType
 from typing import Any, Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
-from raftkv.commands.keys import SlotFinder
+from raftkv.commands.keys import SlotFinder, hash_slot
 from raftkv.commands.numbers import parse_integer, shortest_text
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole
 from raftkv.commands.replies import OK, Error, Reply
@@ -42,7 +43,7 @@ from raftkv.redis.scripting.calls import (
     known_in,
     was_unchecked,
 )
-from raftkv.redis.scripting.command_steps import taking_steps
+from raftkv.redis.scripting.command_steps import FREE_WORDS, steps_of
 from raftkv.redis.scripting.conversions import FRACTION_STEPS, LONG_BYTES, error_table, lua_value
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
 
@@ -60,8 +61,8 @@ _WRONG_ARGUMENT: Final = Error("ERR Lua redis lib command arguments must be stri
 _WRONG_REPLY: Final = b"ERR wrong number or type of arguments"
 
 
-PlainCommand = tuple[Handler, int, bool]
-"""The parts of a `ScriptCommand`. Compiled functions read a plain tuple much faster."""
+PlainCommand = tuple[Handler, int, bool, int, int]
+"""The first parts of a `ScriptCommand`, and its `steps_of`. Compiled functions read a plain tuple much faster."""
 
 
 class TooMuchWork(OutOfSteps):
@@ -72,11 +73,11 @@ class SpeculativeWrite(OutOfSteps):
     """A script that runs as a speculative read is about to write. Nothing in the script can catch this."""
 
 
-def _commands_of(commands: Mapping[bytes, ScriptCommand], runtime: Runtime, version: int) -> dict[bytes, PlainCommand]:
+def _commands_of(commands: Mapping[bytes, ScriptCommand], version: int) -> dict[bytes, PlainCommand]:
     known = known_in(max(version, SECOND_RELEASE), commands)
     if version < LONG_SCRIPTS_SINCE:
-        return {name: each[:3] for name, each in known.items()}
-    return {name: (taking_steps(name.lower(), each[0], runtime), *each[1:3]) for name, each in known.items()}
+        return {name: (*each[:3], 0, 0) for name, each in known.items()}
+    return {name: (*each[:3], *steps_of(name.lower())) for name, each in known.items()}
 
 
 class Caller:
@@ -123,21 +124,17 @@ class Caller:
         self.rights: Rights | None = None
         select = ScriptCommand(self._select, 2)
         commands = {**commands, b"select": select, b"SELECT": select}
-        self.commands_of = cache(partial(_commands_of, commands, runtime))
+        self.commands_of = cache(partial(_commands_of, commands))
         self.commands: Mapping[bytes, PlainCommand] = {}
         self.allowed: Mapping[bytes, PlainCommand] = {}
         self.execute = MethodType(execute, self)
-
-    def call(self, *arguments: Value) -> Value:
-        """`redis.call`: an error ends the script, unless it is caught."""
-        return self.execute([*arguments], self.runtime.steps, True)
 
     def permitted(self, argv: list[bytes]) -> PlainCommand:
         """Return how to call a command. Raises LuaError if the script may not call it."""
         found = self.commands.get(argv[0]) or self.commands.get(argv[0].lower())
         if found is None:
             raise _refused(UNKNOWN)
-        _, arity, writes = found
+        _, arity, writes, _, _ = found
         if not fits(arity, len(argv)):
             raise _refused(WRONG_ARITY)
         if writes and self.is_read_only:
@@ -147,14 +144,20 @@ class Caller:
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
         if self.slots is not None:
-            spec = self.specs.get(argv[0].lower())
-            if spec is not None and spec.scope == "database":
-                raise _refused(needs_whole(self.database.number))
-            if not self.slot_finder.slots_of(argv) <= self.slots:
-                raise _refused(OTHER_SLOT)
+            self._check_slots(argv, self.slots)
         if writes and self.refuses_growth:
             self._check_growth(argv)
         return found
+
+    def _check_slots(self, argv: list[bytes], slots: set[int]) -> None:
+        """Raise LuaError if the command uses other slots of a spread database. Hot."""
+        spec = self.specs.get(argv[0]) or self.specs.get(argv[0].lower())
+        if spec is not None and spec.scope == "database":
+            raise _refused(needs_whole(self.database.number))
+        if argv[0] in self.slot_finder.with_one_key and len(argv) > 1 and hash_slot(argv[1]) in slots:
+            return
+        if not self.slot_finder.slots_of(argv) <= slots:
+            raise _refused(OTHER_SLOT)
 
     def _check_growth(self, argv: list[bytes]) -> None:
         """Raise LuaError if the command needs memory. After any other write, the script must be able to finish."""
@@ -184,7 +187,7 @@ class Caller:
     def pcall(self, *arguments: Value) -> Value:
         """`redis.pcall`: an error is a table with the field `err`."""
         try:
-            return self.call(*arguments)
+            return self.execute([*arguments], self.runtime.steps, True)
         except LuaError as error:
             self.runtime.spend_newly(_ERROR_STEPS)
             return error.value
@@ -267,10 +270,12 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
         next(steps, None)
     if size >= BYTES_PER_STEP:
         caller.runtime.spend_reading(size)
-    handler, arity, _ = caller.allowed.get(argv[0]) or caller.permitted(argv)
+    handler, arity, _, least, for_word = caller.allowed.get(argv[0]) or caller.permitted(argv)
     length = len(argv)
     if length != arity and (arity > 0 or length < -arity):
         raise _refused(WRONG_ARITY)
+    if for_word and (count := least + for_word * max(0, length - FREE_WORDS)):
+        next(islice(caller.runtime.steps, count, count), None)
     try:
         reply = handler(caller.database, argv)
     except Exception as error:
@@ -294,8 +299,14 @@ def names_for(table: Table, *, is_newer: bool) -> dict[bytes, Value]:
 
 def redis_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` that scripts and functions have in common."""
+    runtime = caller.runtime
+
+    def call(*arguments: Value) -> Value:
+        """`redis.call`: an error ends the script, unless it is caught. Lua calls a function faster than a method."""
+        return execute(caller, [*arguments], runtime.steps, True)
+
     fields: dict[str, Value] = {
-        "call": caller.call,
+        "call": call,
         "pcall": caller.pcall,
         "setresp": caller.setresp,
         "acl_check_cmd": caller.acl_check_cmd,

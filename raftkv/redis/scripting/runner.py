@@ -97,6 +97,8 @@ class _StepBudget(Budget, kw_only=True, gc=True):
     runtime: Runtime
 
     def spend(self, units: int, repeated: int = 0) -> None:
+        if not units and not repeated:  # hot
+            return
         if self.units and units > length_hint(self.runtime.steps):
             raise Refused(COMMAND_TOO_LATE)
         self.add(max(0, units), repeated)

@@ -1,0 +1,311 @@
+# cython: language_level=3, binding=False, wraparound=False, cdivision=True
+"""Native versions of the functions between a script and its commands. `functions.pyx` explains the conventions.
+
+They must take the same steps and count the same memory as the Python functions, in the same order. Otherwise a script
+that reaches a limit would end at different places on different members (`tests/test_compiled_scripts.py`).
+"""
+
+from cpython.bytes cimport PyBytes_AsString, PyBytes_FromStringAndSize, PyBytes_Size
+from cpython.float cimport PyFloat_AsDouble
+from cpython.object cimport PyObject
+from cpython.ref cimport Py_XDECREF
+from libc.math cimport fabs
+from libc.stdint cimport int64_t, uint64_t
+
+cdef extern from "Python.h":
+    PyObject *PyIter_Next(object)
+
+python = {}
+"""Name -> the Python function. `has_compiled` fills this."""
+
+
+# ---- names of the Python modules, which import this one
+
+cdef object Table = None, OK = None
+cdef Py_ssize_t BYTES_PER_STEP, FEW_STEPS, TABLE_BYTES, FIELD_BYTES
+cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
+
+
+cdef int _import_lua() except -1:
+    global Table, BYTES_PER_STEP, FEW_STEPS, TABLE_BYTES, FIELD_BYTES
+    if Table is None:
+        from raftkv.lua import values
+
+        BYTES_PER_STEP, FEW_STEPS = values.BYTES_PER_STEP, values._FEW_STEPS
+        TABLE_BYTES, FIELD_BYTES = values.TABLE_BYTES, values.FIELD_BYTES
+        Table = values.Table
+    return 0
+
+
+cdef int _import_scripting() except -1:
+    global OK, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
+    if OK is None:
+        from raftkv.redis.scripting import conversions, library
+
+        _import_lua()
+        COMMAND_STEPS, FREE_WORDS = len(library._COMMAND_STEPS), library.FREE_WORDS
+        LONG_BYTES, REPLY_DEPTH_MAX = conversions.LONG_BYTES, conversions.REPLY_DEPTH_MAX
+        OK = library.OK
+    return 0
+
+
+# ---- steps, memory and arrays (lua/values.py)
+
+cdef bint _take(steps, Py_ssize_t count) noexcept:
+    """Take up to `count` steps from the iterator. Return whether there were enough."""
+    cdef PyObject *step
+    for _ in range(count):
+        step = PyIter_Next(steps)
+        if step == NULL:
+            return False
+        Py_XDECREF(step)
+    return True
+
+
+cdef int _spend(runtime, Py_ssize_t count) except -1:
+    if count >= FEW_STEPS or (count > 0 and not _take(runtime.steps, count)):
+        runtime.spend(count)
+    return 0
+
+
+cdef int _allocate(runtime, int64_t size) except -1:
+    left = runtime._bytes_left - size
+    if left < 0:
+        runtime.allocate(size)
+    runtime._bytes_left = left
+    return 0
+
+
+def array(values):
+    cdef double place = 0
+    cdef dict fields = {}
+    _import_lua()
+    for value in values:
+        place += 1
+        fields[place] = value
+    return Table(fields, len(fields))
+
+
+# ---- redis.call (redis/scripting/library.py)
+
+cdef double WHOLE_MAX = 2.0 ** 53
+
+
+cdef inline bint _is_whole(double number) noexcept:
+    return fabs(number) <= WHOLE_MAX and number == <int64_t>number
+
+
+cdef bytes _whole_text(double number):
+    cdef char text[24]
+    cdef Py_ssize_t at = sizeof(text)
+    cdef int64_t rest = <int64_t>fabs(number)
+    while rest or at == sizeof(text):
+        at -= 1
+        text[at] = c'0' + <char>(rest % 10)
+        rest //= 10
+    if number < 0:
+        at -= 1
+        text[at] = c'-'
+    return PyBytes_FromStringAndSize(text + at, sizeof(text) - at)
+
+
+cdef list _as_args(runtime, list values):
+    cdef bint has_short_numbers = runtime.rules.has_short_numbers
+    cdef list argv = []
+    for value in values:
+        if type(value) is bytes:
+            argv.append(value)
+        elif has_short_numbers and type(value) is float and _is_whole(PyFloat_AsDouble(value)):
+            _spend(runtime, 1)
+            argv.append(_whole_text(PyFloat_AsDouble(value)))
+        else:
+            argv.append(python["execute"].__globals__["_as_arg"](runtime, value))
+    return argv
+
+
+cdef int64_t _total_bytes(list values) except -2:
+    """-1: not all values are strings."""
+    cdef int64_t size = 0
+    for value in values:
+        if type(value) is not bytes:
+            return -1
+        size += PyBytes_Size(value)
+    return size
+
+
+def execute(caller, list argv not None, steps, bint is_seen, /):
+    cdef Py_ssize_t length = len(argv), arity, least, for_word
+    cdef int64_t size = _total_bytes(argv)
+    if not length:
+        return python["execute"](caller, argv, steps, is_seen)
+    _import_scripting()
+    runtime = caller.runtime
+    if size < 0:
+        argv = _as_args(runtime, argv)
+        size = _total_bytes(argv)
+    _take(steps, COMMAND_STEPS)
+    if size >= BYTES_PER_STEP:
+        _spend(runtime, size // <int64_t>runtime.rules.copied_bytes)
+    found = (<dict>caller.allowed).get(argv[0])
+    handler, arity, _, least, for_word = <tuple>(caller.permitted(argv) if found is None else found)
+    if length != arity and (arity > 0 or length < -arity):
+        caller.permitted(argv)  # it raises the error
+    if for_word:
+        _take(runtime.steps, least + for_word * max(0, length - FREE_WORDS))
+    try:
+        reply = handler(caller.database, argv)
+    except Exception as error:
+        reply = caller.reply_to_failed(argv, error)
+    if (type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES) or (reply is OK and not is_seen):
+        return reply
+    if type(reply) is int or type(reply) is list or reply is None:
+        return _lua_value(reply, caller.resp3, runtime)
+    return caller.value_of(reply)
+
+
+# ---- conversions (redis/scripting/conversions.py)
+
+cdef object _lua_value(reply, bint resp3, runtime):
+    if type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES:
+        return reply
+    if type(reply) is int:
+        return float(reply)
+    if reply is None:
+        return None if resp3 else False
+    if type(reply) is list:
+        return _list(reply, len(<list>reply), resp3, runtime)
+    return python["_list"].__globals__["lua_value"](reply, resp3, runtime)
+
+
+cpdef _list(items, Py_ssize_t count, bint resp3, runtime):
+    cdef double place = 0
+    cdef dict fields = {}
+    if resp3:
+        return python["_list"](items, count, resp3, runtime)
+    _import_scripting()
+    _spend(runtime, count)
+    _allocate(runtime, TABLE_BYTES + <int64_t>count * FIELD_BYTES)
+    for item in items:
+        place += 1
+        fields[place] = _lua_value(item, resp3, runtime)
+    return Table(fields, len(fields))
+
+
+cpdef reply_of(value, bint resp3, runtime, Py_ssize_t depth=0):
+    _import_scripting()
+    if type(value) is bytes and PyBytes_Size(value) < BYTES_PER_STEP:
+        return value
+    if type(value) is float and _is_whole(PyFloat_AsDouble(value)):
+        return <int64_t>PyFloat_AsDouble(value)
+    fields = value.hash if type(value) is Table else None
+    if type(fields) is not dict or len(fields) > value.length or depth >= REPLY_DEPTH_MAX:
+        return python["reply_of"](value, resp3, runtime, depth)
+    cdef list items = []
+    while (item := (<dict>fields).get(<double>(len(items) + 1))) is not None:
+        _spend(runtime, 1)
+        items.append(reply_of(item, resp3, runtime, depth + 1))
+    return items
+
+
+# ---- cmsgpack.unpack (lua/msgpack.py)
+
+cdef enum:
+    PACKED_BYTES_MAX = 4096
+    PACKED_DEPTH_MAX = 16
+
+ctypedef struct Cursor:
+    const unsigned char *data
+    Py_ssize_t at, end, steps
+
+ctypedef union Bits:
+    uint64_t integer
+    double number
+
+
+def _unpack(runtime, text, limit, offset, /):
+    """Only for one short value. The readers raise ValueError for anything unusual, before a step is taken."""
+    cdef Cursor cursor
+    if type(text) is bytes and PyBytes_Size(text) <= PACKED_BYTES_MAX and not limit and not offset:
+        _import_lua()
+        cursor = Cursor(<const unsigned char *>PyBytes_AsString(text), 0, PyBytes_Size(text), 0)
+        try:
+            value = _read_value(&cursor, 0)
+        except ValueError:
+            pass
+        else:
+            if cursor.at == cursor.end:
+                _spend(runtime, cursor.steps)
+                return [value]
+    return python["_unpack"](runtime, text, limit, offset)
+
+
+cdef const unsigned char *_read_bytes(Cursor *cursor, Py_ssize_t size) except NULL:
+    if size > cursor.end - cursor.at:
+        raise ValueError
+    cursor.at += size
+    return cursor.data + cursor.at - size
+
+
+cdef uint64_t _read_unsigned(Cursor *cursor, Py_ssize_t size) except? 1:
+    cdef const unsigned char *data = _read_bytes(cursor, size)
+    cdef uint64_t number = 0
+    for at in range(size):
+        number = number << 8 | data[at]
+    return number
+
+
+cdef object _read_value(Cursor *cursor, int depth):
+    cdef int code = _read_unsigned(cursor, 1)
+    cdef Py_ssize_t size
+    cdef Bits bits
+    cursor.steps += 1
+    if code < 0x80 or code >= 0xE0:
+        return <double><signed char>code
+    if 0xA0 <= code < 0xC0 or code == 0xD9 or code == 0xDA:
+        size = code & 0x1F if code < 0xC0 else _read_unsigned(cursor, code - 0xD8)
+        cursor.steps += size // BYTES_PER_STEP
+        return PyBytes_FromStringAndSize(<const char *>_read_bytes(cursor, size), size)
+    if code == 0xC0:
+        return None
+    if code == 0xC2 or code == 0xC3:
+        return code == 0xC3
+    if 0xCC <= code <= 0xCE:
+        return <double>_read_unsigned(cursor, 1 << (code - 0xCC))
+    if code == 0xCB:
+        bits.integer = _read_unsigned(cursor, 8)
+        if bits.number == bits.number:
+            return bits.number
+    if depth < PACKED_DEPTH_MAX and (code < 0xA0 or code == 0xDC or code == 0xDE):
+        size = code & 0xF if code < 0xA0 else _read_unsigned(cursor, 2)
+        cursor.steps += 2
+        if code < 0x90 or code == 0xDE:
+            return _read_map(cursor, size, depth + 1)
+        return _read_array(cursor, size, depth + 1)
+    raise ValueError
+
+
+cdef object _read_array(Cursor *cursor, Py_ssize_t count, int depth):
+    cdef dict fields = {}
+    cdef Py_ssize_t place, length = 0
+    for place in range(1, count + 1):
+        value = _read_value(cursor, depth)
+        if value is not None:
+            fields[<double>place] = value
+            if place == length + 1:
+                length = place
+    return Table(fields, length)
+
+
+cdef object _read_map(Cursor *cursor, Py_ssize_t count, int depth):
+    cdef dict fields = {}
+    cdef list nils = []
+    for _ in range(count):
+        key = _read_value(cursor, depth)
+        if type(key) is not bytes or key in fields:
+            raise ValueError
+        value = fields[key] = _read_value(cursor, depth)
+        if value is None:
+            nils.append(key)
+    for key in nils:
+        del fields[key]
+    return Table(fields)

@@ -1,0 +1,96 @@
+"""Scripts give the same replies and state with and without compiled code, wherever they reach a limit."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from operator import length_hint
+from pathlib import Path
+
+import msgspec
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from raftkv import compiled
+from raftkv.lua.values import LuaError, OutOfSteps, Runtime, Table
+from raftkv.machine.interface import Context
+from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
+from raftkv.redis.machine import RedisMachine
+
+pytestmark = pytest.mark.slow
+
+SCRIPT = b"""
+local call, job = redis.call, cmsgpack.unpack(ARGV[1])
+for _, number in ipairs({0, -0, -17, 0.25, 2^53, 2^53 + 2, -2^63, 1e300, 1/0, 0/0}) do
+    call('RPUSH', KEYS[1], number, job[1] .. ':' .. number)
+end
+redis.call('hSet', KEYS[2] .. ':' .. job[1], 'data', string.rep('x', 1100) .. 'y', 'tries', job[3].tries)
+call('ZADD', 'due', 1.5, 'a', 1700000000000, 'b')
+local errors = {redis.pcall('HGET', 1), redis.pcall('GET', 1, {}), redis.pcall('NONE', 2), redis.pcall()}
+local seen = {call('LRANGE', KEYS[1], 0, -1), call('HGETALL', 'job:mail'), call('ZRANGE', 'due', 0, 1, 'WITHSCORES')}
+call('SET', 'missing', #call('MGET', 'x', 'y'))
+redis.setresp(3)
+return {errors, seen, job, 2.5, -3, true, call('MGET', 'missing', 'x'), call('INCR', 'done'), call('GET', 'x'), 1}
+"""
+
+
+def transcript() -> str:
+    """Run the script in each version, with every limit up to the one that lets it finish."""
+    job = msgspec.msgpack.encode(["mail", None, {"tries": 3}])
+    machine, lines = RedisMachine(), []
+    runtime = machine.keyspace.host.runner.runtime
+    for version in range(SECOND_RELEASE, NEWEST + 1):
+        for steps_max in range(1, 1000):
+            machine.keyspace.scripts.steps_max = steps_max
+            entry = Context(index=len(lines) + 1, term=1, time_ms=1, seed=1, version=version)
+            _, reply = machine.handle_write(entry, [[b"FLUSHALL"], [b"EVAL", SCRIPT, b"2", b"list", b"job", job]])
+            lines.append(repr((reply, machine.state_hash(), machine.keyspace.budget.units, runtime._bytes_left)))
+            if isinstance(reply, list):
+                break
+        assert isinstance(reply, list)
+    return "\n".join(lines)
+
+
+def test_a_member_without_compiled_code_reaches_the_same_state() -> None:
+    assert compiled.STATUS == "yes"
+    pure = subprocess.check_output(
+        [sys.executable, "-c", "from tests.test_compiled_scripts import transcript; print(transcript())"],
+        env=os.environ | {"RAFTKV_PURE": "1"},
+        cwd=Path(__file__).parents[1],
+        text=True,
+    )
+    assert pure.splitlines() == transcript().splitlines()
+
+
+def described(value):
+    if isinstance(value, Table):
+        return value.length, [(described(key), described(each)) for key, each in value.hash.items()]
+    return repr(value)
+
+
+def unpacked(unpack, text: bytes):
+    runtime = Runtime()
+    runtime.begin(60, 0)
+    try:
+        values = list(map(described, unpack(runtime, text, 0, 0)))
+    except (LuaError, OutOfSteps) as error:
+        values = repr(error)
+    return values, length_hint(runtime.steps)
+
+
+SCALARS = st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.text(max_size=300)
+VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=2), inner))
+
+
+@given(VALUES.map(msgspec.msgpack.encode) | st.binary())
+@example(b"\x82\xa1a\x01\xa1a\xc0")
+@example(b"\x83\xa1a\xc0\xa1b\x01\xa1a\x02")
+@example(b"\x94\x01\xc0\xff\xda\x00\x80" + b"\xff" * 128)
+@example(b"\xde\x00\x01\xd9\x40" + b"k" * 64 + b"\xdc\x00\x01\xce\xff\xff\xff\xff")
+@example(b"\x91" * 18 + b"\x01")
+def test_unpack(text: bytes) -> None:
+    python, native = compiled.NATIVE_VERSIONS["_unpack"]
+    for each in (text, text[:-1], text + b"\x01"):
+        assert unpacked(native, each) == unpacked(python, each)
