@@ -34,7 +34,7 @@ def test_only_the_member_of_the_client_translates_one_library_in_each_pass(clust
     assert counts >= set(range(1, 31))
     cluster.run()
     assert (client.receive(), client.receive()) == (OK, 7)
-    assert translated(cluster) == [1, 30, 1]
+    assert translated(cluster) == [1, 30, 0]  # the function only reads, so only the leader runs it
     assert cluster.replayed(1).machine.state_hash() == cluster.replicas[2].machine.state_hash()
 
 

@@ -141,7 +141,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "commandstats, latencystats, keyspace_hits in INFO; SLOWLOG",
-        "commands are counted on the client's member, except calls inside scripts. Short commands share their log "
+        "commands are counted on the client's member, except calls inside scripts. A script or WATCH that needs no "
+        "log entry is counted on the leader. Short commands share their log "
         "entry's execution time. A command that the cluster could not execute counts only as an error. XREAD with "
         "BLOCK is counted when it blocks, as is a blocking command that loses an element to another client",
         "timing each command would cost as much as a GET",
