@@ -211,6 +211,8 @@ def test_internal_commands_have_their_names() -> None:
         b"ADDLIBRARIES",
         b"LATERREADS",
         b"LASTCHANGE",
+        b"REWATCH",
+        b"WITHMESSAGES",
         b"RAFT.GROUPS",
     }
     assert names - later == {b"EXEC", b"WATCH", b"CONFIGURE", b"RAFT.SETTINGS"}, (
