@@ -10,6 +10,7 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
+from random import Random
 from statistics import median
 from typing import Annotated, Final
 
@@ -68,7 +69,8 @@ def main(
         }
         for line in ("SET a value", "GET a"):
             cases |= {f"{line[:3]} with extensions": (extended, line), f"{line[:3]} without": (plain, line)}
-        samples = [{name: cpu_us(*case, pipeline) for name, case in cases.items()} for _ in range(turns)]
+        orders = (Random(turn).sample(list(cases), len(cases)) for turn in range(turns))  # the order affects caches
+        samples = [{name: cpu_us(*cases[name], pipeline) for name in order} for order in orders]
     medians = {name: median(sample[name] for sample in samples) for name in cases}
     for name, time_us in medians.items():
         typer.echo(f"{name:24}{time_us:7.2f} us")

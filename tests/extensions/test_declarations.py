@@ -8,7 +8,7 @@ from examples.bloom import bloom
 from raftkv import Context, DatabaseHandle, DeclarationError, Extension
 from raftkv.redis.extensions.extension import definitions_of
 from raftkv.redis.machine import with_extensions
-from tests.support.extensions import Notes, probe
+from tests.support.extensions import probe
 
 
 def declare(extension: Extension, parameters: str, **options: str) -> None:
@@ -69,12 +69,13 @@ def test_classes_that_cannot_be_stored(cls, error):
         Extension("own").type(cls)
 
 
-def test_a_new_class_reads_old_values_and_the_old_class_refuses_new_ones():
+def test_a_new_class_reads_old_values_and_an_unrelated_old_class_refuses_new_ones():
     probe_2 = Extension("probe", version=2, previous=probe)
 
     @probe_2.type(name="probe.notes")
     @dataclass
-    class SignedNotes(Notes):
+    class SignedNotes:
+        lines: list[str]
         author: str = ""
 
     @probe_2.write

@@ -20,8 +20,10 @@ def test_the_blocks_run():
     page = {"__name__": __name__}
     exec("\n".join(BLOCKS).replace("from stock import stock", ""), page)
     page["test_reserve"]()
+    page["test_upgrade"]()
     harness = Harness(extensions=[page["poll_2"]])
     harness.call("POLL.VOTE", "lunch", "ann", "soup")
-    with pytest.raises(CommandError, match="VOTED"):
+    harness.call("POLL.CLOSE", "lunch")
+    with pytest.raises(CommandError, match="CLOSED"):
         harness.call("POLL.VOTE", "lunch", "ann", "pasta")
     assert harness.call("POLL.TALLY", "lunch", "soup") == 1

@@ -60,14 +60,15 @@ def test_a_filter_survives_a_failover_a_move_an_upgrade_and_a_restore(tmp_path):
                 assert {client("BLOOM.EXISTS", key, item) for key in KEYS} == {is_in}, item
             before = dumps(client)
             client("FLUSHALL")
+        add(first, "LATER")  # so that both archives reach beyond the restored moment
         for group in cluster.groups.values():
             wait_archived(group.wait_leader())
 
     restore = (archive, "--before", "FLUSHALL")
-    for flags in ((), ("--extension", BLOOM)):
+    for flags, needed in (((), 1), (("--extension", BLOOM), 2)):
         code, output = run_raftkv("restore", *restore, "--data", tmp_path / "refused", *flags)
         assert code != 0
-        assert "of the extension 'bloom'" in output
+        assert f"version {needed} of the extension 'bloom'" in output
     with restored(tmp_path / "new", *restore, "--extension", BLOOM_2, serve=("--extension", BLOOM_2)) as client:
         assert dumps(client) == before
         assert client("BLOOM.EXISTS", KEYS[0], "MOVED") == 1

@@ -89,7 +89,7 @@ class DatabaseHandle:
     def get(self, key: bytes | str, cls: type[T], /) -> T | None:
         """Return a copy of the key's value, or None if the key does not exist. `cls` is a class with the decorator
         `Extension.type`. If the key has another type, this raises `Refused` with WRONGTYPE."""
-        kind = self._type_of(cls)
+        kind = self._types[self._type_of(cls).subclass or cls]
         stored = self._db.peek_as(self._declared(key), ModuleValue)
         if stored is None:
             return None
@@ -98,7 +98,7 @@ class DatabaseHandle:
         if stored.version > kind.version:
             raise self._misuse(
                 f"reads {kind.name} with the class of version {kind.version}, but version {stored.version} of the"
-                " extension has written this key"
+                " extension has written this key: make the new class a subclass, or replace this command"
             )
         self._charge(stored.chunks)
         value: T = kind.from_chunks(list(stored.chunks), stored.version)

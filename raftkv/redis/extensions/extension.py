@@ -169,10 +169,12 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
 
 def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:
     """A replaced class keeps its last version, so that it cannot read newer values and drop their fields."""
-    replaced = {each.name for each in extension._types.values()}
+    replacements = {each.name: cls for cls, each in extension._types.items()}
     types = dict(previous.types)
     for cls, each in previous.types.items():
-        if each.version == previous.version[0] and each.name not in replaced:
+        if (new := replacements.get(each.name)) is not None:
+            types[cls] = each._replace(subclass=new if issubclass(new, cls) else None)
+        elif each.version == previous.version[0]:
             types[cls] = each._replace(version=extension.version)
     return types
 

@@ -15,12 +15,14 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class ValueType(NamedTuple):
-    """version: the newest version of the extension in which this class implements the type."""
+    """version: the newest version of the extension in which this class implements the type.
+    subclass: the class that has replaced this one, if it is a subclass. It decodes the values instead."""
 
     name: str
     version: int
     to_chunks: Callable[[Any], Iterable[bytes]]
     from_chunks: Callable[[list[bytes], int], Any]
+    subclass: type | None = None
 
 
 def value_type(cls: Any, name: str, version: int) -> ValueType:
