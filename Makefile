@@ -198,7 +198,7 @@ package: ## make a wheel and a source package in dist/
 image: ## build the container image: make image IMAGE=registry.example.com/raftkv
 	$(DOCKER) build --tag "$(IMAGE):$$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)" --file deploy/Dockerfile .
 
-bench: env ## measure raftkv beside redis-server, etcd and PySyncObj, if they are installed
+bench: env ## measure raftkv beside redis-server and etcd; to publish the result: make bench ARGS=--update-docs
 	@.ci/make-env "$(PYTHON)" "$(VENV)" bench
 	@"$(VENV)/bin/python" -m benchmarks $(ARGS)
 

@@ -21,31 +21,37 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
+from benchmarks import pages
 from benchmarks.conditions import conditions, is_in_memory
 from benchmarks.loadgen import Generator, GeneratorFailed, build
-from benchmarks.loads import NAMES, QUICK, Plan
-from benchmarks.peers import PEERS
-from benchmarks.plot import write_plot
-from benchmarks.report import print_report, write_json
+from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
+from benchmarks.peers import DEFAULT_PEERS, PEERS
+from benchmarks.peers.raftkv import of_checkout
+from benchmarks.report import print_report
 from benchmarks.runner import Runner, Visit, chosen_peers, schedule
+from benchmarks.samples import Result
 from benchmarks.targets import judge
 
 RESULTS = Path(__file__).with_name("results")
+LOAD_NAMES = ",".join(load.name for load in DEFAULT_LOADS)
+PEER_NAMES = ",".join(peer.name for peer in DEFAULT_PEERS)
 
 
 def main(
-    quick: Annotated[bool, typer.Option("--quick", help="A short trial run of about two minutes.")] = False,
-    only: Annotated[str, typer.Option(help=f"What to measure, comma separated: {', '.join(NAMES)}.")] = ",".join(NAMES),
-    peers: Annotated[str, typer.Option(help=f"Which systems, comma separated: {', '.join(PEERS)}.")] = ",".join(PEERS),
+    quick: Annotated[bool, typer.Option("--quick", help="A trial run of one short round.")] = False,
+    only: Annotated[str, typer.Option(help=f"What to measure, comma separated: {', '.join(NAMES)}.")] = LOAD_NAMES,
+    peers: Annotated[str, typer.Option(help=f"Which systems, comma separated: {', '.join(PEERS)}.")] = PEER_NAMES,
     rounds: Annotated[int, typer.Option(min=0, help="Number of rounds; 0: the default.")] = 0,
     seconds: Annotated[float, typer.Option(min=0, help="Length of one load; 0: the default.")] = 0.0,
     keys: Annotated[int, typer.Option(min=0, help="Number of keys for memory and restart; 0: the default.")] = 0,
-    out: Annotated[Path, typer.Option(help="Directory for data, JSON and PNG.")] = RESULTS,
+    out: Annotated[Path, typer.Option(help="Directory for the data and the result file.")] = RESULTS,
+    old: Annotated[Path | None, typer.Option(help="Another checkout to measure. It stays out of the docs.")] = None,
+    update_docs: Annotated[bool, typer.Option("--update-docs", help="Put the result into the manual.")] = False,
 ) -> None:
-    """Measure raftkv and similar systems on this machine, and write a table, JSON and PNG."""
+    """Measure raftkv and similar systems on this machine, and write one result file."""
     # A run that is terminated must stop its servers, like an interrupted run.
     signal.signal(signal.SIGTERM, _interrupt)
-    console = Console(width=None if sys.stdout.isatty() else 170)
+    console = Console(width=None if sys.stdout.isatty() else 190)
     plan = QUICK if quick else Plan()
     plan = replace(
         plan,
@@ -57,14 +63,23 @@ def main(
     if unknown := wanted - set(NAMES):
         raise typer.BadParameter(f"unknown: {', '.join(sorted(unknown))}; known are: {', '.join(NAMES)}")
     try:
-        visits = schedule(chosen_peers(peers.split(",")), wanted, plan)
+        systems = chosen_peers(peers.split(","))
     except ValueError as wrong:
         raise typer.BadParameter(str(wrong)) from wrong
-    raise typer.Exit(_run(console, plan, wanted, visits, out))
+    if old is not None:
+        if not (old / "raftkv" / "__main__.py").exists():
+            raise typer.BadParameter(f"{old} is not a checkout of raftkv")
+        systems.insert(0, of_checkout(old.resolve()))
+    file = out / time.strftime("benchmark-%Y%m%d-%H%M%S.json")
+    if exit_code := _run(console, plan, wanted, schedule(systems, wanted, plan), file):
+        raise typer.Exit(exit_code)
+    if update_docs:
+        pages.update_docs(file)
 
 
-def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], out: Path) -> int:
+def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], file: Path) -> int:
     """Exit code: 0, 1 when a peer failed or the generator cannot be built, 130 when interrupted."""
+    out = file.parent
     try:
         out.mkdir(parents=True, exist_ok=True)
     except OSError as failure:
@@ -82,13 +97,13 @@ def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], ou
         console.print(str(failure), style="red", markup=False)
         return 1
     about = conditions(out)
-    about["plan"] = ", ".join(f"{name} {value:g}" for name, value in vars(plan).items())
+    about["Rounds"] = f"{plan.rounds}, with {plan.load_s:g} s per workload after a warm-up of {plan.warmup_s:g} s"
     for peer in dict.fromkeys(visit.peer for visit in visits):
-        about[f"peer {peer.name}"] = peer.about
+        console.print(f"{peer.name}: {peer.about}", highlight=False)
     begun = time.monotonic()
     interrupted, runner = _measure(console, generator, plan, wanted, visits, out)
     about["took"] = f"{time.monotonic() - begun:.0f} s{', INTERRUPTED' if interrupted else ''}"
-    _show(console, runner, about, out)
+    _show(console, runner, about, file)
     return 130 if interrupted else int(bool(runner.failures))
 
 
@@ -114,15 +129,10 @@ def _measure(
     return False, runner
 
 
-def _show(console: Console, runner: Runner, about: dict[str, str], out: Path) -> None:
-    verdicts = judge(runner.samples)
-    print_report(console, runner.samples, verdicts, about, runner.failures, runner.warnings)
-    stem = out / time.strftime("benchmark-%Y%m%d-%H%M%S")
-    write_json(stem.with_suffix(".json"), runner.samples, verdicts, about, runner.failures, runner.warnings)
-    console.print(f"raw numbers: {stem.with_suffix('.json')}", soft_wrap=True)
-    title = f"{about['cpu']}, {about['disk']}, commit {about['git commit']}, {about['time']}"
-    if write_plot(stem.with_suffix(".png"), runner.samples, title):
-        console.print(f"plot: {stem.with_suffix('.png')}", soft_wrap=True)
+def _show(console: Console, runner: Runner, about: dict[str, str], file: Path) -> None:
+    Result(about, runner.samples.all, runner.failures, runner.warnings).write(file)
+    print_report(console, runner.samples, judge(runner.samples), about, runner.failures, runner.warnings)
+    console.print(f"result file: {file}", soft_wrap=True)
 
 
 def _interrupt(_signal: int, _frame: FrameType | None) -> NoReturn:

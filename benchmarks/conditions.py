@@ -6,6 +6,7 @@ from __future__ import annotations
 import importlib.metadata
 import os
 import platform
+import re
 import shutil
 import statistics
 import subprocess
@@ -15,6 +16,7 @@ from pathlib import Path
 from benchmarks.loads import CLIENTS, KEYSPACE, PIPELINE
 from benchmarks.peers.base import CHECKOUT
 from raftkv import compiled
+from raftkv.wording import counted
 
 DISK_PROBES = 200
 DISK_PROBE_BYTES = 4096
@@ -25,17 +27,17 @@ MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
 def conditions(directory: Path) -> dict[str, str]:
     """Return label -> text, for the end of the table and the JSON file."""
     return {
-        "cpu": f"{os.cpu_count()} x {cpu_model()}",
+        "CPU": f"{cpu_model()}, {counted(len(os.sched_getaffinity(0)), 'core')}",
         "load average": " ".join(f"{number:.2f}" for number in os.getloadavg()),
-        "kernel": f"{platform.system()} {platform.release()}",
-        "python": f"{platform.python_implementation()} {platform.python_version()}",
+        "Kernel": f"{platform.system()} {version_in(platform.release())}",
+        "Python": f"{platform.python_implementation()} {platform.python_version()}",
         "packages": ", ".join(f"{name} {package_version(name)}" for name in PACKAGES),
-        "compiled functions": compiled.STATUS,
-        "redis version": first_line("redis-server", "--version"),
-        "etcd version": first_line("etcd", "--version"),
+        "raftkv": f"{package_version('raftkv')} (compiled code: {compiled.STATUS})",
+        "Redis": version_in(first_line("redis-server", "--version")),
+        "etcd": version_in(first_line("etcd", "--version")),
         "C compiler": first_line("cc", "--version"),
-        "disk": f"{file_system(directory)}, write+fsync of {DISK_PROBE_BYTES} bytes: "
-        f"p50 {disk_sync_us(directory):.0f} us",
+        "Disk": f"{file_system(directory)}, write+fsync of {DISK_PROBE_BYTES} bytes: "
+        f"p50 {disk_sync_us(directory):.0f} µs",
         "load": f"{CLIENTS} clients on loopback, pipeline 1 and {PIPELINE}, "
         f"16-byte keys out of {KEYSPACE:,}, 3-byte values",
         "git commit": git_commit(),
@@ -56,6 +58,12 @@ def package_version(name: str) -> str:
         return importlib.metadata.version(name)
     except importlib.metadata.PackageNotFoundError:
         return "(not installed)"
+
+
+def version_in(text: str) -> str:
+    """Return the first version number without its build details, or the whole text if it has none."""
+    version = re.search(r"\d+(\.\d+)+", text)
+    return version[0] if version else text
 
 
 def first_line(*command: str) -> str:

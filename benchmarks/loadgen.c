@@ -23,6 +23,10 @@
  * --port may be repeated, which divides the connections evenly. So may --watch, which names a server process: the result
  * has the CPU time that the busiest one has used after the warm-up.
  *
+ * With --step, which may be repeated, an operation takes several round trips. A step is a number, followed by so many
+ * RESP commands. In them, __client__ becomes a number of the connection, and __random__ a number drawn for the
+ * operation. An error or a nil fails the operation. Its latency covers all steps.
+ *
  * With --parse, the program reads a server's bytes from standard input, in pieces of --chunk bytes, and prints what it
  * has understood. The tests use this to check the parsers.
  */
@@ -44,7 +48,7 @@
 #include <unistd.h>
 
 enum { KEY_DIGITS = 12, BIT_DIGITS = 9, BIT_MIN = 100000000, WORDS_MAX = 16, PIPELINE_MAX = 1024, FRAME_HEADER = 9 };
-enum { SCORE_DIGITS = 9, SERVERS_MAX = 256 };
+enum { SCORE_DIGITS = 9, SERVERS_MAX = 256, STEPS_MAX = 16 };
 enum { FRAME_DATA = 0, FRAME_HEADERS = 1, FRAME_RST = 3, FRAME_SETTINGS = 4, FRAME_PING = 6, FRAME_GOAWAY = 7 };
 
 typedef struct { char *bytes; size_t length, capacity; } buffer;
@@ -64,6 +68,8 @@ typedef struct {
     int operations, replies;            /* of the current batch: operations sent, replies received */
     int failed;                         /* operations of the batch that were answered with an error */
     uint64_t sent_ns, due_ns;           /* due_ns: the end of its pause */
+    int step;                           /* --step: the current one */
+    uint64_t random;                    /* --step: the operation's __random__ */
     long elements_missing;              /* resp: elements that the current reply still lacks */
     char reply_type;
     long long reply_integer;
@@ -88,6 +94,7 @@ static struct {
     size_t capacity;
     uint64_t start_ns, warm_ns, end_ns, last_ns, now_ns;
     uint64_t next_key, random_state;
+    uint64_t client_base;               /* differs between runs, because a run may leave locks behind */
 } run;
 
 static struct {
@@ -103,6 +110,8 @@ static struct {
 } watched;
 
 static struct { buffer *each; size_t count; } file_batches;
+
+static struct { char *bytes[STEPS_MAX]; int commands[STEPS_MAX], count; } steps;
 
 static batch_template first_batch, later_batch;
 
@@ -259,6 +268,21 @@ static void flush_out(connection *c, int epoll) {
     }
 }
 
+/* Overwrites each placeholder with as many digits, so that the lengths in the commands stay right. */
+static void fill_in(buffer *b, const char *placeholder, uint64_t number) {
+    size_t n = strlen(placeholder);
+    for (char *at; (at = memmem(b->bytes, b->length, placeholder, n));) put_digits(at, (int)n, number);
+}
+
+static void queue_step(connection *c, int step) {
+    c->step = step;
+    c->replies = 0;
+    if (step == 0) c->random = next_random();
+    append(&c->out, steps.bytes[step], strlen(steps.bytes[step]));
+    fill_in(&c->out, "__client__", run.client_base + (uint64_t)c->fd);
+    fill_in(&c->out, "__random__", c->random);
+}
+
 static void queue_batch(connection *c) {
     batch_template *t = c->greeted ? &later_batch : &first_batch;
     c->operations = c->replies = c->failed = 0;
@@ -272,7 +296,8 @@ static void queue_batch(connection *c) {
     c->greeted = 1;
     size_t base = c->out.length;
     buffer *batch = file_batches.count ? &file_batches.each[next_random() % file_batches.count] : &t->bytes;
-    append(&c->out, batch->bytes, batch->length);
+    if (steps.count) queue_step(c, 0);
+    else append(&c->out, batch->bytes, batch->length);
     c->stream_first = c->stream_next;
     for (int i = 0; i < options.pipeline; i++) {
         if (t->key_at[i]) put_key(c->out.bytes + base + t->key_at[i]); /* a request may have no key to choose */
@@ -362,6 +387,16 @@ static void on_reply(connection *c, const char *text, size_t n) {
     else if (!options.suffix_words) count_operation(c, 1);
 }
 
+static void on_step_reply(connection *c, const char *text, size_t n) {
+    int bad = c->reply_type == '-' || c->reply_nil;
+    if (bad && !c->failed) note_error(text, n);
+    c->failed |= bad;
+    c->replies++;
+    if (c->replies < steps.commands[c->step]) return;
+    if (c->step + 1 < steps.count) queue_step(c, c->step + 1);
+    else if (!c->failed) count_operation(c, 1);
+}
+
 /* Reads one element: a line, a bulk string, or the head of an array. Returns its length; 0 when it is not complete. */
 static size_t parse_resp_element(connection *c, const char *bytes, size_t n) {
     const char *newline = memchr(bytes, '\n', n);
@@ -391,7 +426,9 @@ static void consume_resp(connection *c) {
         if (!strchr("+-:$*_%~>,#(", *at)) die("not a RESP reply");
         if (!(taken = parse_resp_element(c, at, c->in.length - c->in_at))) break;
         c->in_at += taken;
-        if (c->elements_missing == 0) on_reply(c, at, taken);
+        if (c->elements_missing) continue;
+        if (steps.count) on_step_reply(c, at, taken);
+        else on_reply(c, at, taken);
     }
 }
 
@@ -442,8 +479,8 @@ static void on_readable(connection *c, int epoll) {
     run.now_ns = clock_ns();
     append(&c->in, bytes, (size_t)n);
     consume(c);
-    if (c->operations && c->replies == c->operations + (options.suffix_words > 0))
-        on_free(c, (uint64_t)(options.pause_seconds * 1e9));
+    int expected = steps.count ? steps.commands[c->step] : c->operations + (options.suffix_words > 0);
+    if (c->operations && c->replies == expected) on_free(c, (uint64_t)(options.pause_seconds * 1e9));
     flush_out(c, epoll);
 }
 
@@ -563,6 +600,12 @@ static void add_port(int port) {
     options.ports[options.port_count++] = port;
 }
 
+static void add_step(const char *text) {
+    if (steps.count == STEPS_MAX) die("too many steps");
+    steps.commands[steps.count] = (int)strtol(text, &steps.bytes[steps.count], 10);
+    steps.count++;
+}
+
 static void watch(pid_t pid) {
     if (watched.count == SERVERS_MAX) die("too many processes to watch");
     if (clock_getcpuclockid(pid, &watched.clocks[watched.count++])) die("no such process to watch");
@@ -572,6 +615,7 @@ static void set_option(const char *name, char *value) {
     if (!strcmp(name, "--port")) add_port(atoi(value));
     else if (!strcmp(name, "--watch")) watch(atoi(value));
     else if (!strcmp(name, "--batches")) read_batches(value);
+    else if (!strcmp(name, "--step")) add_step(value);
     else if (!strcmp(name, "--clients")) options.clients = atoi(value);
     else if (!strcmp(name, "--pipeline")) options.pipeline = atoi(value);
     else if (!strcmp(name, "--requests")) options.requests = atoll(value);
@@ -599,7 +643,8 @@ int main(int count, char **arguments) {
         parse_stdin();
         return 0;
     }
-    int has_request = options.request_words || options.grpc || file_batches.count;
+    int has_request = options.request_words || options.grpc || file_batches.count || steps.count;
+    if (steps.count && options.pipeline != 1) die("either --step or --pipeline");
     if (options.ports[0] < 1 || options.clients < 1 || options.pipeline < 1 || options.pipeline > PIPELINE_MAX ||
         !options.keyspace || options.seconds <= 0 || !has_request || strlen(options.value) > 100)
         die("a port, a request and sane numbers are needed");
@@ -609,6 +654,7 @@ int main(int count, char **arguments) {
     int epoll = epoll_create1(0);
     if (!all || epoll < 0) die("epoll");
     run.random_state = options.seed * 0x9e3779b97f4a7c15u | 1;
+    run.client_base = (uint64_t)getpid() * 10000;
     build_template(&first_batch, 1);
     build_template(&later_batch, 0);
     connect_all(all, epoll);

@@ -16,6 +16,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from benchmarks.resp import pack
+
 SOURCE = Path(__file__).with_name("loadgen.c")
 
 
@@ -24,16 +26,33 @@ class GeneratorFailed(Exception):
 
 
 @dataclass(frozen=True)
+class Step:
+    """The commands of one round trip."""
+
+    commands: Sequence[str]
+    writes: bool = True
+
+    def argument(self, suffix: str) -> str:
+        commands = [*self.commands, suffix] if suffix and self.writes else self.commands
+        packed = b"".join(pack(*command.split()) for command in commands)
+        return f"{len(commands)}{packed.decode()}"
+
+
+@dataclass(frozen=True)
 class Workload:
     """One operation, in the protocol of the peer: a RESP command, or a method of etcd. ``suffix`` is a command that
-    ends each batch of RESP operations. ``batches`` is a file of whole batches, which replaces ``request``."""
+    ends each batch of RESP operations. ``batches`` is a file of whole batches, which replaces ``request``. So do
+    ``steps``, where the suffix follows each step that writes."""
 
     request: str = ""
     suffix: str = ""
     grpc_method: str = ""
     batches: Path | None = None
+    steps: Sequence[Step] = ()
 
     def arguments(self) -> list[str]:
+        if self.steps:
+            return [word for step in self.steps for word in ("--step", step.argument(self.suffix))]
         if self.batches:
             return ["--batches", str(self.batches)]
         if self.grpc_method:

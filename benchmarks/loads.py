@@ -16,7 +16,15 @@ CLIENTS = 50
 PIPELINE = 16
 SCRIPT = "local old = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1]) return old"
 """What the load `script` calls with EVALSHA."""
-CALL_SCRIPT = f"EVALSHA {hashlib.sha1(SCRIPT.encode()).hexdigest()} 1 __key__ xxx"
+ROUNDS_MIN = 5
+"""The manual shows no figure of fewer rounds."""
+
+
+def evalsha(script: str) -> str:
+    return f"EVALSHA {hashlib.sha1(script.encode()).hexdigest()}"
+
+
+CALL_SCRIPT = f"{evalsha(SCRIPT)} 1 __key__ xxx"
 
 
 @dataclass(frozen=True)
@@ -25,44 +33,33 @@ class Load:
     the next ones."""
 
     name: str
-    kind: str  # set, get (linearizable if possible), dirtyget (local, possibly stale), setbit (a long string), script
+    kind: str  # the argument of `Peer.workload`
     clients: int
     pipeline: int
     about: str
-    with_redis_benchmark: bool = False
     value_bytes: int = 3
     pause_s: float = 0.0  # between a reply and the client's next command
 
 
-LOADS = [
-    Load("set", "set", CLIENTS, 1, "SET, 50 clients"),
+# Loads run in this order. The heaviest writes come last, because a snapshot may go on after them.
+DEFAULT_LOADS = [
     Load("get", "get", CLIENTS, 1, "GET, 50 clients"),
-    Load("set-p16", "set", CLIENTS, PIPELINE, "SET, 50 clients, -P 16"),
-    Load("get-p16", "get", CLIENTS, PIPELINE, "GET, 50 clients, -P 16"),
-    Load("script", "script", CLIENTS, 1, "EVALSHA of one GET and one SET, 50 clients"),
-    Load("dirtyget", "dirtyget", CLIENTS, 1, "DIRTYGET (local, may be stale), 50 clients"),
-    Load("dirtyget-p16", "dirtyget", CLIENTS, PIPELINE, "DIRTYGET (local, may be stale), 50 clients, -P 16"),
-    Load("set-c1", "set", 1, 1, "SET, 1 client"),
+    Load("get-p16", "get", CLIENTS, PIPELINE, "GET, 50 clients, pipelines of 16"),
     Load("get-c1", "get", 1, 1, "GET, 1 client"),
+    Load("set-c1", "set", 1, 1, "SET, 1 client"),
+    Load("set", "set", CLIENTS, 1, "SET, 50 clients"),
+    Load("queue", "queue", CLIENTS, 1, "Queue job, 50 clients"),
+    Load("limiter", "limiter", CLIENTS, 1, "Rate limiter, 50 clients"),
+    Load("lock", "lock", CLIENTS, 1, "Lock and unlock, 50 clients"),
+    Load("watch", "watch", CLIENTS, 1, "WATCH loop, 50 clients"),
+    Load("set-p16", "set", CLIENTS, PIPELINE, "SET, 50 clients, pipelines of 16"),
+]
+LOADS = [
+    Load("dirtyget", "dirtyget", CLIENTS, 1, "DIRTYGET, 50 clients"),
+    Load("dirtyget-p16", "dirtyget", CLIENTS, PIPELINE, "DIRTYGET, 50 clients, pipelines of 16"),
+    Load("script", "script", CLIENTS, 1, "EVALSHA of one GET and one SET, 50 clients"),
+    *DEFAULT_LOADS,
     Load("setbit", "setbit", CLIENTS, 1, "SETBIT on a string of 100 MB, 50 clients"),
-    Load("rb-set", "set", CLIENTS, 1, "redis-benchmark -t set -c 50", with_redis_benchmark=True),
-    Load("rb-get", "get", CLIENTS, 1, "redis-benchmark -t get -c 50", with_redis_benchmark=True),
-    Load(
-        "rb-set-p16",
-        "set",
-        CLIENTS,
-        PIPELINE,
-        "redis-benchmark -t set -c 50 -P 16",
-        with_redis_benchmark=True,
-    ),
-    Load(
-        "rb-get-p16",
-        "get",
-        CLIENTS,
-        PIPELINE,
-        "redis-benchmark -t get -c 50 -P 16",
-        with_redis_benchmark=True,
-    ),
 ]
 OTHER_MEASUREMENTS = {
     "failover": "leader killed (kill -9) to the first acknowledged write",
@@ -84,9 +81,9 @@ def command_load(test: str, pipeline: int) -> str:
 class Plan:
     """How much a run measures. Durations are in seconds."""
 
-    rounds: int = 3
-    load_s: float = 1.5
-    warmup_s: float = 0.3
+    rounds: int = ROUNDS_MIN
+    load_s: float = 0.6
+    warmup_s: float = 0.1
     prefill_s_max: float = 2.0
     command_requests: int = 20_000
     failovers: int = 10
@@ -96,8 +93,7 @@ class Plan:
 
 QUICK = Plan(
     rounds=1,
-    load_s=0.5,
-    warmup_s=0.1,
+    load_s=0.3,
     prefill_s_max=0.5,
     command_requests=2_000,
     failovers=2,

@@ -1,57 +1,51 @@
-"""Draws the result of a run: operations per second for each load and peer. The thin lines show the smallest and largest
-round."""
+"""Draws bar charts of throughput. A bar is the median of the rounds, and its whisker is their range."""
 
 from __future__ import annotations
 
+import hashlib
+import math
 from pathlib import Path
+from typing import Any
 
-from benchmarks.loads import LOADS
-from benchmarks.samples import Samples
+from benchmarks.samples import Summary, rounded
+from benchmarks.targets import OURS
+
+Chart = dict[str, dict[str, Summary]]
+"""Title of a panel -> label of a bar -> its figures."""
 
 COLUMNS = 2
+# A fixed salt gives the same file for the same figures.
+STYLE: dict[Any, Any] = {"svg.hashsalt": "raftkv", "font.size": 9}
 
 
-def write_plot(path: Path, samples: Samples, title: str) -> bool:
-    """Write a PNG. Returns False when matplotlib is not installed, or when there is nothing to show."""
-    try:
-        import matplotlib
-    except ImportError:
-        return False
-    matplotlib.use("Agg")
-    from matplotlib import pyplot
-
-    loads = [load for load in LOADS if samples.rows(load.name) and not load.with_redis_benchmark]
-    if not loads:
-        return False
-    lines = -(-len(loads) // COLUMNS)
-    figure, axes = pyplot.subplots(lines, COLUMNS, figsize=(12, 2.6 * lines + 0.6), squeeze=False)
-    for at, axis in enumerate(axes.flat):
-        if at >= len(loads):
-            axis.set_axis_off()
-            continue
-        _draw(axis, samples, loads[at].name, loads[at].about)
-    figure.suptitle(title, fontsize=9)
-    figure.tight_layout()
-    figure.savefig(path, dpi=110)
-    pyplot.close(figure)
-    return True
+def fingerprint(chart: Chart) -> str:
+    """Each SVG file contains this, so that a test can find an outdated one without matplotlib."""
+    return hashlib.sha256(repr(chart).encode()).hexdigest()
 
 
-def _draw(axis, samples: Samples, load: str, about: str) -> None:  # type: ignore[no-untyped-def]
-    """Draw one load: a bar for each row. raftkv's bars have another colour. The scale starts at zero."""
-    rows = samples.rows(load)[::-1]
-    found = [(row, summary) for row in rows if (summary := samples.summary(row, load, "ops_per_second"))]
-    names = [row for row, _ in found]
-    medians = [summary.median for _, summary in found]
-    highs = [summary.high for _, summary in found]
-    whiskers = [[s.median - s.low for _, s in found], [s.high - s.median for _, s in found]]
-    colours = ["#c0392b" if name.startswith("raftkv") else "#7f8c9a" for name in names]
-    axis.barh(names, medians, xerr=whiskers, color=colours, capsize=3)
-    for at, median in enumerate(medians):
-        axis.annotate(f"  {median:,.0f}", (highs[at], at), va="center", fontsize=8)
-    axis.set_title(f"{about}: operations per second", fontsize=9)
+def write_svg(path: Path, chart: Chart) -> None:
+    from matplotlib import rc_context
+    from matplotlib.figure import Figure
+
+    lines = math.ceil(len(chart) / COLUMNS)
+    bars_max = max(map(len, chart.values()))
+    with rc_context(STYLE):
+        figure = Figure(figsize=(8.5, lines * (0.6 + 0.25 * bars_max)), layout="constrained")
+        for number, (title, bars) in enumerate(chart.items(), start=1):
+            _draw(figure.add_subplot(lines, COLUMNS, number), title, bars)
+        figure.supxlabel("Operations per second: median and range. Each panel has its own scale.", fontsize=9)
+        figure.savefig(path, metadata={"Identifier": fingerprint(chart), "Date": None})
+
+
+def _draw(axis: Any, title: str, bars: dict[str, Summary]) -> None:
+    for at, (label, bar) in enumerate(bars.items()):
+        whisker = [[bar.median - bar.low], [bar.high - bar.median]]
+        color = "#3b82c4" if label.startswith(OURS) else "#b4bcc6"
+        axis.barh(label, bar.median, xerr=whisker, color=color, capsize=2, error_kw={"linewidth": 0.8})
+        axis.annotate(rounded(bar.median), (bar.high, at), xytext=(4, 0), textcoords="offset points", va="center")
+    axis.set_title(title, loc="left", fontsize=10, fontweight="bold")
     # Leave room for the number beside the longest bar.
-    axis.set_xlim(0, max(highs, default=1) * 1.18)
-    axis.ticklabel_format(axis="x", style="plain")
-    axis.tick_params(labelsize=8)
-    axis.spines[["top", "right"]].set_visible(False)
+    axis.set_xlim(0, 1.35 * max(bar.high for bar in bars.values()))
+    axis.set_xticks([])
+    axis.invert_yaxis()
+    axis.spines[["top", "right", "bottom"]].set_visible(False)

@@ -1,11 +1,8 @@
-"""Prints the tables of a run and writes its JSON file. Both are made from the samples alone."""
+"""Prints the tables of a run."""
 
 from __future__ import annotations
 
-import dataclasses
-import json
 from collections.abc import Sequence
-from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
@@ -35,11 +32,11 @@ def ratio_text(summary: Summary | None) -> str:
 
 
 def load_rows(samples: Samples, load: str) -> list[list[str]]:
-    """Return one line for each row of the table: name, ops/s, raftkv : it, p50, p99 (ms), CPU s per 100,000,
-    remarks."""
+    """Return one line of `loads_table` for each row that has this load."""
     lines: list[list[str]] = []
     for row in samples.rows(load):
         ratio = None if row == OURS else samples.ratio(OURS, row, load, "ops_per_second")
+        cpu_ratio = None if row == OURS else samples.ratio(OURS, row, load, "cpu_us")
         lines.append(
             [
                 row,
@@ -47,7 +44,8 @@ def load_rows(samples: Samples, load: str) -> list[list[str]]:
                 ratio_text(ratio),
                 median_text(samples.summary(row, load, "p50_us"), 3, 1e-3),
                 median_text(samples.summary(row, load, "p99_us"), 3, 1e-3),
-                median_text(samples.summary(row, load, "cpu_s_per_100k"), 2),
+                median_text(samples.summary(row, load, "cpu_us"), 1),
+                ratio_text(cpu_ratio),
                 remarks(samples, row, load),
             ]
         )
@@ -71,7 +69,7 @@ def remarks(samples: Samples, row: str, load: str) -> str:
 
 def loads_table(samples: Samples) -> Table:
     table = Table(title="Loads: median (min - max) of the rounds", title_justify="left")
-    for heading in ("load", "peer", "ops/s", "raftkv : it", "p50 ms", "p99 ms", "CPU s / 100k", "remarks"):
+    for heading in ("load", "peer", "ops/s", "raftkv : it", "p50 ms", "p99 ms", "CPU us/op", "raftkv : it", "remarks"):
         table.add_column(heading, justify="left" if heading in ("load", "peer", "remarks") else "right")
     for load in LOADS:
         for at, line in enumerate(load_rows(samples, load.name)):
@@ -159,22 +157,3 @@ def print_report(
         console.print(f"{name}: not (fully) measured: {reason}", style="red", markup=False)
     for warning in warnings:
         console.print(warning, style="yellow", markup=False)
-
-
-def write_json(
-    path: Path,
-    samples: Samples,
-    verdicts: list[Verdict],
-    conditions: dict[str, str],
-    failures: dict[str, str],
-    warnings: Sequence[str] = (),
-) -> None:
-    """All raw numbers: the tables can be made again from this file."""
-    document = {
-        "conditions": conditions,
-        "samples": [dataclasses.asdict(sample) for sample in samples.all],
-        "targets": [{**dataclasses.asdict(verdict), "reached": verdict.reached} for verdict in verdicts],
-        "failures": failures,
-        "warnings": list(warnings),
-    }
-    path.write_text(json.dumps(document, indent=1) + "\n")

@@ -20,7 +20,7 @@ from random import Random
 
 from benchmarks.failover import measure_failover
 from benchmarks.footprint import measure_memory, measure_restart
-from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_benchmark, redis_benchmark_set
+from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_benchmark_set
 from benchmarks.loads import (
     CLIENTS,
     COMMANDS,
@@ -39,7 +39,6 @@ from benchmarks.resp import RespClient
 from benchmarks.samples import Sample, Samples
 
 Progress = Callable[[str], None]
-REDIS_BENCHMARK_REQUESTS_MIN = 1000
 
 
 @dataclass(frozen=True)
@@ -124,7 +123,7 @@ class Runner:
     # ---- loads
 
     def _loads(self, peer: Peer, at: int, progress: Progress) -> None:
-        loads = [load for load in LOADS if load.name in self.only]
+        loads = [load for load in LOADS if load.name in self.only and applies(load, peer, peer.main_row)]
         progress(f"round {at + 1}: {peer.name}, filling")
         keys = self._prefill(peer)
         if any(load.kind == "setbit" and peer.workload(load.kind) for load in loads):
@@ -132,26 +131,25 @@ class Runner:
             # down the measurement.
             write_long_string(peer.main_port)
         rows = peer.rows()
-        for row, port in rows.items():
-            for load in loads:
+        for load in loads:
+            for row, port in rows.items():
                 workload = peer.workload(load.kind)
                 if workload is None or not applies(load, peer, row):
                     continue
                 progress(f"round {at + 1}: {row}, {load.name}")
+                # raftkv treats a script as expensive until it has run, and would throttle 50 first calls.
+                self.generator.run(port, workload, clients=1, pipeline=1, seconds=10, keyspace=keys, requests=5)
                 before_s = peer.cpu_seconds()
-                if load.with_redis_benchmark:
-                    result = self._redis_benchmark(row, port, load)
-                else:
-                    result = self.generator.run(
-                        port,
-                        workload,
-                        clients=load.clients,
-                        pipeline=load.pipeline,
-                        seconds=self.plan.load_s,
-                        warmup_s=self.plan.warmup_s,
-                        keyspace={"set": KEYSPACE, "setbit": LONG_STRING_BITS}.get(load.kind, keys),
-                        seed=at + 1,
-                    )
+                result = self.generator.run(
+                    port,
+                    workload,
+                    clients=load.clients,
+                    pipeline=load.pipeline,
+                    seconds=self.plan.load_s,
+                    warmup_s=self.plan.warmup_s,
+                    keyspace={"set": KEYSPACE, "setbit": LONG_STRING_BITS}.get(load.kind, keys),
+                    seed=at + 1,
+                )
                 self.samples.add(sample_of(row, load.name, at, result, peer.cpu_seconds() - before_s))
 
         if peer.rows() != rows:
@@ -175,20 +173,6 @@ class Runner:
         if not filled.total_ops:
             raise GeneratorFailed(f"no key was written: {filled.first_error or 'no reply'}")
         return filled.total_ops
-
-    def _redis_benchmark(self, row: str, port: int, load: Load) -> LoadResult:
-        """Run redis-benchmark. The number of requests is chosen so that this takes about as long as one load."""
-        known = self.samples.summary(row, load.name.removeprefix("rb-"), "ops_per_second")
-        rate = known.median if known else 20_000
-        requests = max(REDIS_BENCHMARK_REQUESTS_MIN, int(rate * self.plan.load_s))
-        return redis_benchmark(
-            port,
-            load.kind,
-            clients=load.clients,
-            pipeline=load.pipeline,
-            requests=requests,
-            keyspace=KEYSPACE,
-        )
 
     # ---- the rest
 
@@ -222,10 +206,9 @@ class Runner:
 
 def applies(load: Load, peer: Peer, row: str) -> bool:
     """Return whether this row gets this load. Only main rows get all loads, to keep a run short."""
-    is_main = row == peer.main_row
-    if load.with_redis_benchmark:
-        return peer.with_redis_benchmark and is_main
-    return is_main or load.kind not in ("dirtyget", "setbit")
+    if peer.only_reads:
+        return load.kind == "get"
+    return row == peer.main_row or load.kind in ("set", "get", "script")
 
 
 def write_long_string(port: int) -> None:
@@ -240,9 +223,10 @@ def sample_of(row: str, load: str, at: int, result: LoadResult, cpu_s: float) ->
     """Make a sample of the load generator's results and the servers' processor time."""
     values = {"ops_per_second": result.ops_per_second, "p50_us": result.p50_us, "p99_us": result.p99_us}
     if result.total_ops:
-        values["cpu_s_per_100k"] = cpu_s / result.total_ops * 100_000
+        values["cpu_us"] = cpu_s / result.total_ops * 1e6
         values["generator_cpu_share"] = result.cpu_seconds / result.wall_seconds if result.wall_seconds else 0.0
         values["nil_share"] = result.nils / result.total_ops
+    values = {name: round(value, 3) for name, value in values.items()}
     return Sample(row, load, at, values, result.errors, result.first_error)
 
 

@@ -9,11 +9,14 @@ from __future__ import annotations
 import statistics
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
 
 
 @dataclass(frozen=True)
 class Sample:
-    """One measurement. The names of its ``values`` end with their unit (ops_per_second, p50_us, cpu_s_per_100k ...)."""
+    """One measurement. The names of its ``values`` end with their unit (ops_per_second, p50_us, cpu_us ...)."""
 
     row: str
     load: str
@@ -21,6 +24,24 @@ class Sample:
     values: dict[str, float] = field(default_factory=dict)
     errors: int = 0
     note: str = ""
+
+
+@dataclass(frozen=True)
+class Result:
+    """The content of a result file."""
+
+    conditions: dict[str, str]
+    samples: list[Sample]
+    failures: dict[str, str] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+
+    @classmethod
+    def read(cls, path: Path) -> Result:
+        return msgspec.json.decode(path.read_bytes(), type=cls)
+
+    def write(self, path: Path) -> None:
+        one_sample_per_line = msgspec.json.encode(self).replace(b'{"row":', b'\n{"row":')
+        path.write_bytes(one_sample_per_line + b"\n")
 
 
 @dataclass(frozen=True)
@@ -37,6 +58,12 @@ def summarize(numbers: Iterable[float]) -> Summary | None:
     """Return None when there are no numbers."""
     ours = sorted(numbers)
     return Summary(statistics.median(ours), ours[0], ours[-1], len(ours)) if ours else None
+
+
+def rounded(number: float) -> str:
+    """Format a number with three significant digits and no exponent."""
+    significant = float(f"{number:.3g}")
+    return f"{significant:,.12g}"
 
 
 class Samples:

@@ -44,14 +44,16 @@ RATE = "ops_per_second"
 LOADS_OF_50 = ("set", "get", "set-p16", "get-p16")
 
 TARGETS = [
-    Target("SET, 50 clients, to redis + WAIT 1", "set", RATE, 1.0, other="redis-wait"),
+    Target("SET, 50 clients, to redis + WAIT 1", "set", RATE, 1.4, other="redis-wait"),
     Target("SET, 50 clients, to etcd", "set", RATE, 3.0, other="etcd"),
-    Target("SET, -P 16, to redis + WAIT 1", "set-p16", RATE, 0.9, other="redis-wait"),
+    Target("SET, -P 16, to redis + WAIT 1", "set-p16", RATE, 1.7, other="redis-wait"),
     Target("SET, -P 16, to etcd", "set-p16", RATE, 5.0, other="etcd"),
+    Target("GET, 50 clients, to redis with replicas", "get", RATE, 0.85, other="redis-wait"),
+    Target("GET, -P 16, to redis with replicas", "get-p16", RATE, 1.0, other="redis-wait"),
     Target("GET, 50 clients, to a single redis", "get", RATE, 0.6, other="redis"),
     Target("GET, -P 16, to a single redis", "get-p16", RATE, 0.3, other="redis"),
     Target("SETBIT on a string of 100 MB, to a single redis", "setbit", RATE, 1 / 3, other="redis"),
-    Target("SET p50, 1 client, to redis + WAIT 1", "set-c1", "p50_us", 1.3, at_least=False, other="redis-wait"),
+    Target("SET p50, 1 client, to redis + WAIT 1", "set-c1", "p50_us", 1.2, at_least=False, other="redis-wait"),
     Target("failover, median, seconds", "failover", "seconds", 1.0, at_least=False),
     Target("RSS per member and key, bytes", "memory", "bytes_per_key", 300, at_least=False),
     Target(

@@ -12,18 +12,21 @@ import os
 import socket
 import subprocess
 import sys
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from rich.console import Console
 
-from benchmarks import capacity
+from benchmarks import capacity, pages
+from benchmarks.applications import APPLICATIONS, load_scripts
 from benchmarks.loadgen import (
     SOURCE,
     Generator,
     GeneratorFailed,
     LoadResult,
+    Step,
     Workload,
     build,
     find_compiler,
@@ -32,10 +35,10 @@ from benchmarks.loadgen import (
 )
 from benchmarks.loads import NAMES, QUICK, Plan
 from benchmarks.peers import PEERS
-from benchmarks.report import load_rows, print_report, with_spread, write_json
-from benchmarks.resp import as_mapping, ask
+from benchmarks.report import load_rows, print_report, with_spread
+from benchmarks.resp import RespClient, as_mapping, ask
 from benchmarks.runner import chosen_peers, sample_of, schedule, share
-from benchmarks.samples import Sample, Samples, Summary, summarize
+from benchmarks.samples import Result, Sample, Samples, Summary, rounded, summarize
 from benchmarks.targets import Target, judge
 from tests.support.redis_server import start_redis_server
 
@@ -84,7 +87,7 @@ class TestSamples:
     def test_sample_of_divides_cpu_by_all_operations(self) -> None:
         result = LoadResult(1000.0, 10.0, 20.0, ops=400, total_ops=500, nils=50, cpu_seconds=0.5, wall_seconds=2.0)
         values = sample_of("raftkv", "get", 1, result, cpu_s=0.25).values
-        assert values["cpu_s_per_100k"] == pytest.approx(50.0)
+        assert values["cpu_us"] == pytest.approx(500.0)
         assert values["nil_share"] == pytest.approx(0.1)
         assert values["generator_cpu_share"] == pytest.approx(0.25)
 
@@ -176,10 +179,52 @@ class TestReport:
             assert part in text
 
     def test_json_has_every_sample(self, tmp_path: Path) -> None:
-        write_json(tmp_path / "raw.json", self.SAMPLES, judge(self.SAMPLES), {"kernel": "Tux"}, {})
-        document = json.loads((tmp_path / "raw.json").read_text())
-        assert [each["values"][RATE] for each in document["samples"]] == [300.0, 500.0, 400.0, 100.0, 100.0, 100.0]
-        assert document["conditions"] == {"kernel": "Tux"}
+        result = Result({"kernel": "Tux"}, self.SAMPLES.all, {"etcd": '{"row": 1}'})
+        result.write(tmp_path / "raw.json")
+        assert Result.read(tmp_path / "raw.json") == result
+
+
+class TestPages:
+    @pytest.fixture
+    def result(self) -> Result:
+        samples = []
+        for row, loads in pages.SHOWN.items():
+            for load in loads:
+                samples += rates(row, 1000, 9000, 2345.6, 2000, 3000, load=load)
+        return Result(dict.fromkeys(pages.CONDITIONS, "any"), samples)
+
+    def test_figures_have_three_digits(self) -> None:
+        assert [rounded(number) for number in (0, 1.234, 999.6, 1_234_567)] == ["0", "1.23", "1,000", "1,230,000"]
+
+    def test_only_the_blocks_are_replaced(self, result: Result) -> None:
+        page = pages.with_blocks("prose\n<!-- benchmark: throughput -->\nstale\n<!-- end -->\n" * 2, result)
+        assert page.count("prose") == page.count("| SET | **2,350**<br>(1,000 to 9,000) |") == 2
+        assert "stale" not in page
+        assert pages.with_blocks(page, result) == page
+
+    def test_another_checkout_and_its_paths_are_not_published(self, result: Result) -> None:
+        with_old = Result(result.conditions, result.samples + rates("raftkv-old", 1), {"raftkv-old": "/a/path ended"})
+        assert pages.publishable(with_old) == result
+
+    def test_four_rounds_are_refused(self, result: Result) -> None:
+        result.samples.pop()
+        with pytest.raises(pages.Unpublishable, match="4 of 5 rounds"):
+            pages.publishable(result)
+
+    def test_errors_are_refused(self, result: Result) -> None:
+        result.samples.extend(rates("etcd", 1, errors=1))
+        with pytest.raises(pages.Unpublishable, match="etcd, set: some operations failed"):
+            pages.publishable(result)
+
+    def test_a_stalled_round_is_refused(self, result: Result) -> None:
+        result.samples.extend(rates("etcd", 0))
+        with pytest.raises(pages.Unpublishable, match="completed no operation"):
+            pages.publishable(result)
+
+    def test_a_change_of_leader_is_refused(self, result: Result) -> None:
+        result.warnings.append("the leader changed")
+        with pytest.raises(pages.Unpublishable, match="the leader changed"):
+            pages.publishable(result)
 
 
 class TestOtherPrograms:
@@ -312,6 +357,42 @@ if find_compiler() is not None:
         assert done.returncode == 1
         assert b"unknown option" in done.stderr
 
+    @pytest.mark.redis
+    def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_path: Path) -> None:
+        options = {"clients": 2, "seconds": 60, "keyspace": 1, "requests": 64, "watched_pids": [os.getpid()]}
+        with start_redis_server() as first, start_redis_server() as second:
+            for name, load in capacity.LOADS.items():
+                workload = capacity.write_batches(load, tmp_path / name, count=20)
+                result = Generator(loadgen).run([first, second], workload, pipeline=load.pipeline, **options)
+                assert (result.ops, result.errors) == (64, 0)
+            assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16
+
+    TWENTY_OPERATIONS = {"clients": 4, "pipeline": 1, "seconds": 60, "keyspace": 1, "requests": 20}
+
+    @pytest.mark.redis
+    def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
+        with start_redis_server() as port, RespClient(port, 60) as client:
+            load_scripts(port)
+            for workload in APPLICATIONS.values():
+                result = Generator(loadgen).run(port, workload, **TWENTY_OPERATIONS)
+                assert (result.ops, result.errors) == (20, 0)
+            assert client.command("XLEN", "jobs:events") == 40
+            assert b"cmdstat_exec:calls=20," in client.command("INFO", "commandstats")
+            left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
+            assert left == {b"jobs": 2, b"requests": 4, b"account": 4}
+
+    @pytest.mark.redis
+    def test_a_refused_lock_is_no_operation(loadgen: Path) -> None:
+        never_unlocks = Workload(steps=[Step(["SET __client__ x NX"]), Step(["PING"])])
+        with start_redis_server() as port:
+            result = Generator(loadgen).run(port, never_unlocks, **TWENTY_OPERATIONS | {"clients": 1})
+        assert (result.ops, result.errors) == (1, 19)
+
+
+def test_redis_waits_for_a_replica_only_after_steps_that_write(tmp_path: Path) -> None:
+    steps = PEERS["redis-wait"](tmp_path).workload("watch").arguments()[1::2]
+    assert [(step[0], "WAIT" in step) for step in steps] == [("1", False), ("1", False), ("4", True)]
+
 
 def test_workload_arguments() -> None:
     assert Workload("SET __key__ x", suffix="WAIT 1 0").arguments() == [
@@ -334,13 +415,3 @@ def test_no_benchmark_hides_a_module_of_python() -> None:
     """Some files are run as scripts, so their folder comes first on the path."""
     names = {path.stem for path in (Path(__file__).parents[1] / "benchmarks").glob("*.py")}
     assert not names & sys.stdlib_module_names
-
-    @pytest.mark.redis
-    def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_path: Path) -> None:
-        options = {"clients": 2, "seconds": 60, "keyspace": 1, "requests": 64, "watched_pids": [os.getpid()]}
-        with start_redis_server() as first, start_redis_server() as second:
-            for name, load in capacity.LOADS.items():
-                workload = capacity.write_batches(load, tmp_path / name, count=20)
-                result = Generator(loadgen).run([first, second], workload, pipeline=load.pipeline, **options)
-                assert (result.ops, result.errors) == (64, 0)
-            assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16

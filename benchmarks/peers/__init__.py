@@ -5,9 +5,11 @@ from __future__ import annotations
 from benchmarks.peers.base import Peer, Unavailable
 from benchmarks.peers.etcd import Etcd
 from benchmarks.peers.pysyncobj import PySyncObj, PySyncObjTuned
-from benchmarks.peers.raftkv import Raftkv
+from benchmarks.peers.raftkv import Raftkv, RaftkvWithLeases
 from benchmarks.peers.redis import Redis, RedisWait
 
-PEERS: dict[str, type[Peer]] = {peer.name: peer for peer in (Raftkv, Redis, RedisWait, Etcd, PySyncObj, PySyncObjTuned)}
+DEFAULT_PEERS: tuple[type[Peer], ...] = (Raftkv, RedisWait, RaftkvWithLeases, Redis, Etcd)
+OPTIONAL_PEERS: tuple[type[Peer], ...] = (PySyncObj, PySyncObjTuned)
+PEERS: dict[str, type[Peer]] = {peer.name: peer for peer in DEFAULT_PEERS + OPTIONAL_PEERS}
 
-__all__ = ["PEERS", "Peer", "Unavailable"]
+__all__ = ["DEFAULT_PEERS", "PEERS", "Peer", "Unavailable"]

@@ -5,7 +5,9 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 
+from benchmarks.applications import APPLICATIONS, load_scripts
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT, SCRIPT
 from benchmarks.peers.base import CHECKOUT, LOOPBACK, MEMBERS, Peer
@@ -21,6 +23,7 @@ WORKLOADS = {
     # The generator cuts a request at spaces. Lua also takes tabs.
     "eval": Workload("EVAL " + SCRIPT.replace(" ", "\t") + " 1 __key__ xxx"),
     "rpush": Workload("RPUSH queue xxx"),
+    **APPLICATIONS,
 }
 
 
@@ -29,6 +32,7 @@ class Raftkv(Peer):
     about = "3 members, fsync on, default settings; GET is linearizable (quorum confirmed)"
     with_redis_benchmark = True
     with_failover = True
+    with_follower = True
     member_count = MEMBERS
     flags: Sequence[str] = ()
     """More flags for each member."""
@@ -53,7 +57,7 @@ class Raftkv(Peer):
                 argv += ["--peer-trust-network", "yes"]
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()
-        ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)
+        load_scripts(self.ports[0])
 
     def add_shard(self, shard: int) -> None:
         """Start the members of a further shard, and return when they all vote."""
@@ -78,6 +82,8 @@ class Raftkv(Peer):
 
     def rows(self) -> dict[str, int]:
         leader = self.wait_for_leader()
+        if not self.with_follower:
+            return {self.name: self.ports[leader]}
         follower = (leader + 1) % self.member_count
         return {self.name: self.ports[leader], f"{self.name} follower": self.ports[follower]}
 
@@ -93,3 +99,28 @@ class Raftkv(Peer):
 
     def has_key(self, key: str) -> bool:
         return any(isinstance(ask(port, "GET", key, timeout_s=0.5), bytes) for port in self.ports)
+
+
+class RaftkvWithLeases(Raftkv):
+    name = "raftkv-leases"
+    about = "raftkv with lease reads; only GET is measured"
+    flags = ("--raft-lease-drift-percent-max", "10")
+    only_reads = True
+    with_redis_benchmark = False
+    with_failover = False
+    with_follower = False
+    with_footprint = False
+
+
+def of_checkout(checkout: Path) -> type[Peer]:
+    """Return the peer that runs another version of raftkv."""
+
+    class OldRaftkv(Raftkv):
+        name = "raftkv-old"
+        about = "raftkv from the checkout that --old names"
+        with_follower = False
+
+        def __init__(self, directory: Path) -> None:
+            super().__init__(directory, checkout)
+
+    return OldRaftkv

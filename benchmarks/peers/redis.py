@@ -11,8 +11,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from benchmarks.applications import APPLICATIONS, load_scripts
 from benchmarks.loadgen import Workload
-from benchmarks.loads import CALL_SCRIPT, SCRIPT
+from benchmarks.loads import CALL_SCRIPT
 from benchmarks.peers.base import LOOPBACK, MEMBERS, Hosts, Peer
 from benchmarks.processes import free_ports, wait_until
 from benchmarks.resp import RespClient, ask
@@ -50,7 +51,7 @@ class Redis(Peer):
             primary = self.ports[0] if at else None
             self.add_process(f"redis{at}", redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts))
         wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
-        ask(self.ports[0], "SCRIPT", "LOAD", SCRIPT)
+        load_scripts(self.ports[0])
 
     def workload(self, kind: str) -> Workload | None:
         words = {
@@ -59,7 +60,7 @@ class Redis(Peer):
             "setbit": "SETBIT long __bit__ 1",
             "script": CALL_SCRIPT,
         }
-        return Workload(words[kind]) if kind in words else None
+        return Workload(words[kind]) if kind in words else APPLICATIONS.get(kind)
 
     def rows(self) -> dict[str, int]:
         return {self.name: self.ports[0]}

@@ -1,0 +1,66 @@
+"""Workloads that imitate applications. One operation is a sequence of round trips, such as a job from start to end.
+
+The load generator replaces `__client__` with the number of the connection, and `__random__` with a number that it draws
+for each operation. A nil reply fails the operation, so a refused lock or an aborted transaction does not count.
+"""
+
+from __future__ import annotations
+
+from benchmarks.loadgen import Step, Workload
+from benchmarks.loads import SCRIPT, evalsha
+from benchmarks.resp import ask
+
+ADD_JOB = """
+local id = redis.call('INCR', KEYS[1])
+redis.call('HSET', 'job:' .. id, 'data', ARGV[1], 'attempts', 0)
+redis.call('LPUSH', KEYS[2], id)
+redis.call('XADD', KEYS[3], 'MAXLEN', '~', 1000, '*', 'event', 'added', 'job', id)
+return id
+"""
+TAKE_JOB = """
+local id = redis.call('RPOPLPUSH', KEYS[1], KEYS[2])
+redis.call('SET', 'owner:' .. id, ARGV[1], 'PX', 30000)
+redis.call('HINCRBY', 'job:' .. id, 'attempts', 1)
+return redis.call('HGETALL', 'job:' .. id)
+"""
+FINISH_JOB = """
+local id = redis.call('RPOP', KEYS[1])
+if redis.call('GET', 'owner:' .. id) ~= ARGV[1] then return nil end
+redis.call('DEL', 'job:' .. id, 'owner:' .. id)
+return redis.call('XADD', KEYS[2], 'MAXLEN', '~', 1000, '*', 'event', 'finished', 'job', id)
+"""
+COUNT_REQUEST = """
+local count = redis.call('INCR', KEYS[1])
+if count == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
+return {count, redis.call('PTTL', KEYS[1])}
+"""
+UNLOCK = """
+if redis.call('GET', KEYS[1]) ~= ARGV[1] then return nil end
+return redis.call('DEL', KEYS[1])
+"""
+JOB_DATA = "x" * 200
+
+STEPS = {
+    "queue": [
+        Step([f"{evalsha(ADD_JOB)} 3 jobs:id jobs:waiting jobs:events {JOB_DATA}"]),
+        Step([f"{evalsha(TAKE_JOB)} 2 jobs:waiting jobs:active:__client__ __random__"]),
+        Step([f"{evalsha(FINISH_JOB)} 2 jobs:active:__client__ jobs:events __random__"]),
+    ],
+    "limiter": [Step([f"{evalsha(COUNT_REQUEST)} 1 requests:__client__ 60000"])],
+    "lock": [
+        Step(["SET lock:__client__ __random__ NX PX 30000"]),
+        Step([f"{evalsha(UNLOCK)} 1 lock:__client__ __random__"]),
+    ],
+    "watch": [
+        Step(["WATCH account:__client__"], writes=False),
+        Step(["HGETALL account:__client__"], writes=False),
+        Step(["MULTI", "HSET account:__client__ balance __random__", "EXEC"]),
+    ],
+}
+APPLICATIONS = {kind: Workload(steps=steps) for kind, steps in STEPS.items()}
+
+
+def load_scripts(port: int) -> None:
+    """Cache every script that a workload calls with EVALSHA."""
+    for script in (SCRIPT, ADD_JOB, TAKE_JOB, FINISH_JOB, COUNT_REQUEST, UNLOCK):
+        ask(port, "SCRIPT", "LOAD", script, timeout_s=60)

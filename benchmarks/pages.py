@@ -1,0 +1,149 @@
+"""``python -m benchmarks.pages [RESULT_FILE]``: generate the manual's tables and charts from the result of a run.
+
+A page marks a generated block with the lines `<!-- benchmark: NAME -->` and `<!-- end -->`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from benchmarks.applications import APPLICATIONS
+from benchmarks.loads import LOADS, ROUNDS_MIN
+from benchmarks.peers.base import CHECKOUT
+from benchmarks.plot import Chart, write_svg
+from benchmarks.samples import Result, Samples, Summary, rounded
+from benchmarks.targets import OURS, RATE
+
+PUBLISHED = Path("benchmarks/published.json")
+PAGES = (Path("README.md"), Path("docs/reference/performance.md"))
+BLOCK = re.compile(r"(?s)<!-- benchmark: (\w+) -->.*?<!-- end -->")
+
+TITLES = {load.name: load.about.replace(", 50 clients", "") for load in LOADS}
+BASIC = ("set", "set-p16", "get", "get-p16")
+ONE_CLIENT = ("set-c1", "get-c1")
+THROUGHPUT = (*BASIC, *APPLICATIONS)
+
+SYSTEMS = {OURS: "raftkv", "redis-wait": "Redis + 2 replicas", "etcd": "etcd", "redis": "Single Redis"}
+VARIANTS = {OURS: "raftkv", "raftkv-leases": "raftkv with leases", "raftkv follower": "raftkv via a follower"}
+LABELS = VARIANTS | SYSTEMS
+SHOWN = {
+    OURS: (*THROUGHPUT, *ONE_CLIENT),
+    "raftkv-leases": ("get", "get-p16", "get-c1"),
+    "raftkv follower": (*BASIC, *ONE_CLIENT),
+    "redis-wait": (*THROUGHPUT, *ONE_CLIENT),
+    "etcd": (*BASIC, *ONE_CLIENT),
+    "redis": (*THROUGHPUT, *ONE_CLIENT),
+}
+"""Row -> the loads that the manual shows for it."""
+
+CONDITIONS = ("CPU", "Disk", "Kernel", "raftkv", "Python", "Redis", "etcd", "Rounds")
+
+
+class Unpublishable(Exception):
+    """The result is incomplete or unreliable."""
+
+
+def publishable(result: Result) -> Result:
+    """Return the part of a result that the manual shows. Raises Unpublishable."""
+    if result.warnings:
+        raise Unpublishable(result.warnings[0])
+    samples = Samples(result.samples)
+    shown = []
+    for row, loads in SHOWN.items():
+        for load in loads:
+            rounds = samples.of(row, load)
+            if len(rounds) < ROUNDS_MIN:
+                raise Unpublishable(f"{row}, {load}: {len(rounds)} of {ROUNDS_MIN} rounds were measured")
+            if samples.errors(row, load):
+                raise Unpublishable(f"{row}, {load}: some operations failed")
+            if not all(sample.values[RATE] for sample in rounds):
+                raise Unpublishable(f"{row}, {load}: a round completed no operation")
+            shown += rounds
+    return Result(result.conditions, shown)
+
+
+def blocks(result: Result) -> dict[str, str]:
+    """Return the Markdown of each block by its name."""
+    samples = Samples(result.samples)
+    overview = {row: label for row, label in LABELS.items() if row != "raftkv follower"}
+    return {
+        "conditions": "\n".join(f"- {name}: {result.conditions[name]}" for name in CONDITIONS),
+        "machine": f"All servers and clients share one machine: {result.conditions['CPU']}.",
+        "overview": _table(samples, overview, THROUGHPUT, RATE, with_range=False),
+        "throughput": _table(samples, SYSTEMS, BASIC, RATE),
+        "variants": _table(samples, VARIANTS, BASIC, RATE),
+        "applications": _table(samples, SYSTEMS, list(APPLICATIONS), RATE),
+        "latency": _latency_table(samples),
+        "cpu": _table(samples, SYSTEMS, SHOWN[OURS], "cpu_us"),
+    }
+
+
+def _table(samples: Samples, labels: dict[str, str], loads: Sequence[str], value: str, with_range: bool = True) -> str:
+    rows = [row for row in labels if set(loads) & set(SHOWN[row])]
+    lines = [[TITLES[load], *(_cell(samples.summary(row, load, value), with_range) for row in rows)] for load in loads]
+    return _markdown(["Workload", *(labels[row] for row in rows)], lines)
+
+
+def _latency_table(samples: Samples) -> str:
+    columns = {
+        "SET p50": ("set-c1", "p50_us"),
+        "SET p99": ("set-c1", "p99_us"),
+        "GET p50": ("get-c1", "p50_us"),
+        "GET p99": ("get-c1", "p99_us"),
+    }
+    lines = [[LABELS[row], *(_cell(samples.summary(row, *column)) for column in columns.values())] for row in LABELS]
+    return _markdown(["System", *columns], lines)
+
+
+def _cell(summary: Summary | None, with_range: bool = True) -> str:
+    if summary is None:
+        return ""
+    if not with_range:
+        return rounded(summary.median)
+    return f"**{rounded(summary.median)}**<br>({rounded(summary.low)} to {rounded(summary.high)})"
+
+
+def _markdown(headings: list[str], lines: list[list[str]]) -> str:
+    alignment = ["---", *("--:" for _ in headings[1:])]
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (headings, alignment, *lines))
+
+
+def with_blocks(page: str, result: Result) -> str:
+    texts = blocks(result)
+    return BLOCK.sub(lambda block: f"<!-- benchmark: {block[1]} -->\n\n{texts[block[1]]}\n\n<!-- end -->", page)
+
+
+def charts(result: Result) -> dict[Path, Chart]:
+    samples = Samples(result.samples)
+
+    def bars(load: str) -> dict[str, Summary]:
+        return {label: bar for row, label in LABELS.items() if (bar := samples.summary(row, load, RATE))}
+
+    return {
+        Path("docs/pictures/throughput.svg"): {TITLES[load]: bars(load) for load in BASIC},
+        Path("docs/pictures/applications.svg"): {TITLES[load]: bars(load) for load in APPLICATIONS},
+    }
+
+
+def update_docs(file: Annotated[Path, typer.Argument(exists=True, dir_okay=False)] = CHECKOUT / PUBLISHED) -> None:
+    """Make FILE the published result, and generate the manual's tables and charts from it."""
+    try:
+        result = publishable(Result.read(file))
+    except (Unpublishable, ValueError) as problem:
+        raise SystemExit(f"error: {problem}. The docs are unchanged. Repeat `make bench` on an idle machine.") from None
+    for path, chart in charts(result).items():
+        write_svg(CHECKOUT / path, chart)
+    for path in PAGES:
+        page = CHECKOUT / path
+        page.write_text(with_blocks(page.read_text("utf-8"), result), "utf-8")
+    result.write(CHECKOUT / PUBLISHED)
+    typer.echo(f"updated {PUBLISHED}, and the tables and charts of the manual")
+
+
+if __name__ == "__main__":
+    typer.run(update_docs)
