@@ -102,3 +102,19 @@ def test_a_new_shard_takes_the_active_version_or_stops(make_cluster):
     cluster._flags["extension"] = ""
     with pytest.raises(WrongMachine, match="extension 'bloom'"):
         cluster.add_group(3, [3])
+
+
+@pytest.mark.parametrize(
+    ("active", "loaded", "line"), [("", BLOOM, "BLOOM.ADD a x"), (BLOOM, BLOOM_2, "BLOOM.ADD a x y")]
+)
+def test_a_cross_shard_transaction_waits_for_the_activation_as_a_whole(make_cluster, active, loaded, line):
+    cluster = make_cluster(newest=True, extension=active)
+    cluster.add_group(2, [2])
+    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK  # with the key a
+    restart_with(cluster, loaded, 1)
+    client, transaction = cluster.connect(at=1), ("MULTI", "INCR b", line, "EXEC")
+    reply = pipeline(client, *transaction)[-1]
+    assert ask(client, "EXISTS a b") == 0, reply
+    assert "member 2 has not" in reply.text
+    restart_with(cluster, loaded, 2)
+    assert pipeline(client, *transaction)[-1][0] == 1

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from raftkv.commands.command import READ
 from raftkv.commands.failures import GROUP_SILENT, NO_LEADER
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import Tick
 from raftkv.group.request import Request
 from raftkv.redis.engine.versions import ROUNDS_SINCE
@@ -63,10 +63,20 @@ class Batches:
         return bool(self._lanes or self._in_flight or self._leaderless)
 
     def add(self, request: SplitRequest) -> None:
-        if self.has_rounds:
+        if (error := self._inactive_extension_in(request)) is not None:
+            request.refuse(error)
+        elif self.has_rounds:
             self._queue(request, takes_locks=request.has_watches or not request.reads_named_keys)
         else:
             coordinate(self._routes, request)
+
+    def _inactive_extension_in(self, request: SplitRequest) -> Error | None:
+        """A leader that has not loaded an extension would vote for its commands, and fail them after the commit."""
+        if not self._state.system.loaded_extensions.has_pending:
+            return None
+        activation = self._group.admission.versions.activation
+        refusals = (activation.refusal(argv) for own in request.of_group.values() for argv in own.commands)
+        return next((each for each in refusals if each is not None), None)
 
     def _queue(self, request: SplitRequest, *, takes_locks: bool = True) -> None:
         resp3, flush = request.request.responder.resp3, min(request.names) if request.is_flush else b""
