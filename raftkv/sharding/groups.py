@@ -124,6 +124,12 @@ class Groups(Part):
         """Linked foreign member -> its group."""
         return self.group.links.foreign
 
+    @property
+    def version_needed(self) -> int:
+        """The lowest machine version that a foreign member may have."""
+        for_extensions = EXTENSIONS_SINCE if self.group.state.system_machine.active_extensions else 0
+        return max(for_extensions, 0 if self.table is None else self.table.cluster_version)
+
     def all_have_version(self, version: int) -> bool:
         """Whether this machine version is in force here, and no foreign member runs an older machine than this one."""
         state, known = self.group.state, self.group.admission.versions.known

@@ -125,7 +125,8 @@ class ConnectionPolicy:
         if reply.removed:
             self._on_told_removed(peer_id, reply.group)
         self._removed_by.discard(peer_id)
-        if reply.ok and reply.group != self._identity.group and (reason := self._unlisted(peer_id, reply.group)):
+        is_foreign = reply.group != self._identity.group
+        if reply.ok and is_foreign and (reason := self._unlisted(peer_id, reply.group) or self._too_old(reply)):
             raise ProtocolError(reason)
         if self._has_other_data(peer_id, reply.history):
             raise ProtocolError(OTHER_DATA)
@@ -204,7 +205,7 @@ class ConnectionPolicy:
             identity.first_cluster_id or identity.cluster_id
         ):
             self._groups.fence.on_dialled_by(hello.group)
-            if reason := self._unlisted(hello.member_id, hello.group, hello.cluster_id):
+            if reason := self._unlisted(hello.member_id, hello.group, hello.cluster_id) or self._too_old(hello):
                 return reason
         elif is_foreign or hello.cluster_id != identity.cluster_id:
             if knock.peer_id == identity.member_id and clock.now_ms() < self._founding_until_ms:
@@ -255,6 +256,13 @@ class ConnectionPolicy:
         if not listed.addresses:
             return f"group {group} was removed from the cluster"
         return None if cluster_id in ("", listed.cluster_id) else f"the cluster has another group {group}"
+
+    def _too_old(self, said: Hello | HelloReply) -> str | None:
+        """A group that begins with an older release must get no keys: it could not execute what the others send."""
+        needed = self._groups.version_needed
+        if said.machine_version >= needed:
+            return None
+        return f"the cluster already uses machine version {needed}: upgrade member {said.member_id}"
 
     def _is_removed_group(self, group: int) -> bool:
         table = self._groups.table
