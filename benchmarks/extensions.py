@@ -58,7 +58,8 @@ def main(
 ) -> None:
     """Print the median CPU time per command. The exit code is 1 if the extension is slower than Lua."""
     with ExitStack() as stack:
-        extended, plain = start(stack, EXAMPLES), start(stack, "")
+        extended = start(stack, EXAMPLES)
+        loaded, plain = start(stack, EXAMPLES), start(stack, "")  # these two get the same commands
         extended.client.command("HSET", "shop", "apples", "1000000000")
         extended.client.command("BLOOM.RESERVE", "seen", "1000000")
         sha = extended.client.command("SCRIPT", "LOAD", RESERVE_IN_LUA).decode()
@@ -68,7 +69,7 @@ def main(
             "BLOOM.EXISTS": (extended, "BLOOM.EXISTS seen item"),
         }
         for line in ("SET a value", "GET a"):
-            cases |= {f"{line[:3]} with extensions": (extended, line), f"{line[:3]} without": (plain, line)}
+            cases |= {f"{line[:3]} with extensions": (loaded, line), f"{line[:3]} without": (plain, line)}
         orders = (Random(turn).sample(list(cases), len(cases)) for turn in range(turns))  # the order affects caches
         samples = [{name: cpu_us(*cases[name], pipeline) for name in order} for order in orders]
     medians = {name: median(sample[name] for sample in samples) for name in cases}

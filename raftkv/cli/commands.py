@@ -184,7 +184,9 @@ def dev(
       raftkv dev --nodes 5 --data five --base-port 7101 -- --log-level debug
     """
     from raftkv.cli.dev import BasePorts, run_cluster
+    from raftkv.config import with_values
 
+    with_values({"redis.extensions": ",".join(extensions or ())}, "flag --extension")  # fail once, not in each member
     ports = BasePorts.from_client(base_port, peer_base_port, http_base_port)
     flags = [*_extension_flags(extensions), *(serve_flags or [])]
     raise typer.Exit(run_cluster(nodes, data, ports, machine, flags, groups, is_verbose=verbose))

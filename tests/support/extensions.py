@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import raftkv
-from examples.bloom import DEFAULT_CAPACITY, Filter, bloom
+from examples.bloom import DEFAULT_CAPACITY, Filter, bloom, exists
 from tests.support.cluster import Cluster
 
 STOCK = "examples.stock:stock"
@@ -35,6 +35,11 @@ without_previous.read(blocks)
 
 edited = raftkv.Extension("bloom")
 edited.read(blocks)
+
+replacing_more = raftkv.Extension("bloom", version=2, previous=bloom)
+replacing_more.write(name="bloom.add")(add_lowercase)
+replacing_more.read(blocks)
+replacing_more.read(exists)
 
 probe = raftkv.Extension("probe")
 

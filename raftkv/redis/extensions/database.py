@@ -98,7 +98,7 @@ class DatabaseHandle:
         if stored.version > kind.version:
             raise self._misuse(
                 f"reads {kind.name} with the class of version {kind.version}, but version {stored.version} of the"
-                " extension has written this key: make the new class a subclass, or replace this command"
+                " extension has written this key: replace this command in a new version"
             )
         self._charge(stored.chunks)
         value: T = kind.from_chunks(list(stored.chunks), stored.version)

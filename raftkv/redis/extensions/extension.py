@@ -164,7 +164,7 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
     if not commands:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
     specs = tuple(command.spec(extension.name, types) for command in commands.values())
-    return Definition(extension.name, (extension.version, _checksum(commands, types)), commands, types, specs)
+    return Definition(extension.name, (extension.version, _checksum(extension, commands)), commands, types, specs)
 
 
 def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:
@@ -189,8 +189,8 @@ def _check_replacement(old: DeclaredCommand, new: DeclaredCommand) -> None:
         )
 
 
-def _checksum(commands: Mapping[str, DeclaredCommand], types: Mapping[type, ValueType]) -> int:
+def _checksum(extension: Extension, commands: Mapping[str, DeclaredCommand]) -> int:
     """Logs contain the result, so this must never change."""
     shapes = sorted((each.name, each.arity, *each.routing) for each in commands.values())
-    type_names = sorted({each.name for each in types.values()})
-    return zlib.crc32(msgspec.msgpack.encode((shapes, type_names)))
+    own_types = sorted(each.name for each in extension._types.values())
+    return zlib.crc32(msgspec.msgpack.encode((shapes, sorted(extension._commands), own_types)))
