@@ -6,9 +6,10 @@ import pytest
 
 from examples.bloom import bloom
 from raftkv import Context, DatabaseHandle, DeclarationError, Extension
+from raftkv.errors import WrongMachine
 from raftkv.redis.extensions.extension import definitions_of
 from raftkv.redis.machine import with_extensions
-from tests.support.extensions import probe
+from tests.support.extensions import bloom_2, probe, replacing_more
 
 
 def declare(extension: Extension, parameters: str, **options: str) -> None:
@@ -88,3 +89,9 @@ def test_a_new_class_reads_old_values_and_an_unrelated_old_class_refuses_new_one
     _, signed, refused = with_extensions([probe_2]).handle_write(Context(index=1, term=1, time_ms=1, seed=1), commands)
     assert signed == ["a"]
     assert "version 2 of the extension has written" in refused.text
+
+
+def test_a_deployed_version_cannot_replace_a_further_command():
+    deployed, edited = (with_extensions([each]).inspection_part.extensions for each in (bloom_2, replacing_more))
+    with pytest.raises(WrongMachine, match="other commands"):
+        edited.activate(deployed.active)
