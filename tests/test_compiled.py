@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 import raftkv.frontend.fast_path  # noqa: F401 - has a compiled function
 from raftkv import compiled
-from raftkv.commands.replies import OK, Error, Excerpt, NullArray, Pairs, SetReply, Simple
+from raftkv.commands.replies import OK, Encoded, Error, Excerpt, NullArray, Pairs, SetReply, Simple
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import NO_END
 from raftkv.redis.engine import database as database_module
@@ -33,6 +33,7 @@ from raftkv.redis.rdb import listpack
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.types.string import rope
 from raftkv.testing.simulator.simulation import run as simulate
+from raftkv.wire.resp_encode import encode
 from tests.redis_machine.casework import START_MS, context
 from tests.support.handler_tables import READ_HANDLERS, SILENT_HANDLERS, WRITE_HANDLERS
 
@@ -548,3 +549,43 @@ def test_a_cluster_does_the_same_without_compiled_functions() -> None:
     )
     lazy_free.waiting.clear()  # large values of other tests would count as memory of the simulated members
     assert pure.stdout.strip() == simulate(5).digest
+
+
+# ---- shards
+
+TAGGED_KEYS = st.lists(st.sampled_from([b"{", b"}", b"a", b"b", b"\0", b"\xff"]), max_size=6).map(b"".join)
+KEY_STEPS = {b"GET": 0, b"MGET": 1, b"MSET": 2}
+BY_SLOT = bytes(1 + slot % 3 for slot in range(16384))
+SIMPLE_COMMANDS = st.builds(
+    lambda name, keys: [name, *keys * (KEY_STEPS[name] or 1)],
+    st.sampled_from(list(KEY_STEPS)),
+    st.lists(TAGGED_KEYS, min_size=1, max_size=3),
+)
+
+
+@given(TAGGED_KEYS | st.binary())
+def test_slots(key) -> None:
+    check("hash_slot", key)
+
+
+@given(st.lists(st.lists(SIMPLE_COMMANDS, min_size=1, max_size=6), max_size=3))
+@example([[[]]])
+@example([[[b"GET"]]])
+@example([[[b"GET", b"a"], [b"RENAME", b"a", b"b"]]])
+@example([[[b"MSET", b"a", b"1", b"b"]]])
+def test_dividing_commands_among_shards(clients) -> None:
+    commands = [argv for own in clients for argv in own]
+    check("names_of", commands)
+    check("simple_keys", commands, KEY_STEPS)
+    check("groups_of_commands", commands, KEY_STEPS, BY_SLOT, -3)
+    check("groups_of_clients", commands, KEY_STEPS, BY_SLOT, [*map(len, clients)], 3)
+    check("partition", commands, KEY_STEPS, BY_SLOT)
+
+
+@given(st.lists(st.none() | st.binary(max_size=5) | st.just(7), max_size=4), st.booleans(), st.integers(1, 9))
+def test_replies_of_other_shards(values, resp3, missing_bytes) -> None:
+    reply = Encoded(encode(values, resp3))
+    for each in (values, reply, Encoded(reply.data[:-missing_bytes])):
+        check("value_of", each)
+    check("encode_separately", [reply, [reply, OK]], resp3)
+    check("encode_shares", [reply, OK, reply], [2, 1], resp3)

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import Command
 from raftkv.commands.numbers import parse_integer
+from raftkv.compiled import has_compiled
 
 _SORT_VALUES: Final = {b"limit": 2, b"get": 1, b"by": 1}
 """Option of SORT -> how many arguments after it belong to it. STORE is not here: `_target_of_sort` handles it, argument
@@ -154,6 +155,7 @@ def _only_gets(argv: list[bytes]) -> bool:
 SLOTS: Final = 16384
 
 
+@has_compiled
 def hash_slot(key: bytes) -> int:
     """Return the slot of `key`. If the key has text between its first "{" and the next "}", only this text counts."""
     start = key.find(b"{")

@@ -163,7 +163,7 @@ class FastPath:
     def _submit(self, batches: dict[int, ClientBatch]) -> None:
         """Have the commands executed, those that write first."""
         frontend, by_kind = self._frontend, sorted(batches.items())
-        if frontend.replica.groups.routing is not None:
+        if (routing := frontend.replica.groups.routing) is not None:
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._by_group(kind, batch)]
         for kind, batch in by_kind:
             commands = batch.commands
@@ -182,18 +182,20 @@ class FastPath:
                 batch.on_replies(replies, 0, len(commands))
             else:
                 way = READ if kind == DIRTY else KINDS[kind]
-                frontend.replica.router.submit(
-                    Request(
-                        way,
-                        commands,
-                        batch.databases,
-                        batch.size_bytes,
-                        batch,
-                        batch.clients,
-                        clients=clients,
-                        cost=batch.cost,
-                    )
+                request = Request(
+                    way,
+                    commands,
+                    batch.databases,
+                    batch.size_bytes,
+                    batch,
+                    batch.clients,
+                    clients=clients,
+                    cost=batch.cost,
                 )
+                if routing is None:
+                    frontend.replica.router.submit(request)
+                else:
+                    routing.submit_to(batch.destination, request)
 
     def _by_group(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
         """Divide a batch for a spread database. Clients that may get -MOVED are left out, and take the usual way."""
@@ -201,7 +203,12 @@ class FastPath:
         routing, redirects = frontend.replica.groups.routing, redirects_to_groups(frontend)
         if routing is None or kind == LOCAL or not (redirects or routing.placement.spread):
             return [batch]
-        parts = batch.divided(routing.placement.groups_of(batch.commands, batch.databases))
+        if destinations := routing.destinations(batch.commands, batch.databases, batch.counts):
+            parts = batch.divided(destinations)
+            for destination, part in parts.items():
+                part.destination = destination
+        else:
+            parts = batch.divided(batch.group_of_each(routing.placement.groups_of(batch.commands, batch.databases)))
         for group, part in list(parts.items()) if redirects else ():
             if group != routing.number and len(part.databases) < len(part.commands):
                 del parts[group]
@@ -221,6 +228,7 @@ class ClientBatch(msgspec.Struct, eq=False):
     counts: how many of the commands each client has sent.
     encoded: what to send to each client. None: the client has got its replies already.
     prepared: the replies that `encoded` was made from, before anybody knew whether they may be sent.
+    destination: see `Routing.submit_to`. None: it is not known yet.
     """
 
     event_loop: EventLoop
@@ -235,6 +243,7 @@ class ClientBatch(msgspec.Struct, eq=False):
     counts: list[int] = []
     encoded: list[Message | None] = []
     prepared: list[Reply] | None = None
+    destination: object = None
 
     def add(self, client: FastPathClient, commands: list[list[bytes]]) -> None:
         """Add the commands of one more client. Hot."""
@@ -247,20 +256,22 @@ class ClientBatch(msgspec.Struct, eq=False):
         self.counts.append(count)
         self.commands += commands
 
+    def group_of_each(self, groups: Sequence[object]) -> Sequence[object]:
+        """Return the group of each client, or None if it needs several. `groups`: that of each command."""
+        if len(groups) == len(self.clients):
+            return groups
+        return [own[0] if len(set(own)) == 1 else None for own in self.shares(groups)]
+
     def divided(self, groups: Sequence[object]) -> dict[object, ClientBatch]:
-        """Return a batch for each group, and under None the clients that need several. `groups`: that of each command.
-        Hot in a spread database."""
-        if len(set(groups)) < 2:
-            return dict.fromkeys(groups[:1], self)
-        parts: dict[object, ClientBatch] = {}
-        start = 0
-        for client, count in zip(self.clients, self.counts, strict=True):
-            stop = start + count
-            group = groups[start] if count == 1 or len(set(groups[start:stop])) == 1 else None
-            if group not in parts:
-                parts[group] = ClientBatch(self.event_loop, self.resp3, self.readonly)
-            parts[group].add(client, self.commands[start:stop])
-            start = stop
+        """Return a batch for each group. `groups`: that of each client. Hot in a spread database."""
+        distinct = dict.fromkeys(groups)
+        if len(distinct) < 2:
+            return dict.fromkeys(distinct, self)
+        parts = {group: ClientBatch(self.event_loop, self.resp3, self.readonly) for group in distinct}
+        start, commands = 0, self.commands
+        for client, count, group in zip(self.clients, self.counts, groups, strict=True):
+            parts[group].add(client, commands[start : start + count])
+            start += count
         size_bytes = self.size_bytes
         for part in parts.values():
             part.size_bytes = self.size_bytes * len(part.commands) // start

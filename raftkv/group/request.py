@@ -27,6 +27,7 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.compiled import has_compiled
 from raftkv.group.pace import Pace
 from raftkv.wire.resp_values import error_in
 
@@ -312,9 +313,10 @@ def part_of(request: Request, start: int, stop: int) -> Request:
     )
 
 
-def names_of(commands: list[list[bytes]]) -> Iterator[bytes]:
+@has_compiled
+def names_of(commands: list[list[bytes]]) -> set[bytes]:
     """The names of these commands, in lower case. Most have the same one."""
-    return map(bytes.lower, set(map(itemgetter(0), commands)))
+    return set(map(bytes.lower, set(map(itemgetter(0), commands))))
 
 
 def databases_of(commands: list[list[bytes]], databases: Mapping[int, int]) -> set[int]:

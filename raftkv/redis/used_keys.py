@@ -7,19 +7,38 @@ its whole slot, as a script does.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from operator import itemgetter
 
 import msgspec
 
 from raftkv.commands.command import WRITE, Command, Scope
 from raftkv.commands.keys import SLOTS, SlotFinder
+from raftkv.compiled import has_compiled
 from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LATER_READS, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
+
+KeySteps = dict[bytes, int]
+"""The name of each *simple* command -> how many arguments belong to each of its keys, or 0 if it has only one key."""
 
 
 def unwrapped(argv: list[bytes]) -> list[bytes]:
     """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
     return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
+
+
+def simple_keys_of(argv: list[bytes], steps: KeySteps) -> list[bytes]:
+    """Empty if the command is not simple."""
+    if not argv or (step := steps.get(argv[0])) is None:
+        return []
+    if not step:
+        return argv[1:2]
+    return [] if (len(argv) - 1) % step else argv[1::step]
+
+
+@has_compiled
+def simple_keys(commands: list[list[bytes]], steps: KeySteps) -> list[bytes] | None:
+    """Return the keys of these commands, if all are simple. Hot."""
+    of_each = [simple_keys_of(argv, steps) for argv in commands]
+    return [key for keys in of_each for key in keys] if all(of_each) else None
 
 
 class CommandKeys:
@@ -30,6 +49,8 @@ class CommandKeys:
         self._slots = SlotFinder(commands)
         self.with_one_key = self._slots.with_one_key
         self.only_reading = frozenset(name for name, spec in commands.items() if spec.kind is not WRITE)
+        splittable = {name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key"}
+        self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
 
     def spec_of(self, argv: list[bytes]) -> Command | None:
         """Return the spec of a command, or that of its subcommand."""
@@ -49,12 +70,6 @@ class CommandKeys:
     def writes_all_keys(self, argv: list[bytes]) -> bool:
         spec = self.spec_of(argv)
         return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
-
-    def single_keys(self, commands: list[list[bytes]]) -> list[bytes] | None:
-        """Return the key of each command, if all have exactly one. Most long pipelines are like this."""
-        if self.with_one_key.issuperset(map(itemgetter(0), commands)) and min(map(len, commands), default=0) > 1:
-            return [*map(itemgetter(1), commands)]
-        return None
 
     def add_keys_of(self, argv: list[bytes], used: KeySet) -> bool:
         """Add what a command uses. False: it needs several slots in one group, which a spread database refuses."""
@@ -79,6 +94,8 @@ class CommandKeys:
         """Return what commands use in the `spread` databases, transactions and FLUSHALL included.
         `only_written`: without what they only read or watch."""
         used = {number: KeySet(number) for number in spread}
+        if 0 in used and not databases and not only_written and (keys := simple_keys(commands, self.key_steps)):
+            return [KeySet(0, keys)]
         self._add_all(commands, databases, used, (EXEC,), only_written)
         return [each for each in used.values() if each.keys or each.slots]
 

@@ -10,18 +10,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 from itertools import chain, groupby
-from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import EARLIER_FAILED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.request import Request
+from raftkv.group.request import Request, apart, names_of
 from raftkv.machine.internal_commands import as_sent
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
-from raftkv.sharding.scatter import Plan, Step, step_of
+from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import unavailability_in
 
 PARTS_MAX: Final = 3
@@ -52,13 +51,17 @@ def _joinable(keys: CommandKeys) -> frozenset[bytes]:
     )
 
 
+def may_all_join(commands: list[list[bytes]], keys: CommandKeys) -> bool:
+    return _joinable(keys).issuperset(names_of(commands))
+
+
 def joining(stops: list[int], request: Request, groups: Sequence[int | Error], placement: Placement) -> list[int]:
     """Return fewer `stops`: more than PARTS_MAX parts in a row are one, if they may go as a transaction."""
     if len(stops) <= PARTS_MAX:
         return stops
     joinable = _joinable(placement.keys)
-    may_all_join = joinable.issuperset(map(itemgetter(0), request.commands)) and {*map(type, groups)} == {int}
-    if may_all_join and placement.spread_for(request.commands, request.databases):  # hot
+    is_one_run = may_all_join(request.commands, placement.keys) and {*map(type, groups)} == {int}
+    if is_one_run and placement.spread_for(request.commands, request.databases):  # hot
         return stops[-1:]
     database_of = request.databases.get
     databases = [
@@ -88,6 +91,13 @@ def in_order(request: Request, stops: list[int], keys: CommandKeys) -> Plan[None
             break
     unsent = len(request.commands) - len(replies)
     give_replies(request.responder, replies + [EARLIER_FAILED] * unsent)
+
+
+def client_by_client(routes: Routes, request: Request) -> Plan[None]:
+    """Route the commands of each client separately."""
+    for each in apart(request):
+        routes.start(each)
+    yield from ()
 
 
 def _only_reads(part: Request, keys: CommandKeys) -> bool:

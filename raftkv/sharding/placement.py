@@ -29,6 +29,7 @@ from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
+from raftkv.sharding.partition import groups_of_commands
 from raftkv.sharding.table import NEVER_MOVED, share_digest
 
 ALL_GROUPS: Final = -1
@@ -42,7 +43,7 @@ SEVERAL_GROUPS: Final = -3
 """The keys that the command names are in several groups (`transactions/`)."""
 
 _FEW: Final = 8
-"""So many commands are quicker one by one than all at once."""
+"""So many commands nearly always show whether a pipeline needs several groups."""
 
 _FIXED_GROUPS: Final[Mapping[Scope, int]] = {
     "first group": FIRST_GROUP,
@@ -90,6 +91,8 @@ class Placement:
 
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
+        if self.spread and (simple := self._groups_of_simple(commands, databases)):
+            return simple[0] if simple[0] != SEVERAL_GROUPS and simple.count(simple[0]) == len(simple) else None
         if not self._special.isdisjoint(names_of(commands)):
             return None
         groups: set[int | Error | None] = set(map(self.groups.get, databases_of(commands, databases)))
@@ -103,12 +106,8 @@ class Placement:
     def groups_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Error]:
         """Return `group_of` for each command. Hot in a spread database."""
         spread, database_of, with_one_key = self.spread.get, databases.get, self.keys.with_one_key
-        if (
-            len(commands) > _FEW
-            and (by_slot := self.spread_for(commands, databases))
-            and (keys := self.keys.single_keys(commands))
-        ):
-            return [*map(by_slot.__getitem__, hash_slots(keys))]
+        if (simple := self._groups_of_simple(commands, databases)) is not None:
+            return [*simple]
         return [
             by_slot[hash_slot(argv[1])]
             if (by_slot := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
@@ -116,8 +115,14 @@ class Placement:
             for at, argv in enumerate(commands)
         ]
 
+    def _groups_of_simple(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int] | None:
+        by_slot = self.spread_for(commands, databases)
+        return None if by_slot is None else groups_of_commands(commands, self.keys.key_steps, by_slot, SEVERAL_GROUPS)
+
     def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> Sequence[int] | None:
         """Return the group of each slot, if all these commands are for the same spread database."""
+        if not databases:
+            return self.spread.get(0)
         first, *others = databases_of(commands, databases)
         return None if others else self.spread.get(first)
 

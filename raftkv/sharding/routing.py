@@ -7,7 +7,7 @@ A request for one group goes there as it is. Any other becomes a plan (`scatter.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import count
@@ -30,7 +30,8 @@ from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.gathering import gather, needs_round
 from raftkv.sharding.ownership import Ownership
-from raftkv.sharding.pipelines import in_order, joining, stops_of
+from raftkv.sharding.partition import groups_of_clients
+from raftkv.sharding.pipelines import PARTS_MAX, client_by_client, in_order, joining, may_all_join, stops_of
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
@@ -149,6 +150,33 @@ class Routing(Part):
             return self._replica.submit(request)
         request.since_ms = self._node.now_ms
         return self._route_soon(request) if group is None else self._send(group, request)
+
+    def destinations(
+        self, commands: list[list[bytes]], databases: Mapping[int, int], counts: list[int]
+    ) -> Sequence[object] | None:
+        """Return the `groups_of_clients`, if all commands are simple, and for one spread database."""
+        placement = self.placement
+        if self._table is None or (by_slot := placement.spread_for(commands, databases)) is None:
+            return None
+        return groups_of_clients(commands, placement.keys.key_steps, by_slot, counts, PARTS_MAX)
+
+    def submit_to(self, destination: object, request: Request) -> None:
+        """Like `submit`, for clients that have the same one of the `destinations`. If it is several groups, they are
+        one transaction unless that is refused. So none waits for a group that it does not need. Hot."""
+        request.since_ms = self._node.now_ms
+        if destination == self.number:
+            self._replica.submit(request)
+        elif isinstance(destination, int):
+            self._send(destination, request)
+        elif destination and self.batches.has_rounds and may_all_join(request.commands, self.placement.keys):
+            self._add_to_batch(request)
+        else:
+            self.submit(request)
+
+    def _add_to_batch(self, request: Request) -> None:
+        fallback = client_by_client(self, request) if len(request.commands) > 1 else None
+        self.batches.add(SplitRequest(self, request, fallback))
+        self.wake()
 
     def start(self, step: Request) -> None:
         """Submit a step of a plan. Its client has waited for earlier ones, so its permissions may have changed."""

@@ -111,7 +111,7 @@ class StepResponder(OwnResponder):
         self._then(replies[start:stop])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self._then([Encoded(reply) for reply in replies])
+        self._then([*map(Encoded, replies)])
 
     def on_failed(self, error: Failure) -> None:
         self._then([error] * self._count)

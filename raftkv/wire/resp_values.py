@@ -8,6 +8,7 @@ import hiredis
 
 from raftkv.commands.failures import Certainty, Failure, decode_error
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
+from raftkv.compiled import has_compiled
 from raftkv.wire.resp_encode import NULLS
 from raftkv.wire.resp_interleave import elements
 
@@ -40,6 +41,7 @@ def is_array(reply: Reply) -> bool:
     return reply.data.startswith(b"*") and not is_null(reply) if isinstance(reply, Encoded) else isinstance(reply, list)
 
 
+@has_compiled
 def value_of(reply: Reply) -> Any:
     """For numbers, bulk strings, nulls, and arrays of these. Other types lose what tells them apart."""
     if not isinstance(reply, Encoded):

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from operator import itemgetter
+from collections.abc import Iterator, Mapping
 from random import Random
+from typing import cast
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot, hash_slots
+from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import Reply
 from raftkv.machine.internal_commands import WatchStamp, as_sent
 from raftkv.redis.engine.locks import KeySet
 from raftkv.sharding.merging import merge
+from raftkv.sharding.partition import Place, partition, split
 from raftkv.sharding.placement import Placement
 from raftkv.wire.resp_values import elements_of, error_in
 
@@ -32,8 +33,7 @@ class Branches:
         self._by_slot = placement.spread.get(database, ())
         self._keys = placement.keys
         self._database = database
-        self._places: list[int | tuple[list[bytes], list[int]]] = []
-        """For each command its group. If it is split: the command, and the group of each key."""
+        self._places: list[Place] = []
 
     def add_to_each(self, argv: list[bytes], groups: list[int]) -> None:
         for group in groups:
@@ -46,22 +46,15 @@ class Branches:
             own = self.of_group[self._by_slot[hash_slot(stamp[1])]]
             own.watched.append(stamp)
             own.used.keys.append(stamp[1])
-        if keys := self._keys.single_keys(commands):
-            self._add_with_one_key(commands, keys)
-        else:
+        if (simple := partition(commands, self._keys.key_steps, self._by_slot)) is None:
             for argv in commands:
                 self._add(argv)
-
-    def _add_with_one_key(self, commands: list[list[bytes]], keys: list[bytes]) -> None:
-        """Hot in pipelines. It finds all slots in one call."""
-        groups = [*map(self._by_slot.__getitem__, hash_slots(keys))]
-        divided: defaultdict[int, list[list[bytes]]] = defaultdict(list)
-        for group, argv in zip(groups, commands, strict=True):
-            divided[group].append(argv)
-        for group, own in divided.items():
-            self.of_group[group].commands += own
-            self.of_group[group].used.keys += map(itemgetter(1), own)
-        self._places += groups
+            return
+        self._places, pieces = simple
+        for group, (own_commands, keys) in pieces.items():
+            own = self.of_group[group]
+            own.commands += own_commands
+            own.used.keys += keys
 
     def _add(self, argv: list[bytes]) -> None:
         if argv[0] in self._keys.with_one_key and len(argv) > 1:  # hot in pipelines that also have other commands
@@ -88,7 +81,10 @@ class Branches:
 
     def joined(self, replies: Mapping[int, Reply], chance: Random) -> list[Reply]:
         """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
-        left = {group: iter(elements_of(reply)) for group, reply in replies.items()}
+        arrays = {group: elements_of(reply) for group, reply in replies.items()}
+        left = {group: iter(array) for group, array in arrays.items()}
+        if sum(map(len, arrays.values())) == len(self._places) and len(arrays) > 1:  # hot: no command is split
+            return [*map(next, map(left.__getitem__, cast(list[int], self._places)))]
         return [
             next(left[place]) if isinstance(place, int) else self._joined(*place, left, chance)
             for place in self._places
@@ -102,12 +98,3 @@ class Branches:
             if (error := error_in(reply)) is not None:
                 return error
         return merge(self._keys.spec_of(argv), replies, chance, groups)
-
-
-def split(argv: list[bytes], step: int, groups: Sequence[int]) -> dict[int, list[bytes]]:
-    """Return the same command for each group, with only its keys. `groups`: that of each key. `step`: see
-    `CommandKeys.split_step`."""
-    pieces: defaultdict[int, list[bytes]] = defaultdict(lambda: argv[:1])
-    for group, start in zip(groups, range(1, len(argv), step), strict=True):
-        pieces[group] += argv[start : start + step]
-    return pieces

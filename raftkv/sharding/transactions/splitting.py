@@ -15,8 +15,9 @@ from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, names_of
 from raftkv.machine.internal_commands import EXEC, WatchStamp, as_sent, decode_transaction, exec_command
+from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
-from raftkv.sharding.transactions.branches import Branches, split
+from raftkv.sharding.transactions.branches import Branches
 from raftkv.wire.resp_values import error_in, unavailability_in, value_of
 
 TOO_LARGE: Final = Error(
@@ -26,7 +27,8 @@ TOO_LARGE: Final = Error(
 
 
 class SplitRequest:
-    """One transaction, one command that is split, or several commands of a pipeline.
+    """One transaction, one command that is split, or several commands of a pipeline. The commands of several clients
+    that need the same groups also count as a pipeline.
 
     one_by_one: only for a pipeline. It runs if the commands are refused as a whole, since some of them may not be.
     """
@@ -47,7 +49,7 @@ class SplitRequest:
                 commands, watched = transaction.commands, transaction.watched
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self.database, self.has_watches = database, bool(watched)
-        self.names = {*names_of([*map(as_sent, commands)] if self._is_exec else commands)}
+        self.names = names_of([*map(as_sent, commands)] if self._is_exec else commands)
         self.is_flush = one_by_one is None and self.placement.keys.writes_all_keys(argv)
         self._branches = Branches(database, self.placement)
         if self.is_flush:
@@ -99,7 +101,10 @@ class SplitRequest:
     def answer_from_arrays(self, arrays: Mapping[int, Reply]) -> None:
         """`arrays`: group -> the reply to its `exec_for`."""
         replies = self._branches.joined(arrays, self._routes.group.random)
-        give_replies(self.request.responder, [replies] if self._is_exec else replies)
+        if self.request.clients > 1:  # hot: their responder encodes all replies in one call
+            self.request.responder.on_replies(replies, 0, len(replies))
+        else:
+            give_replies(self.request.responder, [replies] if self._is_exec else replies)
 
     def fail_watch(self) -> None:
         give_replies(self.request.responder, [NULL_ARRAY])
