@@ -1,7 +1,8 @@
 """The client's member gathers the requests that need several groups into batches.
 
 Requests that can share a batch have the same *lane*. A lane sends its next batch when the last one is answered, so
-batches grow with the load, and a lone client does not wait.
+batches grow with the load, and a lone client does not wait. If the answered clients tend to come back at once, it
+also waits for them (`group/pace.py`).
 """
 
 from __future__ import annotations
@@ -9,11 +10,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable
 from itertools import accumulate
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from raftkv.commands.command import READ
 from raftkv.commands.failures import GROUP_SILENT, NO_LEADER
 from raftkv.commands.replies import Error, Reply
+from raftkv.group.pace import Pace
 from raftkv.group.part import Tick
 from raftkv.group.request import Request
 from raftkv.redis.engine.versions import ROUNDS_SINCE
@@ -26,6 +28,9 @@ from raftkv.sharding.transactions.reading import ReadBatch
 from raftkv.sharding.transactions.splitting import TOO_LARGE, SplitRequest
 from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 from raftkv.sharding.transactions.writing import WriteBatch
+
+RETURN_MS: Final = 5
+"""How long a lane waits for the clients of its last batch."""
 
 _Key = TypeVar("_Key")
 
@@ -46,7 +51,13 @@ class Batches:
         self._routes, self._group = routes, routes.group
         self._state = shard_state(routes.group.state.system_machine)
         self._lanes: dict[_Lane, list[SplitRequest]] = {}
-        self._newest: dict[_Lane, ReadBatch | WriteBatch] = {}
+        self._newest: dict[_Lane, tuple[ReadBatch | WriteBatch, int]] = {}
+        """The batch that each lane waits for, and the number of its clients."""
+
+        self._expected: dict[_Lane, tuple[int, int]] = {}
+        """How many clients the next batch waits for, and until when."""
+
+        self._paces = {takes_locks: Pace() for takes_locks in (False, True)}
         self._in_flight: dict[int, ReadBatch | WriteBatch] = {}
         self._next_number = 0
         self._leaderless: dict[int, list[SplitRequest]] = {}
@@ -95,12 +106,26 @@ class Batches:
     def poll(self) -> None:
         since_ms = self._group.node.now_ms - together_ms_max(self._group.settings)
         self._in_flight = {number: each for number, each in self._in_flight.items() if not each.is_over}
-        self._newest = {
-            lane: each for lane, each in self._newest.items() if not each.is_over and each.began_ms > since_ms
-        }
-        for lane in [lane for lane in self._lanes if lane not in self._newest]:
+        for lane, (batch, clients) in list(self._newest.items()):
+            if batch.is_over:
+                self._expect(lane, clients)
+            if batch.is_over or batch.began_ms <= since_ms:
+                del self._newest[lane]
+        for lane in [*filter(self._is_ready, self._lanes)]:
+            expected, _ = self._expected.pop(lane, (1, 0))
+            self._paces[lane.takes_locks].was_in_vain |= _clients_of(self._lanes[lane]) < expected
             if requests := self._with_leaders(lane, self._take_batch(lane)):
                 self._send(lane, requests)
+
+    def _expect(self, lane: _Lane, answered: int) -> None:
+        expected = self._paces[lane.takes_locks].on_answered(answered, _clients_of(self._lanes.get(lane, ())))
+        self._expected[lane] = expected, self._group.node.now_ms + RETURN_MS
+
+    def _is_ready(self, lane: _Lane) -> bool:
+        if lane in self._newest:
+            return False
+        expected, due_ms = self._expected.get(lane, (1, 0))
+        return self._group.node.now_ms >= due_ms or _clients_of(self._lanes[lane]) >= expected
 
     def _take_batch(self, lane: _Lane) -> list[SplitRequest]:
         requests = self._lanes.pop(lane)
@@ -140,7 +165,7 @@ class Batches:
         routes = self._routes
         batch = WriteBatch(routes, requests, number) if lane.takes_locks else ReadBatch(routes, requests, self._queue)
         if batch.size_bytes <= self._group.settings.message_bytes_max:
-            self._newest[lane] = self._in_flight[number] = batch
+            self._newest[lane], self._in_flight[number] = (batch, _clients_of(requests)), batch
             batch.send()
         elif half := len(requests) // 2:
             self._send(lane, requests[:half])
@@ -151,6 +176,9 @@ class Batches:
     # ---- time
 
     def on_tick(self, tick: Tick) -> None:
+        self._expected = {
+            lane: each for lane, each in self._expected.items() if lane.placement is self._routes.placement
+        }
         for batch in list(self._in_flight.values()):
             batch.on_tick(tick)
         for group in list(self._leaderless):
@@ -163,6 +191,10 @@ class Batches:
     def take_older_than(self, since_ms: int) -> list[Request]:
         """Take the requests that arrived before `since_ms`, and are in no batch."""
         return _take_older(self._lanes, since_ms) + _take_older(self._leaderless, since_ms)
+
+
+def _clients_of(requests: Iterable[SplitRequest]) -> int:
+    return sum([each.request.clients for each in requests])
 
 
 def _take_older(queues: dict[_Key, list[SplitRequest]], since_ms: int) -> list[Request]:

@@ -41,7 +41,7 @@ from raftkv.sharding.transactions.entries import (
     Verdict,
     decode_refusals,
 )
-from raftkv.sharding.transactions.limits import round_bytes_max, vote_ms_max, waited_too_long_ms
+from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max, vote_ms_max, waited_too_long_ms
 from raftkv.wire.resp_values import error_in, value_of
 
 
@@ -73,6 +73,10 @@ class Sequencer(Part):
         self._waiting: dict[Request, SubmitBatch] = {}
         self._voting: _Round | None = None
         self._is_deciding = False
+        self._committing: tuple[int, int] | None = None
+        """The newest round whose `Commit` is on its way, and until when the next round waits for it. Conflicting keys
+        would wait anyway, and meanwhile more batches arrive."""
+
         self._unanswered: set[int] = set()
         """The groups that have not answered their last `PrepareRound`."""
 
@@ -94,9 +98,15 @@ class Sequencer(Part):
         if self.group.may_propose:
             if self._voting is not None and self._has_waited_enough(self._voting):
                 self._decide(self._voting)
-            while self._waiting and self._voting is None and not self._is_deciding:
+            while self._waiting and self._may_begin:
                 self._begin()
         return bool(self._waiting) or self._voting is not None
+
+    @property
+    def _may_begin(self) -> bool:
+        if self._voting is not None or self._is_deciding:
+            return False
+        return self._committing is None or self.group.node.now_ms > self._committing[1]
 
     # ---- voting
 
@@ -191,6 +201,8 @@ class Sequencer(Part):
         if error_in(replies[0]) is not None:
             return  # it may still be committed
         if value_of(replies[0]):
+            now_ms = self.group.node.now_ms
+            self._committing = round_.id, now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group.settings))
             run_plan(self._routes, self._commit(decision))
         else:
             self._abort(round_, round_.prepared)
@@ -202,6 +214,9 @@ class Sequencer(Part):
         replies = (yield {number: step_of(commit, Step(group=number)) for number in groups}) if groups else {}
         if not any(error_in(reply) for [reply] in replies.values()):
             self._finished.add(decision.id)
+        if self._committing is not None and self._committing[0] == decision.id:
+            self._committing = None
+            self.wake()
 
     def _abort(self, round_: _Round, groups: list[int]) -> None:
         for number in groups:
