@@ -24,7 +24,7 @@ from raftkv.sharding.placement import Placement
 from raftkv.sharding.scatter import Routes
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max
-from raftkv.sharding.transactions.reading import ReadBatch
+from raftkv.sharding.transactions.reading import Contention, ReadBatch
 from raftkv.sharding.transactions.splitting import TOO_LARGE, SplitRequest
 from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 from raftkv.sharding.transactions.writing import WriteBatch
@@ -60,6 +60,7 @@ class Batches:
         self._paces = {takes_locks: Pace() for takes_locks in (False, True)}
         self._in_flight: dict[int, ReadBatch | WriteBatch] = {}
         self._next_number = 0
+        self._contention = Contention()
         self._leaderless: dict[int, list[SplitRequest]] = {}
         """Group -> the requests that wait until it has a leader."""
 
@@ -77,7 +78,8 @@ class Batches:
         if (error := self._inactive_extension_in(request)) is not None:
             request.refuse(error)
         elif self.has_rounds:
-            self._queue(request, takes_locks=request.has_watches or not request.reads_named_keys)
+            is_contended = self._contention.is_high(self._group.node.now_ms)
+            self._queue(request, takes_locks=is_contended or request.has_watches or not request.reads_named_keys)
         else:
             coordinate(self._routes, request)
 
@@ -108,7 +110,7 @@ class Batches:
         self._in_flight = {number: each for number, each in self._in_flight.items() if not each.is_over}
         for lane, (batch, clients) in list(self._newest.items()):
             if batch.is_over:
-                self._expect(lane, clients)
+                self._on_over(lane, batch, clients)
             if batch.is_over or batch.began_ms <= since_ms:
                 del self._newest[lane]
         for lane in [*filter(self._is_ready, self._lanes)]:
@@ -117,7 +119,9 @@ class Batches:
             if requests := self._with_leaders(lane, self._take_batch(lane)):
                 self._send(lane, requests)
 
-    def _expect(self, lane: _Lane, answered: int) -> None:
+    def _on_over(self, lane: _Lane, batch: ReadBatch | WriteBatch, answered: int) -> None:
+        if isinstance(batch, ReadBatch):
+            self._contention.on_attempt(self._group.node.now_ms, has_conflict=batch.has_conflict)
         expected = self._paces[lane.takes_locks].on_answered(answered, _clients_of(self._lanes.get(lane, ())))
         self._expected[lane] = expected, self._group.node.now_ms + RETURN_MS
 

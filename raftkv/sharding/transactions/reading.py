@@ -22,7 +22,25 @@ from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
 from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 from raftkv.wire.resp_values import error_in, is_null, unavailability_in, value_of
 
+CONFLICTS_MIN: Final = 3
+CONTENDED_MS: Final = 1000
+
 _NO_COMMANDS: Final = exec_command([], {}, [])
+
+
+class Contention:
+    """Reads that keep conflicting with writes skip their attempt without locks for a while."""
+
+    def __init__(self) -> None:
+        self._conflicts = 0
+        self._last_ms = 0
+
+    def on_attempt(self, now_ms: int, *, has_conflict: bool) -> None:
+        self._conflicts = self._conflicts + 1 if has_conflict else 0
+        self._last_ms = now_ms
+
+    def is_high(self, now_ms: int) -> bool:
+        return self._conflicts >= CONFLICTS_MIN and now_ms - self._last_ms < CONTENDED_MS
 
 
 class ReadBatch:
@@ -35,7 +53,7 @@ class ReadBatch:
         self, routes: Routes, requests: list[SplitRequest], on_conflict: Callable[[SplitRequest], None]
     ) -> None:
         self.began_ms = routes.group.node.now_ms
-        self.is_over = False
+        self.is_over = self.has_conflict = False
         self._routes, self._requests, self._on_conflict = routes, requests, on_conflict
         self._system = routes.group.state.system_machine
         self._users_index = self._system.users.index
@@ -74,7 +92,7 @@ class ReadBatch:
         if not self._may_go_on(second):
             return
         if any(value_of(index) > value_of(first[group][0])[0] for group, [index] in second.items()):
-            self._hand_over(self._on_conflict)
+            self._take_locks()
             return
         self.is_over = True
         for request, own in with_replies(self._requests, {group: replies[1:] for group, replies in first.items()}):
@@ -86,12 +104,16 @@ class ReadBatch:
         elif any(unavailability_in(own[-1]) for own in replies.values()):
             self._separate()
         elif any(is_null(own[0]) or error_in(own[0]) for own in replies.values()):  # an error, if it went into the log
-            self._hand_over(self._on_conflict)
+            self._take_locks()
         return not self.is_over
 
     def on_tick(self, tick: Tick) -> None:
         if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.group.settings):
             self._separate()
+
+    def _take_locks(self) -> None:
+        self.has_conflict = True
+        self._hand_over(self._on_conflict)
 
     def _separate(self) -> None:
         """A group does not answer, and some requests may not need it."""
