@@ -356,6 +356,8 @@ def test_a_leader_that_finishes_a_round_leaves_out_the_same_transactions():
     operations = in_one_round(simulation, multi("INCR two", watched=watched), COUNT)
     delay_commit(simulation, for_ms=5000)
     simulation.run_for(10)
+    leader, successor = (simulation.members[member].replica.node.log for member in (1, 2))
+    step_until(simulation, lambda: successor.last_index == leader.last_index)  # or it would lose the election
     simulation.members[2].trigger_election()
     assert answers(simulation, operations) == [None, [1, 1]]
 
