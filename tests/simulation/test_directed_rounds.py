@@ -373,8 +373,9 @@ def test_a_silent_group_delays_others_only_once():
     assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=300) == [[1, 1]]
     for number in range(2, 6):
         assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=60) == [[number] * 2]
-    reads = [send(simulation, 3, 0, f"MGET one {key}", kind=Kind.READ) for key in ("two", "three")]
-    assert replies(simulation, reads[0], within_ms=300) == [[b"5", b"5"]]
+    # Each read draws its RESP version, and only equal ones share a batch. A retry of `needing` may lock `one`.
+    reads = [send(simulation, 3, 0, f"MGET {{one}}free {key}", kind=Kind.READ) for key in ("two", "three") * 6]
+    assert answers(simulation, reads[::2], within_ms=300) == [[None, b"5"]] * 6
     for member in (7, 8, 9):
         simulation.members[member].resume()
     assert replies(simulation, needing) == [[6, 1]]
