@@ -106,7 +106,7 @@ class Batches:
     # ---- sending
 
     def poll(self) -> None:
-        since_ms = self._group.node.now_ms - together_ms_max(self._group.settings)
+        since_ms = self._group.node.now_ms - together_ms_max(self._group)
         self._in_flight = {number: each for number, each in self._in_flight.items() if not each.is_over}
         for lane, (batch, clients) in list(self._newest.items()):
             if batch.is_over:
@@ -134,7 +134,7 @@ class Batches:
     def _take_batch(self, lane: _Lane) -> list[SplitRequest]:
         requests = self._lanes.pop(lane)
         weights = list(accumulate(each.request.weight for each in requests))
-        count = max(1, bisect_right(weights, round_bytes_max(self._group.settings)))
+        count = max(1, bisect_right(weights, round_bytes_max(self._group)))
         if count < len(requests):
             self._lanes[lane] = requests[count:]
         return requests[:count]

@@ -127,7 +127,7 @@ class Locking(Part):
         oldest = next(iter(self._state.transactions.prepared.values()), None)
         locked_ms = 0 if oldest is None else self.group.state.time.now_ms - oldest.time_ms
         waited_ms = self.group.node.now_ms - request.since_ms
-        return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.group.settings)
+        return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.group)
 
     def _hold(self, request: Request, needs: _Needs) -> None:
         self._waiting[request] = needs
@@ -217,7 +217,7 @@ class Locking(Part):
     def on_tick(self, tick: Tick) -> None:
         if not all(_is_of_one_client(request) or self._may_wait_together(request) for request in self._waiting):
             self._is_due = True
-        for request in self.take_older_than(waited_too_long_ms(self.group.settings, tick)) if self._waiting else ():
+        for request in self.take_older_than(waited_too_long_ms(self.group, tick)) if self._waiting else ():
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
             _refuse(request, LOCK_TIMED_OUT.format(holder=what))

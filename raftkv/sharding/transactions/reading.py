@@ -108,7 +108,7 @@ class ReadBatch:
         return not self.is_over
 
     def on_tick(self, tick: Tick) -> None:
-        if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.group.settings):
+        if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.group):
             self._separate()
 
     def _take_locks(self) -> None:

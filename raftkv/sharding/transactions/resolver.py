@@ -66,7 +66,7 @@ class Resolver(Part):
     def _resolve_old(self, tick: Tick) -> None:
         prepared, settings = self._state.transactions.prepared, self.group.settings
         self._resolving = {id_: due_ms for id_, due_ms in self._resolving.items() if id_ in prepared}
-        age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(settings)
+        age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(self.group)
         for id_, each in prepared.items():
             is_gone = self._is_coordinator_gone(each.prepare)
             if id_ not in self._resolving:

@@ -132,7 +132,7 @@ class Sequencer(Part):
 
     def _next_batches(self) -> dict[Request, SubmitBatch]:
         """Take the oldest batch, and those that can share its round."""
-        oldest, room_bytes = next(iter(self._waiting.values())), round_bytes_max(self.group.settings)
+        oldest, room_bytes = next(iter(self._waiting.values())), round_bytes_max(self.group)
         chosen = []
         for request, batch in self._waiting.items():
             is_alike = (batch.database, batch.is_flush) == (oldest.database, oldest.is_flush)
@@ -162,8 +162,7 @@ class Sequencer(Part):
     def _has_waited_enough(self, round_: _Round) -> bool:
         waited_ms = self.group.node.now_ms - round_.began_ms
         return not any(
-            self._routes.has_leader(number)
-            and waited_ms < vote_ms_max(self.group.settings, self._vote_ms.get(number, 0))
+            self._routes.has_leader(number) and waited_ms < vote_ms_max(self.group, self._vote_ms.get(number, 0))
             for number in round_.awaited
         )
 
@@ -202,7 +201,7 @@ class Sequencer(Part):
             return  # it may still be committed
         if value_of(replies[0]):
             now_ms = self.group.node.now_ms
-            self._committing = round_.id, now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group.settings))
+            self._committing = round_.id, now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group))
             run_plan(self._routes, self._commit(decision))
         else:
             self._abort(round_, round_.prepared)
@@ -248,7 +247,7 @@ class Sequencer(Part):
             self._voting = None
 
     def on_tick(self, tick: Tick) -> None:
-        since_ms = waited_too_long_ms(self.group.settings, tick)
+        since_ms = waited_too_long_ms(self.group, tick)
         _send_back(self._take(lambda request, _: request.since_ms < since_ms))
 
 

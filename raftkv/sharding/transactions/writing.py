@@ -165,7 +165,7 @@ class WriteBatch:
                 request.tell_doubt(COMMIT_REPLY_LOST.format(group=missing[0]))
 
     def on_tick(self, tick: Tick) -> None:
-        if self._expected is None or tick.now_ms - self.began_ms < together_ms_max(self._routes.group.settings):
+        if self._expected is None or tick.now_ms - self.began_ms < together_ms_max(self._routes.group):
             return
         lost = [group for group in self._owing() if self._progress_ms < self._timed_out_ms(group, tick)]
         if lost or self._has_news:
@@ -179,4 +179,4 @@ class WriteBatch:
         timed_out_ms = tick.timed_out_ms
         if group != routes.number and routes.remote_group(group).gap_ms < self.began_ms:
             timed_out_ms = routes.remote_group(group).timed_out_ms(tick)
-        return timed_out_ms - lock_ms_max(routes.group.settings)
+        return timed_out_ms - lock_ms_max(routes.group)
