@@ -122,7 +122,7 @@ class ConformanceChecks:
                 before = machine.state_hash()
                 [reply] = call_write(machine, whole.part(at, at + 1), [argv])
                 if isinstance(reply, Error) and machine.state_hash() != before:
-                    what = f"{argv} was answered {reply.text!r}, but it has changed the state"
+                    what = f"{argv} changed data and then failed with {reply.text!r}. Check before the first write"
                     raise ContractBroken("an error leaves the state as it was", index, what)
 
     def _reads_change_nothing(self) -> None:

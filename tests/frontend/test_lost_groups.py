@@ -254,6 +254,15 @@ def test_group_1_is_fenced_by_a_group_that_it_does_not_list(make_cluster, member
     assert says(run(cluster, "SET k 1", 3), "fenced") == (member == 1)
 
 
+def test_a_fenced_leader_refuses_what_another_group_forwards(make_cluster):
+    cluster = make_cluster(voters=1, newest=True)
+    cluster.add_group(2, [2])
+    cluster.replicas[1].groups.fence.on_dialled_by(3)
+    cluster.advance(100)
+    for line in ("GET k", "SET k 1", "ACL SETUSER u on", "RAFT.GROUP MOVE 1 2"):
+        assert says(run(cluster, line, 2), "fenced"), line
+
+
 def test_a_member_that_is_only_behind_is_not_fenced(make_cluster):
     cluster = make_cluster(voters=3, newest=True)
     cluster.cut_off = {3}

@@ -15,13 +15,16 @@ from collections.abc import Callable, Sequence
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import FENCED, Failure
 from raftkv.commands.replies import Reply
+from raftkv.group.deferral import give_replies
 from raftkv.group.events import GroupDamaged, WaitEnded
+from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Part
 from raftkv.group.replica import Replica
 from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import shard_state
+from raftkv.wire.peer import Forward
 
 
 class Fence(Part):
@@ -66,7 +69,8 @@ class Fence(Part):
         self.router = FencedRouter(self._replica, failure)
         self.group.parts = [*self.group.parts, self.router]
         self._use_router(self.router)
-        self.group.admission.checks.append(lambda _kind, _argv: failure)  # for followers that do not know yet
+        self.group.admission.checks.append(lambda _kind, _argv: failure)  # for writes that are queued already
+        self.group.handlers[Forward] = self.router.on_forward
         self.group.events.append(GroupDamaged("member_fenced", self.reason))
         self.group.ask_turn()
 
@@ -80,6 +84,14 @@ class FencedRouter(Part):
         self._replica = replica
         self._failure = failure
         self._refused: list[Request] = []
+        self._take_forward = replica.group.handlers[Forward]
+
+    def on_forward(self, sender: int, message: Forward) -> None:
+        """Other members may not know yet. A follower needs the read index to find out."""
+        if message.kind == Kind.ADMIN or not message.commands:
+            self._take_forward(sender, message)
+        else:
+            give_replies(RemoteResponder(self.group, sender, message), [self._failure] * len(message.commands))
 
     def submit(self, request: Request) -> None:
         if request.kind is Kind.ADMIN:
