@@ -43,6 +43,12 @@ from raftkv.wire.peer import (
 NOT_LEADING: Final = GroupState(leads=False)
 
 
+class ChangeSubscription(msgspec.Struct):
+    """is_confirmed: whether the leader has answered a request that was sent behind `ChangesWanted`."""
+
+    is_confirmed: bool = False
+
+
 class RemoteGroup:
     """It is the `KnownLeader` and the `AppliedIndex` of this group."""
 
@@ -66,6 +72,9 @@ class RemoteGroup:
         )
         self.wants_changes = False
         """Whether clients of this member have to hear of changed keys of this group."""
+
+        self.subscription = ChangeSubscription()
+        """It is replaced whenever the leader may stop reporting changes."""
 
         self.gap_ms = 0
         """When a leader has last said that outcomes may be missing."""
@@ -161,6 +170,7 @@ class RemoteGroup:
         self._syncer, self.term, self.applied = sender, leader_sync.term, leader_sync.index
         self.state = self._told.get(sender, NOT_LEADING)
         self._users_needed, self._has_asked_changes = 0, False
+        self.subscription = ChangeSubscription()
         self._sync_receiver.on_leader_sync(sender, leader_sync)
         self._drop_caches()
 

@@ -33,7 +33,7 @@ from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.partition import groups_of_clients
 from raftkv.sharding.pipelines import PARTS_MAX, client_by_client, in_order, joining, may_all_join, stops_of
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
-from raftkv.sharding.remote_group import RemoteGroup
+from raftkv.sharding.remote_group import ChangeSubscription, RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
 from raftkv.sharding.scripts.routing import ScriptRouting
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
@@ -126,11 +126,17 @@ class Routing(Part):
                 request.responder.on_not_done(RIGHTS_CHANGED)
             self.waiting.refuse_unplaced(RIGHTS_CHANGED)
 
+    @property
+    def wants_changes(self) -> bool:
+        return self._reported is not None
+
     def want_changes(self, keys: Container[bytes] | None) -> None:
         """Clients of this member want to hear of changes of these keys. They have read them. So unless they want to
         hear of every key, a group tells its changes only from the next request on."""
         self._reported = keys
         for number, remote in self.remote.items():
+            if keys is None:
+                remote.subscription = ChangeSubscription()
             if (keys is None and remote.wants_changes) or (keys is EVERY_KEY and not remote.wants_changes):
                 remote.wants_changes = keys is not None
                 self._wake_group(number)

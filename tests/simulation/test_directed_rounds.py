@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.events import ClientServed
+from raftkv.group.events import ClientServed, KeysChanged
 from raftkv.machine.internal_commands import users_command
 from raftkv.redis.engine import database
 from raftkv.sharding.entries import groups_command
@@ -425,3 +425,23 @@ def test_a_member_that_has_not_heard_of_a_move_sends_a_batch():
         simulation.network.delay(other, 2, 200_000)
     move(simulation, 0, 2, slot_of("one"))
     assert [ask(simulation, 2, 0, BOTH), read(simulation, "MGET one two")] == [b"OK", [b"1", b"1"]]
+
+
+# ---- client-side caching
+
+
+@pytest.mark.parametrize("delay_ms", [0, 100])
+def test_a_key_that_a_round_has_read_is_invalidated(delay_ms):
+    """The round reaches group 2 through the sequencer, and may overtake what member 2 sends there itself."""
+    simulation = spread()
+    events, member = [], simulation.members[2]
+    member.on_event = lambda _, event: events.append(event)
+    for _ in range(2):
+        member.report_changes({b"two"})
+        simulation.network.delay(2, 4, delay_ms * 1000)
+        ask(simulation, 2, 0, multi("INCR one", "GET two"))
+        events.clear()
+        ask(simulation, 4, 0, "INCR two")
+        simulation.run_until(lambda: KeysChanged([(b"two", 0)]) in events, 1000, "the invalidation")
+        member.report_changes(None)
+        simulation.run_for(20)

@@ -13,6 +13,7 @@ from raftkv.redis.handlers import keys
 from raftkv.sharding import gathering
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.moves import apply as move_changes
+from raftkv.sharding.routing import Routing
 from raftkv.sharding.transactions import apply, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.locking import Locking
@@ -35,6 +36,7 @@ FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 SILENT = directed.test_a_silent_group_delays_others_only_once
 DEAD = directed.test_a_group_that_dies_before_its_commit_holds_up_only_its_own_transactions
 RESOLVED = directed.test_a_leader_that_finishes_a_round_leaves_out_the_same_transactions
+CACHED = partial(directed.test_a_key_that_a_round_has_read_is_invalidated, 100)
 HOT = directed.test_transactions_on_a_hot_key_share_rounds
 
 MUTANTS = {
@@ -130,6 +132,8 @@ MUTANTS = {
         "if False and",
         directed.test_a_transaction_waits_until_its_groups_have_the_same_library,
     ),
+    "a round reads before its member has subscribed": (Batches.add, "self._routes.wants_changes", "False", CACHED),
+    "an ended subscription stays confirmed": (Routing.want_changes, "if keys is None:", "if False:", CACHED),
     "a flush takes no round": (gathering.needs_round, "return is_flush", "return False", FLUSH),
     "a flush locks nothing": (Locks.add, "locked == EVERYTHING", "False", FLUSH),
     "Take does not wait for a flush": (

@@ -9,6 +9,7 @@ At the client's member:
     batches.py     gathers the requests of all clients into batches
     reading.py     a batch of reads, which needs no entry
     writing.py     a batch that goes to the sequencer
+    tracking.py    subscribes to changes of keys before a round reads them for a client-side cache
 
 At the leader of group 1:
 

@@ -21,11 +21,12 @@ from raftkv.group.request import Request
 from raftkv.redis.engine.versions import ROUNDS_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.placement import Placement
-from raftkv.sharding.scatter import Routes
+from raftkv.sharding.scatter import Routes, run_plan
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max
 from raftkv.sharding.transactions.reading import Contention, ReadBatch
 from raftkv.sharding.transactions.splitting import TOO_LARGE, SplitRequest
+from raftkv.sharding.transactions.tracking import missing_subscriptions, subscribe
 from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 from raftkv.sharding.transactions.writing import WriteBatch
 
@@ -75,13 +76,16 @@ class Batches:
         return bool(self._lanes or self._in_flight or self._leaderless)
 
     def add(self, request: SplitRequest) -> None:
+        is_contended = self._contention.is_high(self._group.node.now_ms)
+        takes_locks = is_contended or request.has_watches or not request.reads_named_keys
         if (error := self._inactive_extension_in(request)) is not None:
             request.refuse(error)
-        elif self.has_rounds:
-            is_contended = self._contention.is_high(self._group.node.now_ms)
-            self._queue(request, takes_locks=is_contended or request.has_watches or not request.reads_named_keys)
-        else:
+        elif not self.has_rounds:
             coordinate(self._routes, request)
+        elif takes_locks and self._routes.wants_changes and (missing := missing_subscriptions(self._routes, request)):
+            run_plan(self._routes, subscribe(self._routes, request, missing, self._queue))
+        else:
+            self._queue(request, takes_locks=takes_locks)
 
     def _inactive_extension_in(self, request: SplitRequest) -> Error | None:
         """A leader that has not loaded an extension would vote for its commands, and fail them after the commit."""

@@ -581,7 +581,7 @@ class SimulatedMember:
         replica.eviction.on_measured(excess_bytes + replica.eviction.uncounted_bytes, room_bytes=1)
 
     @_input
-    def report_changes(self, replica: ShardedReplica, keys: Container[bytes]) -> None:
+    def report_changes(self, replica: ShardedReplica, keys: Container[bytes] | None) -> None:
         """Ask for `KeysChanged` events about these keys, as client-side caching does."""
         replica.groups.report_changes(keys)
 

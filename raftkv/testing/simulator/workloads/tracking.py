@@ -41,6 +41,8 @@ class TrackingWorkload(Workload):
         yield from self.sleep(self.random.choice((0, 200)))
         if (yield from self.multi(WRITE, [mset(keys, 1), f"DEL {' '.join(keys)}"])).is_ok:
             self._changed.update(map(str.encode, keys))
+        if not self._cached[member.id]:
+            member.report_changes(None)  # the next client has to subscribe again
 
     def on_event(self, member: SimulatedMember, event: Event) -> None:
         for key, _ in event.keys if isinstance(event, KeysChanged) else ():
