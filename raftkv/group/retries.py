@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftkv.commands.command import READ
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_QUORUM, RIGHTS_CHANGED
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request, apart, by_age
@@ -54,4 +55,11 @@ class Retries:
         queued = self._timeouts.take_older_than(all_ms)
         if self._group.other_groups is not None:
             queued += self._group.other_groups.take_older_than(all_ms)
-        self.retry(queued)
+        for question in filter(_is_question_of_peer, queued):
+            self._group.pending.reads.add(question)
+        self.retry([each for each in queued if not _is_question_of_peer(each)])
+
+
+def _is_question_of_peer(request: Request) -> bool:
+    """It only confirms the leadership, so it needs no permissions. Its sender may not hear of a refusal."""
+    return request.kind is READ and request.responder.remote and not request.commands

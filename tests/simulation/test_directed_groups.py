@@ -392,3 +392,16 @@ def test_a_shared_change_does_not_wait_for_a_linked_process_that_is_no_member() 
     change = send(simulation, 1, 0, settings_command({"any": "new"}))
     replies(simulation, change, within_ms=leader.group.settings.no_leader_wait_ms // 2)
     assert simulation.members[5].replica.system_machine.settings == {"any": "new"}
+
+
+def test_a_change_of_users_does_not_drop_a_request_for_the_shared_state() -> None:
+    """At some of these distances, it is applied while group 1 confirms its leadership for that request."""
+    simulation = grouped()
+    first, other = simulation.members[1].replica, simulation.members[4].replica
+    for distance_ms in range(8):
+        send(simulation, 1, 0, settings_command({"any": str(distance_ms)}))
+        simulation.run_for(distance_ms)
+        before = first.users.index
+        send(simulation, 1, 0, users_command(before, {b"ann": b"on nopass ~%d +@all" % distance_ms}))
+        simulation.run_for(100)
+        assert other.users.index == first.users.index > before
