@@ -109,7 +109,9 @@ class Alarm:
 
 
 class EventLoop:
-    def __init__(self) -> None:
+    def __init__(self, before_yield: Callable[[], None] = lambda: None) -> None:
+        """`before_yield`: called between two turns, whenever the event loop is about to go back to trio."""
+        self._before_yield = before_yield
         self._epoll = select.epoll()
         self._alarm = Alarm()
         self._epoll.register(self._alarm.fd, select.EPOLLIN | select.EPOLLET)
@@ -163,6 +165,7 @@ class EventLoop:
         more = False
         worked_ms = 0
         while True:
+            self._before_yield()
             if more or self.has_more:
                 await trio.lowlevel.checkpoint()
             else:
@@ -229,6 +232,7 @@ class SharedEventLoop(EventLoop):
         self._read_clock = driver.read_clock
         worked = more = False
         while True:
+            self._before_yield()
             quiet = False
             if more or self.has_more:
                 await trio.lowlevel.checkpoint()

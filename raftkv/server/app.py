@@ -64,11 +64,13 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
     _tune_process()
     collector = Collector(freezes=settings.machine.class_ == "redis")
     PROGRAM.measure()
-    trio.lowlevel.spawn_system_task(collector.run)
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async with run_server(
-            settings, lambda: collector.begin(make_machine(settings)), log=log, make_event_loop=EventLoop
+            settings,
+            lambda: collector.begin(make_machine(settings)),
+            log=log,
+            make_event_loop=lambda: EventLoop(before_yield=collector.collect_if_due),
         ) as server:
             if beside is not None:
                 trio.lowlevel.spawn_system_task(beside, server, log)

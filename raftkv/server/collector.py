@@ -20,8 +20,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-import trio
-
 from raftkv.machine.interface import StateMachine
 from raftkv.runtime import clock
 
@@ -44,6 +42,8 @@ class Collector:
     def __init__(self, *, freezes: bool) -> None:
         self._freezes = freezes
         self._has_served = False
+        self._due_ms = 0
+        self._collected_cpu_ms = 0
         gc.collect()
         gc.freeze()  # the program itself lives as long as the process
         older = _NEVER if freezes else 10
@@ -60,17 +60,17 @@ class Collector:
             machine.restore = _loading()(machine.restore)  # type: ignore[method-assign]
         return machine
 
-    async def run(self) -> None:
-        """Collect until cancelled. This task runs only between two turns, so no script is running."""
-        collected_ms = 0
-        while self._freezes:
-            await trio.sleep(INTERVAL_MS / 1000)
-            began_ms = clock.computed_ms()
-            if began_ms - collected_ms >= INTERVAL_MS // 2:
-                gc.collect()
-                collected_ms = clock.computed_ms()
-                if collected_ms - began_ms >= FREEZE_MS:
-                    gc.freeze()
+    def collect_if_due(self) -> None:
+        """The event loop calls this between two turns, so no script is running. A timer would wake an idle member."""
+        if not self._freezes or clock.now_ms() < self._due_ms:
+            return
+        began_cpu_ms = clock.computed_ms()
+        if began_cpu_ms - self._collected_cpu_ms >= INTERVAL_MS // 2:
+            gc.collect()
+            self._collected_cpu_ms = clock.computed_ms()
+            if self._collected_cpu_ms - began_cpu_ms >= FREEZE_MS:
+                gc.freeze()
+        self._due_ms = clock.now_ms() + INTERVAL_MS
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -22,6 +23,7 @@ import pytest
 import trio
 
 import raftkv
+from raftkv.net.event_loop import EventLoop
 from raftkv.redis.machine import RedisMachine
 from raftkv.server import collector
 from raftkv.server.collector import Collector
@@ -98,17 +100,21 @@ def test_a_snapshot_is_loaded_without_a_visit() -> None:
 def test_survivors_are_frozen_and_garbage_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collector, "INTERVAL_MS", 1)
     monkeypatch.setattr(collector, "FREEZE_MS", 0)
+    event_loop = EventLoop(before_yield=Collector(freezes=True).collect_if_due)
+    idle = SimpleNamespace(read_clock=lambda: 0, turn=lambda quiet: False, pause_ms=1, somebody_waits=False)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Collector(freezes=True).run)
-            data, garbage = [b"element"], weakref.ref(Cycle())
-            while any(each is data for each in gc.get_objects()):
-                await trio.lowlevel.checkpoint()
-            assert garbage() is None
+            nursery.start_soon(event_loop.run, idle)
+            for _ in range(2):
+                data, garbage = [b"element"], weakref.ref(Cycle())
+                while any(each is data for each in gc.get_objects()):
+                    await trio.lowlevel.checkpoint()
+                assert garbage() is None
             nursery.cancel_scope.cancel()
 
-    trio.run(main)
+    with contextlib.closing(event_loop):
+        trio.run(main)
 
 
 def test_the_cycles_of_an_incarnation_end_before_the_next_one() -> None:
@@ -126,7 +132,7 @@ def test_nothing_is_frozen_for_the_machine_of_a_user() -> None:
     collecting = Collector(freezes=False)
     state = Cycle()
     collecting.begin(RedisMachine()).restore(iter(slices))
-    trio.run(collecting.run)
+    collecting.collect_if_due()
     assert any(each is state for each in gc.get_objects())
 
 
