@@ -5,12 +5,13 @@ A batch costs every member about the same, however many commands it has. There a
 **Clients in a closed loop** send the next command as soon as they have a reply. If a batch went for the first few of
 them, the others would wait for the next one, and the clients would stay split into groups that take turns. So one batch
 is in flight, and the next one waits until all expected clients are there: those that waited when the last replies were
-sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or until the
-next tick. A lone client never waits.
+sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or for half a
+tick interval. A lone client never waits.
 
 **Clients that arrive at random** gain nothing by waiting for others. So a batch goes when the last one is answered.
 Between distant members it does not wait for that either: several batches share each round trip. Between near ones, most
-of a batch's time is work, and further batches would only queue up behind it.
+of a batch's time is work, and further batches would only queue up behind it. In between, as across zones, entries
+are pipelined while the leader has spare CPU time, and until they begin to queue at any member.
 
 Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
 flight. If that fails often, batches stop waiting, and try again much later. A batch with forwarded requests is no
@@ -36,6 +37,9 @@ off. Otherwise long commands would queue up in the log, where short ones cannot 
 DISTANT_MS: Final = 8
 """Members are distant if a batch takes this long, not counting the disk."""
 
+PIPELINED_MS_MIN: Final = 2
+"""Between near members, batches that take less are not pipelined."""
+
 CREDIT_MAX: Final = 32
 CREDIT_TO_TRY: Final = 3
 BATCHES_BETWEEN_TRIES: Final = 500
@@ -47,9 +51,11 @@ class Pace:
         "_credit",
         "_is_distant",
         "_is_try",
+        "_is_worth_pipelining",
         "_next_ms",
         "_trip_ms",
         "_trying_ms",
+        "has_spare_cpu",
         "waits",
         "was_in_vain",
     )
@@ -60,6 +66,9 @@ class Pace:
 
         self.was_in_vain = False
         """Whether clients have waited for others who did not come, since the last answers."""
+
+        self.has_spare_cpu = False
+        """Whether this member can afford more and smaller batches."""
 
         self._credit = CREDIT_MAX
         """A wait that pays adds 1, and one that does not takes 2. Below 1, it counts the batches until the next try."""
@@ -73,16 +82,22 @@ class Pace:
 
         self._confirmed_ms = 0
         self._is_distant = False
+        self._is_worth_pipelining = False
         self._next_ms = 0
 
     def allows(self, in_flight: int, now_ms: int) -> bool:
         """Whether another batch may join those in flight. Without a quorum, their number stays limited, and requests
         that stay here are certainly not executed."""
-        return self._is_distant and not self.waits and now_ms >= self._next_ms and in_flight < IN_FLIGHT_MAX
+        if self.waits or now_ms < self._next_ms:
+            return False
+        if self._is_distant:
+            return in_flight < IN_FLIGHT_MAX
+        return self.has_spare_cpu and self._is_worth_pipelining and in_flight < BATCHES_PER_TRIP
 
     def on_begun(self, weight: int, now_ms: int) -> None:
         interval_ms = int(self._trip_ms) // BATCHES_PER_TRIP
-        self._next_ms = now_ms + max(INTERVAL_MS_MIN, interval_ms, weight // WEIGHT_PER_MS)
+        least_ms = 1 if self.has_spare_cpu and not self._is_distant else INTERVAL_MS_MIN
+        self._next_ms = now_ms + max(least_ms, interval_ms, weight // WEIGHT_PER_MS)
 
     def on_confirmed(self, began_ms: int, now_ms: int, sync_ms: int = 0) -> None:
         """A batch is confirmed. `sync_ms`: the share of the disk. Only a batch that was alone can raise the measured
@@ -94,6 +109,7 @@ class Pace:
             self._trip_ms = (before_ms + taken_ms) / 2
         self._confirmed_ms = now_ms
         self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
+        self._is_worth_pipelining = self._trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
         self._is_try = began_ms >= self._trying_ms
         if self._credit <= 0:
             self._trying_ms = now_ms

@@ -187,6 +187,12 @@ class Replica:
             moments=MomentClock(time, links, lambda: node.now_ms + self.health.clocks.best_ahead_ms),
             events=self.events,
         )
+        self.write_pace = group.pending.writes.pace
+        """The driver tells it whether there is spare CPU time."""
+
+        self.awake_parts = group.awake.keys()
+        """A live view of the parts that have work."""
+
         self._look_due_ms = now_ms
         self._told: tuple[object, ...] = (Role.FOLLOWER, -1, None, node.members)
         self._known_leader_id: int | None = None

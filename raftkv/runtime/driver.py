@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from raftkv.group.events import Event
 from raftkv.raft.state import Role
-from raftkv.runtime.clock import now_ms, now_ns, wall_ms
+from raftkv.runtime.clock import computed_ms, now_ms, now_ns, wall_ms
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.job_thread import JobThread
@@ -29,6 +29,10 @@ IDLE_TICK_INTERVAL_MS: Final = 250
 LONG_TURN_MS: Final = 100
 """After a turn that took longer, the replica hears the liveness heartbeats of the others before it hears their
 messages."""
+
+CPU_INTERVAL_MS: Final = 200
+BUSY_SHARE: Final = 0.6
+"""A member has spare CPU time if its event loop has used less than this share of a core in the last interval."""
 
 
 class DriverOwner(Protocol):
@@ -72,6 +76,10 @@ class Driver:
         self._owner = owner
         self._owner_ticked_ms = 0
         self._ticked_ms = 0
+        self._flushed_ms = 0
+        """When the last tick was, or when batches were last told to stop waiting in its place."""
+
+        self._cpu_ms = self._cpu_measured_ms = 0
 
     @property
     def somebody_waits(self) -> bool:
@@ -130,8 +138,8 @@ class Driver:
             self._disk.tell()
         if quiet:
             replica.on_quiet()
-        if now - self._ticked_ms >= TICK_INTERVAL_MS // 2 and self._is_tick_due(now):
-            self._tick()
+        if now - self._flushed_ms >= TICK_INTERVAL_MS // 2 and self._is_tick_due(now):
+            self._tick_or_flush(now, quiet=quiet)
         has_more = False
         may_postpone, self._has_postponed = not (quiet or self._has_postponed), False
         while replica.needs_turn or replica.can_answer:
@@ -160,8 +168,17 @@ class Driver:
             self._effects.on_input()
         return has_more
 
+    def _tick_or_flush(self, now: int, *, quiet: bool) -> None:
+        """A tick costs about as much as an entry. So it comes early only if the event loop is about to sleep, or a part
+        has work. But no batch waits for further clients for more than half of the interval."""
+        if quiet or self.replica.awake_parts or now - self._ticked_ms >= TICK_INTERVAL_MS:
+            self._tick()
+        else:
+            self._flushed_ms = now
+            self.replica.on_quiet()
+
     def _tick(self) -> None:
-        now = self._ticked_ms = self.read_clock()
+        now = self._ticked_ms = self._flushed_ms = self.read_clock()
         self._liveness.beat(now)
         for peer_id, instance in self._liveness.take_unreachable():
             link = self._links.get(peer_id)
@@ -177,3 +194,11 @@ class Driver:
             date_ms = wall_ms()
             self.replica.on_wall_clock(self.read_clock(), date_ms)
             self._owner.on_tick()
+            self._measure_cpu(now)
+
+    def _measure_cpu(self, now: int) -> None:
+        elapsed_ms = now - self._cpu_measured_ms
+        if elapsed_ms >= CPU_INTERVAL_MS:
+            cpu_ms = computed_ms()
+            self.replica.write_pace.has_spare_cpu = cpu_ms - self._cpu_ms < BUSY_SHARE * elapsed_ms
+            self._cpu_ms, self._cpu_measured_ms = cpu_ms, now

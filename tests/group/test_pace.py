@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 
-from raftkv.group.pace import BATCHES_BETWEEN_TRIES, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
+from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
 
 CLOCK = count(step=1000)
 
@@ -81,3 +81,19 @@ def test_no_batch_follows_a_long_one_before_that_is_worked_off() -> None:
     pace.on_begun(50 * WEIGHT_PER_MS, 5000)
     assert not pace.allows(1, 5049)
     assert pace.allows(1, 5050)
+
+
+def test_near_members_pipeline_with_spare_cpu_time_until_batches_queue() -> None:
+    pace = Pace()
+    pace.has_spare_cpu = True
+    run(pace, 10, late=0, trip_ms=3)
+    assert not pace.allows(1, 5000), "a closed loop"
+    run(pace, 100, late=3, trip_ms=1)
+    assert not pace.allows(1, 5000), "nothing to gain"
+    run(pace, 10, late=3, trip_ms=3)
+    pace.on_begun(0, 5000)
+    assert not pace.allows(1, 5000)
+    assert pace.allows(1, 5001)
+    assert not pace.allows(BATCHES_PER_TRIP, 5001)
+    run(pace, 1, late=3, trip_ms=10)
+    assert not pace.allows(1, 5001)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -93,3 +94,29 @@ def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     driver._owner_ticked_ms = 1 << 62
     driver._tick()
     assert closed == [2]
+
+
+def busy_leader(monkeypatch: pytest.MonkeyPatch, *, cpu_share: float = 1, awake: bool = False) -> Any:
+    """Return a replica that has had a turn in every millisecond of a second."""
+    replica = MagicMock(next_tick_ms=0, needs_turn=False, can_answer=False, events=())
+    replica.awake_parts, replica.effects.has_input = awake, False
+    driver = driver_of(replica, [], liveness=MagicMock())
+    driver._owner = MagicMock(pause_ms=250)
+    monkeypatch.setattr(driver, "read_clock", lambda: driver.turned_ms)
+    monkeypatch.setattr("raftkv.runtime.driver.computed_ms", lambda: cpu_share * driver.turned_ms)
+    for _ in range(1000):
+        driver.turned_ms += 1
+        driver.turn()
+    return replica
+
+
+@pytest.mark.parametrize(("awake", "ticks"), [(False, 100), (True, 200)])
+def test_ticks_come_early_only_for_a_part_with_work(awake: bool, ticks: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    replica = busy_leader(monkeypatch, awake=awake)
+    assert replica.on_tick.call_count == ticks
+    assert replica.on_quiet.call_count == 200 - ticks
+
+
+@pytest.mark.parametrize(("share", "has_spare"), [(0.4, True), (0.9, False)])
+def test_the_replica_learns_of_spare_cpu_time(share: float, has_spare: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert busy_leader(monkeypatch, cpu_share=share).write_pace.has_spare_cpu is has_spare
