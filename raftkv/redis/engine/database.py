@@ -1059,7 +1059,7 @@ class Database:
 
     def next_hash(self, locked: list[bytes]) -> tuple[int, bytes, ExpiringHash] | None:
         """Like `HashQueue.first`, but pass over hashes whose expiry waits for a lock, and add them to `locked`."""
-        while len(locked) < SWEEP_FIELDS_MAX and (first := self.hashes.first(self.values, len(locked))) is not None:
+        while len(locked) <= SWEEP_FIELDS_MAX and (first := self.hashes.first(self.values, len(locked))) is not None:
             deadline_ms, key, _ = first
             if deadline_ms > self.keyspace.log_time_ms or deadline_ms <= self.time_of(key):
                 return first

@@ -158,7 +158,7 @@ class Mover:
         return ""
 
     def _lack_of_room(self, error: Failure) -> str:
-        if error != MEMORY_FULL or self._is_forced:
+        if error not in (MEMORY_FULL, MEMORY_FULL.in_group(self.move.target)) or self._is_forced:
             return error.text
         size = f" (about {self._unchecked_mb} MB)" if self._unchecked_mb else ""
         return (
