@@ -333,10 +333,10 @@ async def test_a_lone_member_grows_and_shrinks(opened: Callable[..., Any], tmp_p
 
             async def come_and_go() -> None:
                 async with opened(id=2, data=tmp_path / "second", peer_port=port, settings=join) as second:
-                    await let_run_until("its own request has arrived", lambda: 2 in first.members)
                     await first.add_server(2, addresses[2])
                     assert await second.read("TAKE", "a") == b"1"
                     assert dict(first.members) == dict(second.members) == addresses
+                    await let_run_until("it has joined", lambda: not (tmp_path / "second" / "JOINING").exists())
                     await first.remove_server(2)
                     await trio.sleep_forever()
 
