@@ -408,6 +408,16 @@ def test_reads_and_pipelines_work_without_the_sequencer():
     assert says(replies(simulation, send(simulation, 5, 0, "MSET two 0 three 0"), within_ms=20)[0], "CLUSTERDOWN")
 
 
+def test_a_read_without_the_sequencer_sees_no_key_expire_and_calls_no_function():
+    simulation = spread(3)
+    crash(simulation, 1, 2, 3)
+    simulation.run_for(1500)
+    assert says(read(simulation, multi("FCALL_RO f 1 two", "FCALL_RO f 1 three")), "CLUSTERDOWN")
+    assert ask(simulation, 5, 0, "SET two v PX 80") == b"OK"
+    simulation.network.delay(7, 5, 200_000)
+    assert read(simulation, multi("GET two", "EVAL_RO return(1) 1 three")) == [b"v", 1]
+
+
 # ---- moves
 
 

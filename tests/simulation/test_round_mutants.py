@@ -37,6 +37,7 @@ SILENT = directed.test_a_silent_group_delays_others_only_once
 DEAD = directed.test_a_group_that_dies_before_its_commit_holds_up_only_its_own_transactions
 RESOLVED = directed.test_a_leader_that_finishes_a_round_leaves_out_the_same_transactions
 CACHED = partial(directed.test_a_key_that_a_round_has_read_is_invalidated, 100)
+UNBATCHED = directed.test_a_read_without_the_sequencer_sees_no_key_expire_and_calls_no_function
 HOT = directed.test_transactions_on_a_hot_key_share_rounds
 
 MUTANTS = {
@@ -166,6 +167,8 @@ MUTANTS = {
     "replies wait for the whole batch": (WriteBatch.on_tick, "lost or self._has_news", "lost", DEAD),
     "commands wait for a group that is down": (Batches._wait_for, "self._routes.is_down(group)", "False", DEAD),
     "a group forgets an unfinished round": (apply._note_executed, "id_ not in prepare.unfinished", "True", DEAD),
+    "functions need no sequencer": (Batches._with_leaders, "not request.calls_functions", "True", UNBATCHED),
+    "a key expires in an unbatched read": (apply.lock, "and prepare.writes", "", UNBATCHED),
     "reads need the sequencer": (
         Batches._with_leaders,
         "request.request.kind is READ",

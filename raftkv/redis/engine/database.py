@@ -59,7 +59,7 @@ from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.tables import HashTable, new_table
 from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
-from raftkv.redis.engine.versions import CAPPED_THRESHOLDS_SINCE, DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST
+from raftkv.redis.engine.versions import CAPPED_THRESHOLDS_SINCE, DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST, ROUNDS_SINCE
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
 from raftkv.redis.types.hash.value import Hash
@@ -105,7 +105,7 @@ class Keyspace:
         another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
     spread: database -> who has its slots, if it is spread. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
-    stopped_clocks: prepared round -> its keys, and the running time at which it has locked them. The same holds.
+    stopped_clocks: prepared round or read -> its keys, and the running time when it locked them. The same holds.
     is_committing: whether the commands of a prepared round are being executed.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
@@ -744,7 +744,7 @@ class Database:
     def time_of(self, key: bytes) -> int:
         """Return the running time that decides whether a key and its fields have expired."""
         for locks, time_ms in self.keyspace.stopped_clocks.values():
-            if locks.overlap(KeySet(self.number, [key])):
+            if locks.overlap(KeySet(self.number, [key])) and not self.keyspace.is_before(ROUNDS_SINCE):
                 return time_ms
         return self.keyspace.log_time_ms
 

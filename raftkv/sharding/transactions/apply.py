@@ -87,7 +87,8 @@ def lock(keyspace: Keyspace, prepared: Prepared) -> None:
     prepare, used = prepared.prepare, prepared.prepare.used
     keyspace.locks.add(used)
     keyspace.write_locks.add(prepare.written)
-    if isinstance(prepare, PrepareRound) and used != EVERYTHING:
+    is_unbatched_write = isinstance(prepare, Prepare) and prepare.writes
+    if not is_unbatched_write and used != EVERYTHING:
         keyspace.stopped_clocks[prepare.id] = Locks([used]), prepared.time_ms
 
 

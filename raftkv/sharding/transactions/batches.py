@@ -155,7 +155,7 @@ class Batches:
                 self._wait_for(max(missing, key=routes.is_down), request)
             elif not lacks_sequencer:
                 ready.append(request)
-            elif request.request.kind is READ:
+            elif request.request.kind is READ and not request.calls_functions:  # only a round compares libraries
                 coordinate(routes, request)
             else:
                 self._wait_for(FIRST_GROUP, request)
