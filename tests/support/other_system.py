@@ -9,7 +9,18 @@ import importlib
 import sys
 from types import ModuleType
 
-LIBRARIES = ("ctypes", "rich.console", "ssl", "subprocess", "trio", "typer", "urllib.request", "uuid", "zoneinfo")
+LIBRARIES = (
+    "asyncio",
+    "ctypes",
+    "rich.console",
+    "ssl",
+    "subprocess",
+    "trio",
+    "typer",
+    "urllib.request",
+    "uuid",
+    "zoneinfo",
+)
 """These are imported first, because they would look for the real functions of the other system."""
 
 ONLY_LINUX = {
