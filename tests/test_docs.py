@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import pages as benchmark
+from benchmarks.plot import fingerprint
+from benchmarks.samples import Result
 from raftkv.wire.peer import PeerMessage
 from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
@@ -85,10 +88,16 @@ def test_a_dead_reference_is_found(form: str) -> None:
     assert len(dead_references(form.format("docs"))) == 1
 
 
-def test_the_readme_quotes_the_performance_page() -> None:
-    rows = re.findall(r"(?m)^\| (?:Workload|SET|GET).*", (ROOT / "README.md").read_text("utf-8"))
-    assert rows
-    assert [row for row in rows if row not in page("reference/performance.md")] == []
+def test_tables_and_charts_match_the_published_benchmark() -> None:
+    """`python -m benchmarks.pages` regenerates them."""
+    result = Result.read(ROOT / benchmark.PUBLISHED)
+    assert benchmark.publishable(result) == result
+    text = "".join((ROOT / path).read_text("utf-8") for path in benchmark.PAGES)
+    assert set(benchmark.BLOCK.findall(text)) == set(benchmark.blocks(result))
+    assert benchmark.with_blocks(text, result) == text
+    for path, chart in benchmark.charts(result).items():
+        assert path.name in text
+        assert fingerprint(chart) in (ROOT / path).read_text("utf-8")
 
 
 def test_the_index_has_all_decisions() -> None:
