@@ -30,3 +30,8 @@ def as_size(size_bytes: int) -> str:
         if size_bytes >> shift:
             return f"{size_bytes / (1 << shift):.1f} {unit}"
     return f"{size_bytes} B"
+
+
+def placed(database: int, prefix: str) -> str:
+    """Name a database, or a prefix in it."""
+    return f"prefix {prefix!r} of database {database}" if prefix else f"database {database}"

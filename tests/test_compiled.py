@@ -556,6 +556,7 @@ def test_a_cluster_does_the_same_without_compiled_functions() -> None:
 TAGGED_KEYS = st.lists(st.sampled_from([b"{", b"}", b"a", b"b", b"\0", b"\xff"]), max_size=6).map(b"".join)
 KEY_STEPS = {b"GET": 0, b"MGET": 1, b"MSET": 2}
 BY_SLOT = bytes(1 + slot % 3 for slot in range(16384))
+SLOT_TABLES = ((b"{", BY_SLOT[::-1]), (b"a", [7] * len(BY_SLOT)), (b"", BY_SLOT))
 SIMPLE_COMMANDS = st.builds(
     lambda name, keys: [name, *keys * (KEY_STEPS[name] or 1)],
     st.sampled_from(list(KEY_STEPS)),
@@ -577,9 +578,9 @@ def test_dividing_commands_among_shards(clients) -> None:
     commands = [argv for own in clients for argv in own]
     check("names_of", commands)
     check("simple_keys", commands, KEY_STEPS)
-    check("groups_of_commands", commands, KEY_STEPS, BY_SLOT, -3)
-    check("groups_of_clients", commands, KEY_STEPS, BY_SLOT, [*map(len, clients)], 3)
-    check("partition", commands, KEY_STEPS, BY_SLOT)
+    check("groups_of_commands", commands, KEY_STEPS, SLOT_TABLES, -3)
+    check("groups_of_clients", commands, KEY_STEPS, SLOT_TABLES, [*map(len, clients)], 3)
+    check("partition", commands, KEY_STEPS, SLOT_TABLES)
 
 
 @given(st.lists(st.none() | st.binary(max_size=5) | st.just(7), max_size=4), st.booleans(), st.integers(1, 9))

@@ -19,8 +19,7 @@ from raftkv.archive.replay import NEVER, Moment, Replay
 from raftkv.archive.restore import replayed, state_of_archive, state_of_backup
 from raftkv.archive.search import Sent
 from raftkv.archive.transactions import ABORT_LATER_MS_MAX, committed_between
-from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.slots import slots_in
+from raftkv.commands.shares import FULL_SHARE, Share
 from raftkv.errors import YourFault
 from raftkv.group.moments import US_PER_MS
 from raftkv.redis.engine.locks import KeySet
@@ -31,21 +30,21 @@ from raftkv.sharding.transactions.entries import Decisions
 
 
 class LostGroup(NamedTuple):
-    """slots_in: database -> the slots whose keys are lost. decisions: those that the other groups still know."""
+    """share_in: database -> the keys that are lost. decisions: those that the other groups still know."""
 
     number: int
     cluster_id: str
-    slots_in: Callable[[int], set[int]]
+    share_in: Callable[[int], Share]
     decisions: Decisions = {}
 
     def trim(self, replay: Replay) -> None:
         """Remove all other keys, except those of open transactions."""
         keyspace = keyspace_of(replay.state.system_machine)
         for database in keyspace.databases:
-            slots = self.slots_in(database.number)
-            others = [] if len(slots) == SLOTS else [key for key in database.values if hash_slot(key) not in slots]
+            share = self.share_in(database.number)
+            others = [] if share == FULL_SHARE else [key for key in database.values if key not in share]
             for key in others:
-                if not (keyspace.locks and keyspace.locks.overlap(KeySet(database.number, [key]))):
+                if not (keyspace.locks and keyspace.is_locked(KeySet(database.number, [key]))):
                     database.take_out(key)
 
 
@@ -114,7 +113,7 @@ def _settle(reader: ArchiveReader, archives: ClusterArchives, replay: Replay, lo
 def _has_all_slots(replay: Replay, lost: LostGroup) -> bool:
     table = replay.table or GroupTable(FIRST_GROUP, {})
     for database in keyspace_of(replay.state.system_machine).databases:
-        held = {*slots_in(table.owner_of(database.number).slots_of(lost.number))}
-        if not lost.slots_in(database.number) <= held:
+        held = table.owner_of(database.number).share_of(lost.number)
+        if lost.share_in(database.number) - held:
             return False
     return True

@@ -22,8 +22,8 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.archive.settling import settled
-from raftkv.commands.keys import hash_slot
-from raftkv.commands.slots import DatabaseOwner, slots_in
+from raftkv.commands.shares import EMPTY_SHARE, Share
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
@@ -125,9 +125,7 @@ def has_taken(target: GroupTable | None, source: GroupTable) -> bool:
 def _is_returned(source: GroupTable, owner: DatabaseOwner) -> bool:
     """Whether the move was abandoned, so that the source has to take its last portion back."""
     assert source.move is not None
-    assert source.given is not None
-    first_slot = source.given.slots[0][0]
-    return source.move.is_superseded_by(owner) and owner.by_slot[first_slot] == source.number
+    return source.move.is_superseded_by(owner) and bool(owner.share_of(source.number) & source.in_transit)
 
 
 def merge(first: GroupSnapshot, fetch: Fetch) -> tuple[SnapshotMeta, Slices]:
@@ -183,7 +181,7 @@ def merge_found(
                 for record in records_in(data) if kind == MACHINE else ():
                     if isinstance(record, SnapshotHead):
                         never_moved = range(record.databases) if group == FIRST_GROUP else ()
-                        own |= {each: _Share(each) for each in never_moved if each not in owners}
+                        own |= {each: _Selection(each) for each in never_moved if each not in owners}
                         own |= {record.databases: own[_HIDDEN]} if _HIDDEN in own else {}
                         record.log_time_ms = max(record.log_time_ms, meta.time_ms)
                     if isinstance(record, ShortStrings) and record.database in own:
@@ -227,14 +225,14 @@ def _all_groups(
     return found, owners, listed
 
 
-class _Share(NamedTuple):
-    """The keys to take from one database of a group: those of these `slots`, or all. They go to `database`."""
+class _Selection(NamedTuple):
+    """The keys to take from one database of a group: these `keys`, or all. They go to `database`."""
 
     database: int
-    slots: set[int] | None = None
+    keys: Share | None = None
 
     def has(self, name: bytes) -> bool:
-        return self.slots is None or hash_slot(name) in self.slots
+        return self.keys is None or name in self.keys
 
     def of_strings(self, record: ShortStrings) -> ShortStrings:
         kept = [at for at, name in enumerate(record.names) if self.has(name)]
@@ -246,31 +244,31 @@ class _Share(NamedTuple):
 
 def _shares(
     tables: Mapping[int, GroupTable | None], owners: Mapping[int, DatabaseOwner]
-) -> dict[int, dict[int, _Share]]:
+) -> dict[int, dict[int, _Selection]]:
     """Return group -> its database or _HIDDEN -> what to take there, for the databases in `owners`. Raises DoNotFit."""
-    shares: dict[int, dict[int, _Share]] = {group: {} for group in tables}
-    on_the_way: dict[tuple[int, int], set[int]] = {}
-    """(database, target) -> slots."""
+    shares: dict[int, dict[int, _Selection]] = {group: {} for group in tables}
+    on_the_way: dict[tuple[int, int], Share] = {}
+    """(database, target) -> keys."""
     for group, table in tables.items():
         if table and table.given and (move := table.move) and not has_taken(tables.get(move.target), table):
             target = group if _is_returned(table, owners[move.database]) else move.target
-            slots = {*slots_in(table.given.slots)} & {*slots_in(owners[move.database].slots_of(target))}
-            on_the_way[move.database, target] = slots
-            shares[group][_HIDDEN] = _Share(move.database, slots)
+            keys = table.in_transit & owners[move.database].share_of(target)
+            on_the_way[move.database, target] = keys
+            shares[group][_HIDDEN] = _Selection(move.database, keys)
     for database, owner in owners.items():
         for group in tables.keys() & owner.groups:
-            table, wanted = tables[group], owner.slots_of(group)
-            held = () if table is None else table.owner_of(database).slots_of(group)
+            table, wanted = tables[group], owner.share_of(group)
+            held = EMPTY_SHARE if table is None else table.owner_of(database).share_of(group)
             if held == wanted and (database, group) not in on_the_way:
-                shares[group][database] = _Share(database)
+                shares[group][database] = _Selection(database)
                 continue
-            slots = {*slots_in(wanted)} - on_the_way.get((database, group), set())
-            if lacking := slots - {*slots_in(held)}:
+            keys = wanted - on_the_way.get((database, group), EMPTY_SHARE)
+            if lacking := keys - held:
                 raise DoNotFit(
-                    f"the data of the groups are not of one moment: {counted(len(lacking), 'slot')} of database"
+                    f"the data of the groups are not of one moment: {counted(lacking.slot_count, 'slot')} of database"
                     f" {database} had moved to group {group}, whose data are older"
                 )
-            shares[group][database] = _Share(database, slots)
+            shares[group][database] = _Selection(database, keys)
     return shares
 
 

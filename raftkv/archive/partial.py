@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.merging import GroupSnapshot, merge_found
 from raftkv.archive.moments import shown_date
-from raftkv.commands.slots import slots_in
+from raftkv.commands.shares import Share
 from raftkv.group.snapshots.slices import MACHINE, Slices
 from raftkv.redis.snapshot import ShortStrings, ValuePieces, records_in
 from raftkv.settings import FIRST_GROUP
@@ -36,7 +36,7 @@ def merge_survivors(restore: RestoreLost | None, survivors: Mapping[int, GroupSn
         if restore is None:
             gaps.append(f"the keys of group {number} are missing")
             continue
-        keys = restore(LostGroup(number, table.groups[number].cluster_id, partial(_slots_of, table, number), committed))
+        keys = restore(LostGroup(number, table.groups[number].cluster_id, partial(_share_of, table, number), committed))
         committed.update(keys.decisions)
         found[number] = keys.replay.snapshot()._replace(table=GroupTable(number, table.groups, table.owners))
         gaps.append(f"the writes of group {number} after {shown_date(keys.date_ms)} are missing")
@@ -53,13 +53,13 @@ def _newest_table(tables: list[GroupTable]) -> GroupTable:
         newest = newest.with_owners(table.owners)
     for table in tables:
         if table.given is not None and (move := table.move) is not None and move.target not in survivors:
-            owner = table.owner_of(move.database).after_move(table.given.slots, table.number)
+            owner = table.owner_of(move.database).after_move(table.in_transit, table.number)
             newest = newest.with_owners({move.database: superseding(owner)})
     return newest
 
 
-def _slots_of(table: GroupTable, group: int, database: int) -> set[int]:
-    return {*slots_in(table.owner_of(database).slots_of(group))}
+def _share_of(table: GroupTable, group: int, database: int) -> Share:
+    return table.owner_of(database).share_of(group)
 
 
 def keys_in(snapshot: GroupSnapshot) -> Iterator[tuple[int, bytes]]:

@@ -13,10 +13,11 @@ from typing import Final
 import msgspec
 
 from raftkv.client.admin import AdminClient
-from raftkv.client.resharding import owners_of
+from raftkv.client.resharding import owner_in
 from raftkv.client.slot_plans import Plan
 from raftkv.client.status import GroupList, MemberStatus
-from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.keys import hash_slot
+from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, ranges_of, slots_in
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.codec import ChunkSize
@@ -29,34 +30,33 @@ PORTION_KEYS: Final = 8192
 """A `Claim` of so many keys takes about 40 ms."""
 
 
-def lost_slots(admin: AdminClient, status: MemberStatus, number: int) -> dict[int, set[int]]:
-    """Return database -> the slots whose keys only this group has. Of a portion in transit, only the other group of the
-    move knows that. Raises RaftkvError."""
+def lost_shares(admin: AdminClient, status: MemberStatus, number: int) -> dict[int, Share]:
+    """Return database -> the keys that only this group has. Of a portion in transit, only the other group of the move
+    knows that. Raises RaftkvError."""
     groups, move = status.groups, status.moving
     if number not in groups:
         return {}
-    ranges = {each.db: each.ranges for each in groups[number].slots} | dict.fromkeys(
-        groups[number].databases, ALL_SLOTS
-    )
-    lost = {database: {*slots_in(each)} for database, each in ranges.items()}
+    databases = {*groups[number].databases, *(each.db for each in groups[number].slots)}
+    lost = {database: owner_in(groups, database).share_of(number) for database in databases}
     if move is not None and number in (move.source, move.target):
         other = groups.get(move.source if number == move.target else move.target)
         if other is not None and other.leader is not None:
             held = admin.leaders_view(admin.answering_member(other)[1]).held_slots
             if held is not None:
-                of_both = {
-                    slot for slot, each in enumerate(owners_of(groups, move.db)) if each in (number, other.number)
-                }
-                lost[move.db] = of_both.difference(slots_in(held))
-    return {database: slots for database, slots in sorted(lost.items()) if slots}
+                owner = owner_in(groups, move.db)
+                of_both = owner.share_of(number) | owner.share_of(other.number)
+                lost[move.db] = of_both - Share.of({each.prefix.encode(): each.ranges for each in held})
+    return {database: share for database, share in sorted(lost.items()) if share}
 
 
-def plan_refill(groups: GroupList, database: int, slots: set[int], named: Sequence[int]) -> Plan:
-    """Divide the slots among the `named` groups, or those that share the database. A whole one stays whole."""
-    if len(slots) == SLOTS:
+def plan_refill(groups: GroupList, database: int, prefix: bytes, slots: SlotRanges, named: Sequence[int]) -> Plan:
+    """Divide the slots among the `named` groups, or those that share the prefix. A whole one stays whole."""
+    if slots == ALL_SLOTS:
         return {named[database % len(named)] if named else FIRST_GROUP: ALL_SLOTS}
-    sharing = [each for each in sorted({*owners_of(groups, database)}) if groups[each].leader is not None]
-    targets, ordered = named or sharing or [FIRST_GROUP], sorted(slots)
+    sharing = [
+        each for each in sorted({*owner_in(groups, database).by_slot(prefix)}) if groups[each].leader is not None
+    ]
+    targets, ordered = named or sharing or [FIRST_GROUP], list(slots_in(slots))
     plan = {}
     for place, target in enumerate(targets):
         start, stop = (len(ordered) * each // len(targets) for each in (place, place + 1))
@@ -66,14 +66,14 @@ def plan_refill(groups: GroupList, database: int, slots: set[int], named: Sequen
 
 
 def steps_of(
-    move_id: int, sender: int, slots: SlotRanges, restored: Database | None, now_ms: Callable[[], int]
+    move_id: int, sender: int, share: Share, prefix: bytes, restored: Database | None, now_ms: Callable[[], int]
 ) -> Iterator[Refill | Claim]:
     """`now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates."""
-    counts = count(1)
+    counts, slots = count(1), share.slots_of(prefix)
     if restored is None:
         yield Claim((move_id, sender, next(counts)), slots)
         return
-    for portion, names in _portions(restored, slots):
+    for portion, names in _portions([name for name in restored.values if name in share], slots):
         time_ms = now_ms()
         alive = (name for name in names if restored.expires.get(name, time_ms) >= time_ms)
         for chunk in chunks_of(restored, alive, CHUNK_SIZE, now_ms):
@@ -81,12 +81,12 @@ def steps_of(
         yield Claim((move_id, sender, next(counts)), portion)
 
 
-def _portions(restored: Database, slots: SlotRanges) -> Iterator[tuple[SlotRanges, list[bytes]]]:
+def _portions(all_names: list[bytes], slots: SlotRanges) -> Iterator[tuple[SlotRanges, list[bytes]]]:
     if slots == ALL_SLOTS:
-        yield slots, list(restored.values)
+        yield slots, all_names
         return
     by_slot = defaultdict[int, list[bytes]](list)
-    for name in restored.values:
+    for name in all_names:
         by_slot[hash_slot(name)].append(name)
     portion: list[int] = []
     names: list[bytes] = []

@@ -58,7 +58,7 @@ class Wanted:
             self.streams |= stream_keys(keyspace)
             for db in keyspace.with_hidden:
                 for key in [key for key in db.values if key != STATE_KEY and not self.fits(key)]:
-                    if not (keyspace.locks and keyspace.locks.overlap(KeySet(db.number, [key]))):
+                    if not (keyspace.locks and keyspace.is_locked(KeySet(db.number, [key]))):
                         db.take_out(key)
 
 

@@ -289,6 +289,10 @@ def transfer(
     member.transfer(member_id, at, password)
 
 
+Prefixes = Annotated[
+    list[str] | None,
+    typer.Option(metavar="TEXT", help="Only the keys that begin with this, such as cache:. May be repeated."),
+]
 YesToMove = Annotated[
     bool,
     typer.Option(
@@ -313,33 +317,38 @@ def move(
     slots: Annotated[
         str | None, typer.Option(metavar="RANGES", help="Only these hash slots, such as 0-99,200.")
     ] = None,
+    prefix: Prefixes = None,
     stop: Annotated[bool, typer.Option("--stop", help="Stop the move in progress.")] = False,
     yes: YesToMove = False,
     watch_seconds: WatchSeconds = WATCH_S,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Move a database or hash slots to another shard.
+    """Move a database, a prefix or hash slots to another shard.
 
-    The data stays available through every member. Without --slots, all of a sharded database is merged into the target
-    shard. Ctrl-C stops the move, and the same command resumes it.
+    The data stays available through every member. Without --slots and --prefix, all of a sharded database is merged
+    into the target shard. Ctrl-C stops the move, and the same command resumes it.
 
     \b
     Examples, with raftkv dev --groups 2:
       raftkv move --db 1 --to 2
       raftkv move --db 0 --slots 0-99,200 --to 2
+      raftkv move --db 0 --prefix bull:mail: --to 2
       raftkv move --stop
     """
     from raftkv.cli import move as moving
+    from raftkv.client.slot_plans import read_prefixes
 
-    if stop and (db, to, slots) == (None, None, None):
+    if stop and (db, to, slots, prefix) == (None, None, None, None):
         moving.stop(full_address(at), password)
     elif stop:
-        raise typer.BadParameter("--stop takes no --db, --to or --slots: only one move is under way at a time")
+        raise typer.BadParameter("--stop takes no --db, --to, --slots or --prefix: only one move runs at a time")
     elif db is None or to is None:
         raise typer.BadParameter("name the database and its new group, as in --db 1 --to 2")
     else:
-        moving.move(moving.MoveFlags(db, full_address(at), password, yes, watch_seconds), to, slots)
+        moving.move(
+            moving.MoveFlags(db, full_address(at), password, yes, watch_seconds, read_prefixes(prefix or ())), to, slots
+        )
 
 
 @app.command(cls=WithoutGuess)
@@ -348,27 +357,33 @@ def spread(
     groups: Annotated[
         str | None, typer.Option(metavar="NUMBERS", help="The target shards, such as 2,3. [default: all]")
     ] = None,
+    prefix: Prefixes = None,
     yes: YesToMove = False,
     watch_seconds: WatchSeconds = WATCH_S,
     at: At = HERE,
     password: Password = "",
 ) -> None:
-    """Shard a database by hash slot, or rebalance it.
+    """Shard a database or a prefix by hash slot, or rebalance it.
 
     Each shard gets an equal share of the slots, and as few as possible move. Run it again after adding a shard, or to
     resume after Ctrl-C. The database stays available through every member during resharding.
 
-    MGET, MSET, DEL and transactions work across shards, but the keys of a script, or of a command such as RENAME, must
-    be in one slot. The command therefore samples client traffic first, and lists what would be refused.
+    Commands, transactions and scripts work across shards, but scripts must declare their keys. With --prefix, all other
+    keys stay together, where scripts need not. The command samples client traffic first, lists what might be refused,
+    and suggests prefixes.
 
     \b
     Examples, with raftkv dev --groups 3:
       raftkv spread --db 0
       raftkv spread --db 0 --groups 2,3
+      raftkv spread --db 0 --prefix cache: --prefix session:
     """
     from raftkv.cli import move as moving
+    from raftkv.client.slot_plans import read_prefixes
 
-    moving.spread(moving.MoveFlags(db, full_address(at), password, yes, watch_seconds), groups)
+    moving.spread(
+        moving.MoveFlags(db, full_address(at), password, yes, watch_seconds, read_prefixes(prefix or ())), groups
+    )
 
 
 members = typer.Typer(help="List, add, remove or compare the members of a cluster.", no_args_is_help=True)

@@ -1,7 +1,7 @@
 """Before a database is spread: watch its clients, and find the commands that it would refuse.
 
 MONITOR shows only the clients of one member, and any member serves every database. So all members are watched, each by
-a thread. MONITOR does not show which keys a script touches, so every script is named.
+a thread. MONITOR does not show which keys a script touches, so every script outside whole prefixes is named.
 """
 
 from __future__ import annotations
@@ -18,13 +18,15 @@ from typing import Final
 
 from raftkv.archive.descriptions import shown_args
 from raftkv.cli.options import explained
+from raftkv.cli.prefix_advice import prefix_in
 from raftkv.client.admin import AdminClient
-from raftkv.commands.keys import SlotFinder, hash_slot, slots_of_keys
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
-from raftkv.redis.handlers.sort import leaves_slot
-from raftkv.redis.registry import BUILT_IN, COMMANDS
+from raftkv.redis.engine.reach import Reach, common_slot
+from raftkv.redis.handlers.sort import reaches_patterns
+from raftkv.redis.registry import BUILT_IN
 
 SCRIPTS_MAX: Final = 20
 """Further scripts are counted together. Some programs make a new one for each call."""
@@ -32,15 +34,13 @@ SCRIPTS_MAX: Final = 20
 TRANSACTIONS_MAX: Final = 10_000
 """How many open transactions of one member are remembered. MONITOR does not tell that a client has gone."""
 
-SEVERAL_SLOTS: Final = "keys in several slots"
 NUMBERED: Final = "keys in several slots, inside RAFT.ONCE"
 TWO_DATABASES: Final = "uses two databases"
 PATTERNS: Final = "a pattern reaches other slots"
 NOT_IN_TRANSACTION: Final = "asks all groups, inside MULTI"
-SCRIPT: Final = "may use only the slot of its declared keys"
+SCRIPT: Final = "may use undeclared keys only in the slot of its declared ones"
 
 _SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"})
-_FINDER: Final = SlotFinder(COMMANDS)
 _ARG: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
 _LEFT_OUT: Final = re.compile(rb"\.\.\. \(\d+ more arguments\)")
 
@@ -53,11 +53,13 @@ class Finding:
 
 @dataclass
 class Findings:
-    """commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched."""
+    """commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched.
+    script_prefixes: those in the keys and arguments of the scripts that were found."""
 
     commands: int = 0
     found: dict[tuple[str, str], Finding] = field(default_factory=dict)
     gaps: list[str] = field(default_factory=list)
+    script_prefixes: set[bytes] = field(default_factory=set)
 
     def add(self, what: str, why: str, example: Sequence[bytes] | str, count: int = 1) -> None:
         is_new_script = why == SCRIPT and (what, why) not in self.found
@@ -70,6 +72,7 @@ class Findings:
     def merge(self, other: Findings) -> None:
         self.commands += other.commands
         self.gaps += other.gaps
+        self.script_prefixes |= other.script_prefixes
         for (what, why), finding in other.found.items():
             self.add(what, why, finding.example, finding.count)
 
@@ -88,11 +91,12 @@ class _Transaction:
 
 
 class MonitorReader:
-    """Reads the lines of one member's MONITOR into `findings`."""
+    """Reads the lines of one member's MONITOR into `findings`. `owner`: of the database after the move."""
 
-    def __init__(self, database: int) -> None:
+    def __init__(self, database: int, owner: DatabaseOwner) -> None:
         self.findings = Findings()
         self._database = database
+        self._owner = owner
         self._transactions: dict[bytes, _Transaction] = {}
 
     def read(self, line: bytes) -> None:
@@ -108,15 +112,16 @@ class MonitorReader:
         is_queued = transaction is not None and transaction.is_queuing
         if transaction is not None and transaction.selected is not None:
             database = transaction.selected
-        slots = slots_of_keys(argv[1:]) if name == b"watch" else _FINDER.slots_of(argv)
+        keys = argv[1:] if name == b"watch" else BUILT_IN.keys.named_keys(argv)
         why = self._refusal(database, name, argv, is_queued=is_queued)
-        if slots and database == self._database:
+        if keys and database == self._database:
             self.findings.commands += 1
-            why = why or _refusal_by_slots(argv, len(slots), is_numbered=is_numbered)
+            why = why or (NUMBERED if is_numbered and common_slot(self._owner, keys) is None else "")
         if why:
             self.findings.add(name.decode(errors="replace").upper(), why, argv)
-        elif name in _SCRIPTS and database == self._database:
+        elif name in _SCRIPTS and database == self._database and common_slot(self._owner, keys) != WHOLE_SLOT:
             self.findings.add(_name_of_script(name, argv), SCRIPT, argv)
+            self.findings.script_prefixes.update(prefix_in(arg + b":") for arg in argv[3:])
         if transaction is None:
             return
         if name in (b"exec", b"discard", b"reset") or (name == b"unwatch" and not is_queued):
@@ -125,7 +130,7 @@ class MonitorReader:
             transaction.is_queuing = True
         elif name == b"select" and is_queued:
             transaction.selected = parse_integer(argv[-1])
-        elif (is_queued or name == b"watch") and slots and (database == self._database) not in transaction.examples:
+        elif (is_queued or name == b"watch") and keys and (database == self._database) not in transaction.examples:
             transaction.examples[database == self._database] = shown_args(argv)
 
     def _refusal(self, database: int, name: bytes, argv: list[bytes], *, is_queued: bool) -> str:
@@ -138,7 +143,10 @@ class MonitorReader:
             BUILT_IN.keys.scope_of(argv) == "all databases" or (is_own and BUILT_IN.keys.scope_of(argv) == "database")
         ):
             return NOT_IN_TRANSACTION
-        return PATTERNS if is_own and name in (b"sort", b"sort_ro") and _sorts_by_other_slots(argv) else ""
+        if not is_own or name not in (b"sort", b"sort_ro"):
+            return ""
+        reach = Reach(self._owner, self._owner.group_of(argv[1]), BUILT_IN.keys.named_keys(argv))
+        return "" if reaches_patterns(reach, _patterns_of_sort(argv)) else PATTERNS
 
     def _begin(self, client: bytes) -> _Transaction:
         if len(self._transactions) >= TRANSACTIONS_MAX:
@@ -150,14 +158,6 @@ class MonitorReader:
             self.findings.add("MULTI", TWO_DATABASES, "; ".join(transaction.examples.values()))
 
 
-def _refusal_by_slots(argv: list[bytes], slots: int, *, is_numbered: bool) -> str:
-    if slots < 2:
-        return ""
-    if not BUILT_IN.keys.split_step(argv):
-        return SEVERAL_SLOTS
-    return NUMBERED if is_numbered else ""
-
-
 def _unquoted(text: bytes) -> list[bytes]:
     """`text`: the quoted arguments, without the first quote."""
     if b"\\" in text:
@@ -167,9 +167,8 @@ def _unquoted(text: bytes) -> list[bytes]:
     return argv[:-1] if len(argv) > 1 and _LEFT_OUT.fullmatch(argv[-1]) else argv
 
 
-def _sorts_by_other_slots(argv: list[bytes]) -> bool:
-    patterns = (arg for option, arg in pairwise(argv[2:]) if option.lower() in (b"by", b"get"))
-    return any(leaves_slot(pattern, hash_slot(argv[1])) for pattern in patterns)
+def _patterns_of_sort(argv: list[bytes]) -> list[bytes]:
+    return [arg for option, arg in pairwise(argv[2:]) if option.lower() in (b"by", b"get")]
 
 
 def _name_of_script(name: bytes, argv: list[bytes]) -> str:
@@ -179,12 +178,12 @@ def _name_of_script(name: bytes, argv: list[bytes]) -> str:
     return f"script {shown_args([digest[:8]])}"
 
 
-def watch(addresses: Sequence[str], password: str, database: int, seconds: float) -> Findings:
+def watch(addresses: Sequence[str], password: str, database: int, owner: DatabaseOwner, seconds: float) -> Findings:
     """Watch the clients of all these members."""
     is_over = Event()
 
     def one(address: str) -> Findings:
-        reader = MonitorReader(database)
+        reader = MonitorReader(database, owner)
         try:
             with AdminClient(address, password).connect() as connection:
                 due_s = monotonic() + seconds

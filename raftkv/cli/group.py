@@ -32,10 +32,13 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
         for group in groups
     ]
     print_table(("group", "leader", "members", "databases"), rows, right=("group", "leader"))
-    spread = sorted((each.db, group.number, each.ranges) for group in groups for each in group.slots)
+    spread = sorted((each.db, each.prefix, group.number, each.ranges) for group in groups for each in group.slots)
     if spread:
         print_line("")
-        shares = [(str(db), str(group), str(count_slots(own)), as_ranges(slots_in(own))) for db, group, own in spread]
+        shares = [
+            (f"{db} {prefix!r}" if prefix else str(db), str(group), str(count_slots(own)), as_ranges(slots_in(own)))
+            for db, prefix, group, own in spread
+        ]
         print_table(("database", "group", "slots", "ranges"), shares, right=("database", "group", "slots"))
     show_loads(health)
     if health.problems:

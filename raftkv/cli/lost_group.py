@@ -8,21 +8,23 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from raftkv.archive.descriptions import shown_command
 from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.moments import described, shown_date
 from raftkv.archive.partial import RestoreLost
-from raftkv.archive.refill import lost_slots, plan_refill, send_step, steps_of
+from raftkv.archive.refill import lost_shares, plan_refill, send_step, steps_of
 from raftkv.cli.move import stop_and_wait
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.recover import ask
 from raftkv.cli.tables import print_line, print_table, warn
 from raftkv.client.admin import AdminClient
-from raftkv.client.resharding import check_groups
-from raftkv.client.slot_plans import Plan, read_groups
+from raftkv.client.resharding import check_groups, owner_in
+from raftkv.client.slot_plans import read_groups
 from raftkv.client.status import MemberStatus, statuses_in
+from raftkv.commands.shares import EMPTY_SHARE, Share
 from raftkv.errors import NotDone, RaftkvError, YourFault
 from raftkv.redis.engine.database import Database
 from raftkv.settings import FIRST_GROUP
@@ -42,18 +44,18 @@ def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost |
     admin = admin.for_first_group()
     status = admin.group_status()
     _check(admin, status, number, targets)
-    slots = lost_slots(admin, status, number)
-    lost = LostGroup(number, status.groups[number].cluster_id, lambda database: slots.get(database, set()))
+    slots = lost_shares(admin, status, number)
+    lost = LostGroup(number, status.groups[number].cluster_id, lambda database: slots.get(database, EMPTY_SHARE))
     keys = restore(lost) if restore is not None and slots else None
     _preview(status, number, slots, targets, keys)
     ask(yes)
     admin.execute(["RAFT.GROUP", "LOST", str(number)])
     try:
         status = stop_and_wait(admin)
-        for database, left in lost_slots(admin, status, number).items():
-            if not left <= lost.slots_in(database):
+        for database, left in lost_shares(admin, status, number).items():
+            if left - lost.share_in(database):
                 raise NotDone(f"group {number} has more slots of database {database} than were shown")
-            _refill(admin, number, database, plan_refill(status.groups, database, left, targets), keys)
+            _refill(admin, number, database, targets, keys)
     except (RaftkvError, KeyboardInterrupt):
         warn(f"Group {number} is declared lost, and some of its slots may still be unavailable. {GO_ON}")
         raise
@@ -80,14 +82,15 @@ def _check(admin: AdminClient, status: MemberStatus, number: int, targets: Seque
 
 
 def _preview(
-    status: MemberStatus, number: int, slots: Mapping[int, set[int]], targets: Sequence[int], keys: LostKeys | None
+    status: MemberStatus, number: int, slots: Mapping[int, Share], targets: Sequence[int], keys: LostKeys | None
 ) -> None:
     print_line(f"Group {number} will be removed for good.")
     rows = []
     for database, own in slots.items():
-        restored, plan = _restored(keys, database), plan_refill(status.groups, database, own, targets)
+        restored = _restored(keys, database)
+        plans = [plan_refill(status.groups, database, each, own.slots_of(each), targets) for each in own.prefixes]
         count = 0 if restored is None else len(restored.values)
-        rows.append((str(database), f"{len(own):,}", f"{count:,}", as_ranges(plan)))
+        rows.append((str(database), f"{own.slot_count:,}", f"{count:,}", as_ranges(sorted({*chain(*plans)}))))
     if rows:
         headings = ("database", "slots", "restored keys", "to groups")
         print_table(headings, rows, right=headings[:-1])
@@ -126,15 +129,29 @@ def _restored(keys: LostKeys | None, database: int) -> Database | None:
     return databases[database] if database < len(databases) else None
 
 
-def _refill(admin: AdminClient, number: int, database: int, plan: Plan, keys: LostKeys | None) -> None:
+def _refill(admin: AdminClient, number: int, database: int, targets: Sequence[int], keys: LostKeys | None) -> None:
     restored = _restored(keys, database)
     total = 0 if restored is None else len(restored.values)
     date_ahead_ms = 0 if keys is None else keys.replay.meta.taken_ms - keys.replay.meta.time_ms
+
+    def now_ms() -> int:
+        return int(time.time() * 1000) - date_ahead_ms
+
     with TERMINAL.progress(f"database {database}", total, in_bytes=False) as advance:
-        for target, slots in plan.items():
-            move_id = admin.execute(["RAFT.GROUP", "REFILL", str(number), str(database), str(target)])
-            sender = secrets.randbits(60)
-            for step in steps_of(move_id, sender, slots, restored, lambda: int(time.time() * 1000) - date_ahead_ms):
+        for prefix, target, share in _refills(admin, number, database, targets):
+            option = ["PREFIX", prefix.decode()] if prefix else []
+            move_id = admin.execute(["RAFT.GROUP", "REFILL", str(number), str(database), str(target), *option])
+            for step in steps_of(move_id, secrets.randbits(60), share, prefix, restored, now_ms):
                 advance(send_step(admin, step))
             stop_and_wait(admin)
     print_line(f"database {database}: {counted(total, 'key', grouped=True)} restored")
+
+
+def _refills(
+    admin: AdminClient, number: int, database: int, targets: Sequence[int]
+) -> Iterator[tuple[bytes, int, Share]]:
+    """Yield (prefix, target, keys) until the group has none. Each refill may change the list of prefixes."""
+    while number in (owner := owner_in(groups := admin.group_status().groups, database)).groups:
+        prefix = max(each for each in owner.runs_by_prefix if owner.slots_of(number, each))
+        for target, slots in plan_refill(groups, database, prefix, owner.slots_of(number, prefix), targets).items():
+            yield prefix, target, owner_in(admin.group_status().groups, database).keys_in(prefix, slots)

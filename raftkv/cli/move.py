@@ -1,4 +1,4 @@
-"""``raftkv move`` and ``raftkv spread``: give a database, or slots of it, to other groups.
+"""``raftkv move`` and ``raftkv spread``: give a database, a prefix, or slots of them to other groups.
 
 The cluster does the work, and goes on with it if this program ends. The program only compares who has the slots with
 who is to have them (`client/slot_plans.py`), and sends RAFT.GROUP MOVE for the difference. So it is idempotent.
@@ -6,15 +6,18 @@ who is to have them (`client/slot_plans.py`), and sends RAFT.GROUP MOVE for the 
 
 from __future__ import annotations
 
+import shlex
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import chain
 from typing import Final, NamedTuple
 
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
-from raftkv.cli.commands_in_use import watch
+from raftkv.cli.commands_in_use import Findings, watch
+from raftkv.cli.prefix_advice import largest_prefixes, sample_keys
 from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
@@ -23,19 +26,27 @@ from raftkv.client.resharding import (
     check_groups,
     connected_addresses,
     move_commands,
-    owners_of,
+    owner_in,
     risks_of,
     risks_of_force,
     share_moved,
     stream_databases,
 )
-from raftkv.client.slot_plans import Owners, Plan, owners_after, plan_move, plan_spread, read_groups, read_slots
+from raftkv.client.slot_plans import (
+    Owners,
+    Plan,
+    plan_move,
+    plan_prefixes,
+    plan_spread,
+    read_groups,
+    read_slots,
+)
 from raftkv.client.status import GroupList, MemberStatus, MoveStatus
 from raftkv.commands.failures import Reason
-from raftkv.commands.slots import ALL_SLOTS, SlotRanges
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import counted
+from raftkv.wording import counted, placed
 
 LINE_S: Final = 5.0
 """Without a terminal, a line tells the progress this often."""
@@ -54,6 +65,7 @@ class MoveFlags(NamedTuple):
     password: str
     yes: bool
     watch_s: int
+    prefixes: Sequence[bytes] = ()
 
     @property
     def admin(self) -> AdminClient:
@@ -64,6 +76,8 @@ def move(options: MoveFlags, target: int, slots: str | None) -> None:
     ranges = ALL_SLOTS if slots is None else read_slots(slots)
     groups = options.admin.groups()
     check_groups([target], groups)
+    if groups and slots is None and not options.prefixes:
+        options = options._replace(prefixes=list(owner_in(groups, options.database).runs_by_prefix))
     _run(options, groups, lambda owners: plan_move(owners, ranges, target))
 
 
@@ -87,82 +101,103 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
     if not groups:  # the member only has to say whether there is such a database
         admin.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
         return print_line(f"nothing to move: database {database} is in group {FIRST_GROUP}")
-    owners_of(groups, database)  # a wrong number is told without any wait
+    owner_in(groups, database)  # a wrong number is told without any wait
     with _stopping_at_ctrl_c(admin, options, has_sent=False):
         status = _when_no_move_is_left(admin, "waiting for an earlier move")
-        owners = owners_of(status.groups, database)
-        if plan := make_plan(owners):
-            _ask_for_yes(options, owners, plan)
-    if plan:
-        with _stopping_at_ctrl_c(admin, options, has_sent=True), _progress(options, plan) as tell:
-            for target, slots in plan.items():
-                _send(admin, options, target, slots, tell)
+        before = owner_in(status.groups, database)
+        plans, after = plan_prefixes(before, options.prefixes or [b""], make_plan)
+        if plans:
+            _ask_for_yes(options, before, after, plans)
+    has_prefixes = bool(before.prefixes) or any(plans)  # members of release 0.4.0 do not know the option
+    for prefix, plan in plans.items():
+        with _stopping_at_ctrl_c(admin, options, has_sent=True), _progress(options, prefix, plan) as tell:
+            _send(admin, options, prefix if has_prefixes else None, plan, tell)
+    if plans:
         for number, home in stream_databases(admin).items():
             print_line(f"the change stream of group {number} is in database {home}")
-    return print_line(("" if plan else "nothing to move: ") + _where(database, owners_after(owners, plan)))
+    return print_line(("" if plans else "nothing to move: ") + _where(database, after))
 
 
-def _send(admin: AdminClient, options: MoveFlags, target: int, slots: SlotRanges, tell: OnStatus) -> None:
+def _send(admin: AdminClient, options: MoveFlags, prefix: bytes | None, plan: Plan, tell: OnStatus) -> None:
     try:
-        for command in move_commands(options.database, target, slots, force=options.yes):
-            admin.execute(command, tell)
+        for target, slots in plan.items():
+            for command in move_commands(options.database, target, slots, prefix, force=options.yes):
+                admin.execute(command, tell)
     except CommandError as error:
         if reason_of(error) is not Reason.MOVE_STOPPED:
             raise
         told = str(error).removeprefix("MOVESTOPPED ")
-        where = _where(options.database, owners_of(admin.group_status().groups, options.database))
+        where = _where(options.database, owner_in(admin.group_status().groups, options.database))
         force = ". For FORCE, add --yes" if "FORCE" in told and not options.yes else ""
         raise NotDone(f"{told}{force}\n{where}") from error
 
 
-def _where(database: int, owners: Owners) -> str:
+def _where(database: int, owner: DatabaseOwner) -> str:
+    lines = [f"{placed(database, each.decode())} is {_in_groups(owner.by_slot(each))}" for each, _ in owner.prefixes]
+    rest = "the rest of " if lines else ""
+    return "\n".join([*lines, f"{rest}database {database} is {_in_groups(owner.by_slot(b''))}"])
+
+
+def _in_groups(owners: Owners) -> str:
     first, *others = sorted({*owners})
     if not others:
-        return f"database {database} is in group {first}"
+        return f"in group {first}"
     shares = [f"{counted(owners.count(each), 'slot', grouped=True)} in group {each}" for each in (first, *others)]
-    return f"database {database} is spread, with {', '.join(shares[:-1])} and {shares[-1]}"
+    return f"spread, with {', '.join(shares[:-1])} and {shares[-1]}"
 
 
 # ---- before the move
 
 
-def _ask_for_yes(options: MoveFlags, owners: Owners, plan: Plan) -> None:
+def _ask_for_yes(options: MoveFlags, before: DatabaseOwner, after: DatabaseOwner, plans: Mapping[bytes, Plan]) -> None:
     """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
-    groups, after = options.admin.groups(), owners_after(owners, plan)
-    doubts = risks_of(options.admin, groups, options.database, owners, after)
-    if len({*owners}) == 1 and len({*after}) > 1 and options.watch_s:
-        doubts += _about_commands(options, groups)
+    groups = options.admin.groups()
+    doubts = risks_of(options.admin, groups, options.database, before, after)
+    splits_prefix = any(before.is_whole(prefix) and not after.is_whole(prefix) for prefix in plans)
+    if options.watch_s and (splits_prefix or (after.is_spread and not before.is_spread)):
+        doubts += _about_commands(options, groups, after)
     if doubts or options.yes:
-        doubts += risks_of_force(options.admin, groups, plan)
+        doubts += risks_of_force(options.admin, groups, sorted({*chain(*plans.values())}))
     if doubts and not options.yes:
         raise YourFault("\n".join([*doubts, "Nothing was moved. To move all the same, add --yes"]))
     for doubt in doubts:
         warn(doubt)
 
 
-def _about_commands(options: MoveFlags, groups: GroupList) -> Iterator[str]:
+def _about_commands(options: MoveFlags, groups: GroupList, after: DatabaseOwner) -> Iterator[str]:
     """Also prints the commands."""
     addresses = [address for group in groups.values() for address in connected_addresses(group)]
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
     print_line(f"watching the clients of database {options.database} at {members} for {seconds}")
     with spinner("watching"):
-        findings = watch(addresses, options.password, options.database, options.watch_s)
+        findings = watch(addresses, options.password, options.database, after, options.watch_s)
     seen = counted(findings.commands, "command", grouped=True)
     print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a spread database refuses'}")
     if findings.found:
         found = sorted(findings.found.items(), key=lambda each: (-each[1].count, each[0]))
         rows = [(f"{finding.count:,}", what, why, finding.example) for (what, why), finding in found]
         print_table(("count", "command", "problem", "example"), rows, right=("count",))
-        yield "A spread database refuses the commands above. It refuses a script if that uses another slot."
+        yield "A spread database refuses the commands above. It refuses a script if that uses undeclared keys."
+    if not options.prefixes:
+        _suggest_prefixes(options, findings)
     for gap in findings.gaps:
         yield f"Not all clients were watched: {gap}."
+
+
+def _suggest_prefixes(options: MoveFlags, findings: Findings) -> None:
+    sample = sample_keys(options.admin, options.database)
+    if counts := largest_prefixes(sample, without=findings.script_prefixes):
+        percent = 100 * sum(counts.values()) // len(sample)
+        flags = " ".join(f"--prefix={shlex.quote(prefix.decode())}" for prefix in counts)
+        print_line(f"about {percent}% of the keys have prefixes that no script has used. To shard only those:")
+        print_line(f"  raftkv spread --db {options.database} {flags}")
 
 
 # ---- during the move
 
 
 @contextmanager
-def _progress(options: MoveFlags, plan: Plan) -> Iterator[OnStatus]:
+def _progress(options: MoveFlags, prefix: bytes, plan: Plan) -> Iterator[OnStatus]:
     """Show how far a plan is, on the error output: a bar on a terminal, and otherwise a line now and then."""
     console, due_s = Console(stderr=True, soft_wrap=True, highlight=False), time.monotonic() + LINE_S
     columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}"))
@@ -170,7 +205,7 @@ def _progress(options: MoveFlags, plan: Plan) -> Iterator[OnStatus]:
     def tell(status: MemberStatus) -> None:
         nonlocal due_s
         groups, moving = status.groups, newest_move(status, options.admin)
-        share = share_moved(groups, moving, options.database, plan)
+        share = share_moved(groups, moving, options.database, prefix, plan)
         text = escape(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
         bar.update(task, completed=share, description=text)
         if not console.is_terminal and time.monotonic() >= due_s:
@@ -220,7 +255,7 @@ def stop_and_wait(admin: AdminClient) -> MemberStatus:
 
 def _stop(admin: AdminClient, database: int) -> str:
     """Return who has the database afterwards."""
-    return _where(database, owners_of(stop_and_wait(admin).groups, database))
+    return _where(database, owner_in(stop_and_wait(admin).groups, database))
 
 
 @contextmanager

@@ -26,7 +26,7 @@ from raftkv.errors import RaftkvError
 from raftkv.health.groups import Load
 from raftkv.health.problems import CRITICAL, OLD_ARCHIVE_S, ClusterHealth
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import as_duration, as_ranges, as_size, counted
+from raftkv.wording import as_duration, as_ranges, as_size, counted, placed
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
 VERDICT_STYLES = {"healthy": "bold green", "degraded": "bold yellow", "critical": "bold red"}
@@ -84,7 +84,7 @@ def _load_cells(load: Load | None) -> tuple[str, ...]:
 
 
 def describe_move(moving: MoveStatus, groups: GroupList) -> str:
-    facts = [f"database {moving.db} moves from group {moving.source} to group {moving.target}"]
+    facts = [f"{placed(moving.db, moving.prefix)} moves from group {moving.source} to group {moving.target}"]
     if moving.slots < SLOTS:
         facts.append(f"{moving.slots_moved:,} of {counted(moving.slots, 'slot', grouped=True)}")
     elif moving.keys:
@@ -141,8 +141,8 @@ def _show_groups(answers: Answers, knowing: Sequence[MemberStatus]) -> None:
 def _what_it_has(group: ListedGroup) -> str:
     whole = group.databases
     parts = [f"database{'s' * (len(whole) > 1)} {as_ranges(whole)}"] if whole else []
-    shares = {each.db: count_slots(each.ranges) for each in group.slots}
-    parts += [f"{counted(count, 'slot', grouped=True)} of database {db}" for db, count in shares.items()]
+    shares = {placed(each.db, each.prefix): count_slots(each.ranges) for each in group.slots}
+    parts += [f"{counted(count, 'slot', grouped=True)} of {what}" for what, count in shares.items()]
     return "; ".join(parts) or "no database"
 
 

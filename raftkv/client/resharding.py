@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Final
 
 from raftkv.client.admin import AdminClient
-from raftkv.client.slot_plans import Owners, Plan
+from raftkv.client.slot_plans import Plan
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
 from raftkv.commands.keys import SLOTS
-from raftkv.commands.slots import ALL_SLOTS, SlotRanges, count_slots, slots_in
+from raftkv.commands.shares import Share
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges, count_slots, slots_in
 from raftkv.errors import RaftkvError, YourFault
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import as_ranges, counted
@@ -28,35 +29,45 @@ def check_groups(named: Sequence[int], groups: GroupList) -> None:
             )
 
 
-def owners_of(groups: GroupList, database: int) -> Owners:
+def owner_in(groups: GroupList, database: int) -> DatabaseOwner:
     """Raises YourFault if there is no such database."""
-    owners, known = [FIRST_GROUP] * SLOTS, set[int]()
     for number, group in groups.items():
-        parts = {each.db: each.ranges for each in group.slots} | dict.fromkeys(group.databases, ALL_SLOTS)
-        known.update(parts)
-        for slot in slots_in(parts.get(database, ())):
-            owners[slot] = number
-    if database not in known:
+        if database in group.databases:
+            return DatabaseOwner(number, 0)
+    slots = {
+        number: {each.prefix.encode(): each.ranges for each in group.slots if each.db == database}
+        for number, group in groups.items()
+    }
+    no_slots: dict[bytes, SlotRanges] = dict.fromkeys(chain(*slots.values()), ())
+    if not no_slots:
+        known = {db for group in groups.values() for db in (*group.databases, *(each.db for each in group.slots))}
         raise YourFault(f"there is no database {database}. This cluster has {as_ranges(sorted(known))}")
-    return owners
+    owner = DatabaseOwner(FIRST_GROUP, 0)
+    for number, own in slots.items():
+        owner = owner.after_move(Share.of(no_slots | own), number)
+    return owner
 
 
 def connected_addresses(group: ListedGroup) -> list[str]:
     return [each.client_address for each in group.members if each.connected and each.client_address]
 
 
-def share_moved(groups: GroupList, moving: MoveStatus | None, database: int, plan: Plan) -> float:
+def share_moved(groups: GroupList, moving: MoveStatus | None, database: int, prefix: bytes, plan: Plan) -> float:
     """From 0 to 1. A whole database changes its group at once, so its keys count, and not its slots."""
     if moving and moving.slots == SLOTS and moving.keys:
         return float(min(1, moving.keys_copied / moving.keys))
-    owners = owners_of(groups, database)
+    owners = owner_in(groups, database).by_slot(prefix)
     moved = sum(owners[slot] == target for target, slots in plan.items() for slot in slots_in(slots))
     return moved / sum(map(count_slots, plan.values()))
 
 
-def move_commands(database: int, target: int, slots: SlotRanges, *, force: bool) -> Iterator[list[str]]:
+def move_commands(
+    database: int, target: int, slots: SlotRanges, prefix: bytes | None = None, *, force: bool
+) -> Iterator[list[str]]:
     for start in range(0, len(slots), RANGES_MAX):
         command = ["RAFT.GROUP", "MOVE", str(database), str(target)]
+        if prefix is not None:
+            command += ["PREFIX", prefix.decode()]
         if slots != ALL_SLOTS:
             command += ["SLOTS", *map(str, chain(*slots[start : start + RANGES_MAX]))]
         if force:
@@ -64,9 +75,16 @@ def move_commands(database: int, target: int, slots: SlotRanges, *, force: bool)
         yield command
 
 
-def risks_of(admin: AdminClient, groups: GroupList, database: int, before: Owners, after: Owners) -> list[str]:
+def risks_of(
+    admin: AdminClient, groups: GroupList, database: int, before: DatabaseOwner, after: DatabaseOwner
+) -> list[str]:
     """Return the consequences of a move that an operator may not expect."""
-    pairs = sorted({(source, target) for source, target in zip(before, after, strict=True) if source != target})
+    pairs = [
+        (source, target)
+        for source in before.groups
+        for target in after.groups
+        if source != target and before.share_of(source) & after.share_of(target)
+    ]
     infos = {number: _info_of(admin, groups[number]) for number in {*chain(*pairs)}}
     return [
         *_about_voters(groups, pairs, admin),
@@ -75,9 +93,9 @@ def risks_of(admin: AdminClient, groups: GroupList, database: int, before: Owner
     ]
 
 
-def risks_of_force(admin: AdminClient, groups: GroupList, plan: Plan) -> Iterator[str]:
+def risks_of_force(admin: AdminClient, groups: GroupList, targets: Iterable[int]) -> Iterator[str]:
     """Yield what --yes permits beside `risks_of`. Without it, the cluster stops a move that does not fit."""
-    for target in plan:
+    for target in targets:
         info = _info_of(admin, groups[target])
         if info.get("maxmemory", "0") != "0" and info.get("maxmemory_policy") != "noeviction":
             yield f"With --yes, group {target} evicts keys of any database if the move exceeds its maxmemory."
@@ -141,14 +159,14 @@ def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: Ad
             yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
 
 
-def _about_streams(admin: AdminClient, database: int, groups: GroupList, after: Owners) -> Iterator[str]:
+def _about_streams(admin: AdminClient, database: int, groups: GroupList, after: DatabaseOwner) -> Iterator[str]:
     if not _has_stream(admin):
         return
     yield (
         "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
         " the changes of the keys that move, unless they read the stream of their new group."
     )
-    sharing = {*after}
+    sharing = {*after.groups}
     for number, group in groups.items():
         has_whole = sharing == {number} or {*group.databases} - {database}
         if not has_whole and (number in sharing or any(each.db != database for each in group.slots)):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
 from raftkv.commands.keys import SLOTS
-from raftkv.commands.slots import SlotRanges, ranges_of, slots_in
+from raftkv.commands.slots import DatabaseOwner, SlotRanges, prefix_fault, ranges_of, slots_in
 from raftkv.errors import YourFault
 
 Owners = Sequence[int]
-"""Slot -> the group that has it, in one database."""
+"""Slot -> the group that has it, in one prefix of a database."""
 
 Plan = dict[int, SlotRanges]
 """Group -> the slots that it gets, and does not have yet."""
@@ -72,9 +72,23 @@ def plan_spread(owners: Owners, groups: Sequence[int]) -> Plan:
     return {target: ranges_of(islice(in_order, lacking[target])) for target in targets}
 
 
-def owners_after(owners: Owners, plan: Plan) -> Owners:
-    after = list(owners)
-    for target, slots in plan.items():
-        for slot in slots_in(slots):
-            after[slot] = target
-    return after
+def plan_prefixes(
+    owner: DatabaseOwner, prefixes: Iterable[bytes], make_plan: Callable[[Owners], Plan]
+) -> tuple[dict[bytes, Plan], DatabaseOwner]:
+    """Return the plan for each prefix that needs one, in the order to execute them, and the result."""
+    plans = {}
+    for prefix in sorted(prefixes, reverse=True):
+        if plan := make_plan(owner.by_slot(prefix)):
+            plans[prefix] = plan
+        for target, slots in plan.items():
+            owner = owner.after_move(owner.keys_in(prefix, slots), target)
+    return plans, owner
+
+
+def read_prefixes(texts: Iterable[str]) -> list[bytes]:
+    """Raises YourFault."""
+    prefixes = sorted({text.encode(errors="surrogateescape") for text in texts})
+    for prefix in prefixes:
+        if fault := prefix_fault(prefix):
+            raise YourFault(f"--prefix {prefix.decode(errors='replace')[:40]!r}: {fault}")
+    return prefixes

@@ -41,10 +41,11 @@ class ListedMember(msgspec.Struct, frozen=True):
 
 
 class ListedSlots(msgspec.Struct, frozen=True):
-    """The slots that a group has of a spread database."""
+    """The slots that a group has of one prefix of a spread database."""
 
     db: int
     ranges: tuple[tuple[int, int], ...]
+    prefix: str = ""
 
 
 class ListedGroup(msgspec.Struct, frozen=True):
@@ -83,6 +84,7 @@ class MoveStatus(msgspec.Struct, frozen=True):
     slots_moved: int
     keys: int | None = None
     keys_copied: int = 0
+    prefix: str = ""
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
@@ -117,7 +119,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     group: int = FIRST_GROUP
     listed_groups: tuple[ListedGroup, ...] | None = msgspec.field(default=None, name="groups")
     moving: MoveStatus | None = None
-    held_slots: tuple[tuple[int, int], ...] | None = None
+    held_slots: tuple[ListedSlots, ...] | None = None
     moment_us: int = 0
     stream_db: int | None = 0
     prepared_transactions: int = 0

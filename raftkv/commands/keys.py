@@ -83,6 +83,12 @@ def streams_to_read(argv: list[bytes], options: Mapping[bytes, int] = _READ_OPTI
     return range(position + 1, position + 1 + count // 2)
 
 
+def split_streams(argv: list[bytes]) -> list[tuple[bytes, list[bytes]]]:
+    """Return each key of XREAD or XREADGROUP, with the same command for this key alone."""
+    keys = streams_to_read(argv) or range(0)
+    return [(argv[at], [*argv[: keys.start], argv[at], argv[at + len(keys)]]) for at in keys]
+
+
 def _positions(key_spec: Mapping[str, Any], argv: list[bytes]) -> range | None:
     """Return the positions of the keys that one spec describes, or None if the arguments make no sense."""
     begin = _begin(key_spec["begin_search"], argv)
@@ -187,26 +193,3 @@ def slots_of_keys(keys: Sequence[bytes]) -> set[int]:
         if len(slots) > 1:
             break
     return slots
-
-
-class SlotFinder:
-    """Finds the slots of commands. `commands`: name, in lower and in upper case -> spec."""
-
-    def __init__(self, commands: Mapping[bytes, Command]) -> None:
-        self._commands = commands
-        self.with_one_key = frozenset(
-            name for name, spec in commands.items() if spec.keys == (1, 1, 1) and "movablekeys" not in spec.flags
-        )
-        """The names of the commands whose only key is their first argument. These are most."""
-
-    def slots_of(self, argv: list[bytes]) -> set[int]:
-        """See `slots_of_keys`. A command whose arguments make no sense has none: it fails before it looks at a key."""
-        spec = self._commands.get(argv[0]) or self._commands.get(argv[0].lower())
-        if spec is None or not (spec := spec.meant(argv)).takes(len(argv)):
-            return set()
-        if "movablekeys" in spec.flags:
-            if spec.group == "scripting" and argv[2] == b"1":  # hot, and `keys_of` is slow
-                return slots_of_keys(argv[3:4])
-            return slots_of_keys([key for key, _ in keys_of(spec, argv) or ()])
-        first, last, step = spec.keys
-        return slots_of_keys(argv[first : last + 1 or None : step]) if first else set()

@@ -99,3 +99,17 @@ def across_groups(groups: Iterable[int]) -> Error:
         f"ERR {ACROSS_GROUPS} {', '.join(map(str, others))} and {last} at once, and was not carried out. Keep databases"
         " that are used together in one group"
     )
+
+
+_KEEP_TOGETHER: Final = "keep the keys in one shard, with a common hash tag or with `raftkv move --prefix`"
+
+
+def undeclared_key(key: bytes) -> Error:
+    return Error(f"CROSSSLOT The script uses the undeclared key {printable(key)!a}. Declare it, or {_KEEP_TOGETHER}")
+
+
+def too_large_to_copy(key: bytes, bytes_max: int) -> Error:
+    return Error(
+        f"ERR with the key {printable(key)!a}, this would copy more than {bytes_max} bytes between shards. It was not"
+        f" carried out. Use smaller values, or {_KEEP_TOGETHER}"
+    )

@@ -1,18 +1,20 @@
 """Which group has which keys of a database.
 
 A database is *whole* in one group, or *spread* over several by the hash slots of Redis Cluster (`keys.hash_slot`).
+The same holds for a *prefix* of its keys. The longest prefix of a key decides, and every database has the empty one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, lru_cache
 from itertools import chain, groupby, repeat
 from typing import Annotated, Final
 
 import msgspec
 
-from raftkv.commands.keys import SLOTS
+from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.shares import Share
 
 _Slot = Annotated[int, msgspec.Meta(ge=0, lt=SLOTS)]
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
@@ -24,6 +26,18 @@ ALL_SLOTS: Final[SlotRanges] = ((0, SLOTS - 1),)
 
 SPREAD: Final = 0
 """`DatabaseOwner.group` of a spread database. No group has this number."""
+
+WHOLE_SLOT: Final = SLOTS
+"""For scripts and locks, all keys of whole prefixes count as this one slot."""
+
+PREFIXES_MAX: Final = 64
+PREFIX_BYTES_MAX: Final = 256
+
+Runs = tuple[tuple[_Number, _Number], ...]
+"""(how many slots, their group), from slot 0 on."""
+
+SlotTables = tuple[tuple[bytes, Sequence[int]], ...]
+"""(prefix, the group of each slot). The first prefix that matches a key decides, and the last one is empty."""
 
 
 def ranges_of(slots: Iterable[int]) -> SlotRanges:
@@ -39,53 +53,122 @@ def count_slots(ranges: SlotRanges) -> int:
     return sum(last + 1 - first for first, last in ranges)
 
 
-class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, gc=False):
+def prefix_fault(prefix: bytes) -> str:
+    """Return why keys cannot be placed by this prefix, or "" if they can."""
+    if b"*" in prefix:
+        return "a prefix is not a pattern, so leave out the *"
+    if len(prefix) > PREFIX_BYTES_MAX or not prefix.decode(errors="surrogateescape").isprintable():
+        return f"a prefix is printable UTF-8 text of at most {PREFIX_BYTES_MAX} bytes"
+    return ""
+
+
+def group_in(tables: SlotTables, key: bytes) -> int:
+    for prefix, by_slot in tables:
+        if key.startswith(prefix):
+            return by_slot[hash_slot(key)]
+    raise ValueError("the empty prefix is missing")
+
+
+class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
     """Who has the keys of a database. `version` rises whenever that changes, so the highest one is the newest.
 
     group: the group that has all, or SPREAD.
-    runs: of a spread database, (how many slots, their group) from slot 0 on.
+    runs: of the empty prefix of a spread database.
+    prefixes: the others in ascending order, each with runs that differ from those of the next shorter one.
     """
 
     group: _Number
     version: _Number
-    runs: tuple[tuple[_Number, _Number], ...] = ()
+    runs: Runs = ()
+    prefixes: tuple[tuple[bytes, Runs], ...] = ()
 
     def __post_init__(self) -> None:
-        if sum(count for count, _ in self.runs) != (SLOTS if self.group == SPREAD else 0):
-            raise ValueError("each slot needs one group")
+        for runs in (self.runs, *(runs for _, runs in self.prefixes)):
+            if sum(count for count, _ in runs) != (SLOTS if self.group == SPREAD else 0):
+                raise ValueError("each slot needs one group")
+
+    @classmethod
+    def of(cls, shares: Mapping[int, Share], version: int = 0) -> DatabaseOwner:
+        """`shares`: by group. Each key must be in exactly one."""
+        runs: dict[bytes, Runs] = {}
+        for prefix in sorted({prefix for share in shares.values() for prefix in share.prefixes}):
+            ranges = sorted((*ends, group) for group, share in shares.items() for ends in share.slots_of(prefix))
+            runs[prefix] = tuple((last + 1 - first, group) for first, last, group in ranges)
+        rest = runs.pop(b"")
+        if len(rest) == 1 and not runs:
+            return cls(rest[0][1], version)
+        return cls(SPREAD, version, rest, tuple(runs.items()))
 
     @property
     def is_spread(self) -> bool:
         return self.group == SPREAD
 
+    @cached_property
+    def runs_by_prefix(self) -> Mapping[bytes, Runs]:
+        return {b"": self.runs or ((SLOTS, self.group),), **dict(self.prefixes)}
+
     @property
     def groups(self) -> list[int]:
-        """The groups that have a slot, in ascending order."""
-        return sorted({group for _, group in self.runs}) or [self.group]
+        """The groups that have a slot of any prefix, in ascending order."""
+        return sorted({group for runs in self.runs_by_prefix.values() for _, group in runs})
 
-    @property
-    def by_slot(self) -> Sequence[int]:
-        """Slot -> its group. Keep this table for a hot path."""
-        return _table(self.runs or ((SLOTS, self.group),))
+    # ---- keys
 
-    def slots_of(self, group: int) -> SlotRanges:
+    @cached_property
+    def tables(self) -> SlotTables:
+        return tuple((prefix, _table(runs)) for prefix, runs in sorted(self.runs_by_prefix.items(), reverse=True))
+
+    def group_of(self, key: bytes) -> int:
+        return group_in(self.tables, key)
+
+    def slot_of(self, key: bytes) -> int:
+        """Return the hash slot of a key in a spread database, or WHOLE_SLOT."""
+        return WHOLE_SLOT if self.prefixes and self.is_whole(key) else hash_slot(key)
+
+    def is_whole(self, key: bytes) -> bool:
+        """Whether one group has all slots of the key's prefix."""
+        return len(self._runs_of(key)) == 1
+
+    def _runs_of(self, key: bytes) -> Runs:
+        for prefix, runs in reversed(self.prefixes):
+            if key.startswith(prefix):
+                return runs
+        return self.runs_by_prefix[b""]
+
+    # ---- one prefix. It need not be listed
+
+    def by_slot(self, prefix: bytes) -> Sequence[int]:
+        """Slot -> its group."""
+        return _table(self._runs_of(prefix))
+
+    def slots_of(self, group: int, prefix: bytes) -> SlotRanges:
         ranges, first = [], 0
-        for count, owner in self.runs or ((SLOTS, self.group),):
+        for count, owner in self._runs_of(prefix):
             ranges += [(first, first + count - 1)] if owner == group else []
             first += count
         return tuple(ranges)
 
-    def after_move(self, slots: SlotRanges, target: int) -> DatabaseOwner:
-        """Return the next version, in which `target` has these slots. If it has all, the database is whole."""
-        groups = list(self.by_slot)
-        for slot in slots_in(slots):
-            groups[slot] = target
-        runs = tuple((len(list(run)), group) for group, run in groupby(groups))
-        if len(runs) == 1:
-            return DatabaseOwner(groups[0], self.version + 1)
-        return DatabaseOwner(SPREAD, self.version + 1, runs)
+    def keys_in(self, prefix: bytes, slots: SlotRanges) -> Share:
+        """Return the keys in these slots of a prefix, without those of longer prefixes."""
+        return Share.of({**dict.fromkeys(self.runs_by_prefix, ()), prefix: slots})
+
+    @cached_property
+    def cluster_prefix(self) -> bytes:
+        """Clients of Redis Cluster know only one slot map. They get that of the prefix with the most groups."""
+        return max(self.runs_by_prefix, key=lambda prefix: len({group for _, group in self.runs_by_prefix[prefix]}))
+
+    # ---- groups
+
+    def share_of(self, group: int) -> Share:
+        return Share.of({prefix: self.slots_of(group, prefix) for prefix in self.runs_by_prefix})
+
+    def after_move(self, moved: Share, target: int) -> DatabaseOwner:
+        """Return the next version, in which `target` has these keys. If it has all, the database is whole."""
+        shares = {group: self.share_of(group) - moved for group in self.groups}
+        shares[target] = self.share_of(target) | moved
+        return self.of(shares, self.version + 1)
 
 
-@lru_cache(maxsize=64)
-def _table(runs: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
+@lru_cache(maxsize=4 * PREFIXES_MAX)
+def _table(runs: Runs) -> tuple[int, ...]:
     return tuple(chain.from_iterable(repeat(group, count) for count, group in runs))

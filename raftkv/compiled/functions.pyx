@@ -1383,7 +1383,15 @@ def simple_keys(list commands not None, dict steps not None):
     return keys
 
 
-cdef list _places(list commands, dict steps, by_slot):
+cdef object _group_in(tuple tables, key):
+    cdef bytes prefix
+    for prefix, by_slot in tables:
+        if len(prefix) == 0 or key.startswith(prefix):
+            return by_slot[_slot(key)]
+    raise ValueError("the empty prefix is missing")
+
+
+cdef list _places(list commands, dict steps, tuple tables):
     cdef Py_ssize_t step, count, at
     cdef list argv, groups, places = []
     for argv in commands:
@@ -1392,21 +1400,21 @@ cdef list _places(list commands, dict steps, by_slot):
             return None
         count = (len(argv) - 1) // step
         if count == 1:
-            places.append(by_slot[_slot(argv[1])])
+            places.append(_group_in(tables, argv[1]))
             continue
-        groups = [by_slot[_slot(argv[1 + at * step])] for at in range(count)]
+        groups = [_group_in(tables, argv[1 + at * step]) for at in range(count)]
         places.append(groups[0] if groups.count(groups[0]) == count else (argv, groups))
     return places
 
 
-def groups_of_commands(list commands not None, dict steps not None, by_slot, several):
-    places = _places(commands, steps, by_slot)
+def groups_of_commands(list commands not None, dict steps not None, tables, several):
+    places = _places(commands, steps, tables)
     return None if places is None else [several if type(place) is tuple else place for place in places]
 
 
-def groups_of_clients(list commands not None, dict steps not None, by_slot, list counts not None, Py_ssize_t parts_max):
+def groups_of_clients(list commands not None, dict steps not None, tables, list counts not None, Py_ssize_t parts_max):
     cdef Py_ssize_t start = 0, count
-    cdef list found = [], places = _places(commands, steps, by_slot)
+    cdef list found = [], places = _places(commands, steps, tables)
     if places is None:
         return None
     for count in counts:
@@ -1434,9 +1442,9 @@ cdef object _groups_of_client(list places, Py_ssize_t parts_max):
     return frozenset(groups) if len(places) == 1 or parts > parts_max else None
 
 
-def partition(list commands not None, dict steps not None, by_slot):
+def partition(list commands not None, dict steps not None, tables):
     cdef Py_ssize_t position, step, number, at
-    cdef list argv, piece, places = _places(commands, steps, by_slot)
+    cdef list argv, piece, places = _places(commands, steps, tables)
     cdef dict pieces = {}, of_groups
     cdef tuple own
     if places is None:

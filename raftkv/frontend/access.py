@@ -167,8 +167,8 @@ def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
     its transaction. A command without a key counts as slot 0."""
     for part in frontend.replica.machine_view.commands_in(argv):
         spec = frontend.commands.lookup(part[0])
-        if spec is not None and (slot := _slot(spec, part)) is not None:
-            return _moved(frontend, slot, leader_id)
+        if spec is not None and (key := _first_key(spec, part)) is not None:
+            return _moved(frontend, hash_slot(key), leader_id)
     return _moved(frontend, 0, leader_id)
 
 
@@ -178,13 +178,12 @@ def _moved(frontend: Frontend, slot: int, member_id: int) -> Error:
     return MOVED.format(slot=slot, host=host, port=port) if host else ADDRESS_UNKNOWN
 
 
-def _slot(spec: Command, argv: list[bytes]) -> int | None:
-    """The hash slot of the first key in `argv`. None: there is no key."""
+def _first_key(spec: Command, argv: list[bytes]) -> bytes | None:
     spec = spec.meant(argv)
     if 0 < spec.keys[0] < len(argv):
-        return hash_slot(argv[spec.keys[0]])
+        return argv[spec.keys[0]]
     keys = keys_of(spec, argv) if spec.takes(len(argv)) else None
-    return hash_slot(keys[0][0]) if keys else None
+    return keys[0][0] if keys else None
 
 
 def redirects_to_groups(frontend: Frontend) -> bool:
@@ -208,8 +207,11 @@ def _for_other_group(client: ClientState, spec: Command, argv: list[bytes]) -> E
     db = client.db if client.transaction is None else client.transaction.db
     if db != DATABASE or client.name == OWN_CLIENT_NAME or (spec.kind is LOCAL and spec.name != "watch"):
         return None
-    slot = _slot(spec, argv)
-    return None if slot is None else moved_to_owner(client.frontend, slot)
+    if (key := _first_key(spec, argv)) is None:
+        return None
+    owner, slot = client.frontend.replica.groups.owner_of(DATABASE), hash_slot(key)
+    is_in_slot_map = owner.group_of(key) == owner.by_slot(owner.cluster_prefix)[slot]
+    return moved_to_owner(client.frontend, slot) if is_in_slot_map else None
 
 
 def moved_to_owner(frontend: Frontend, slot: int) -> Error | None:
@@ -218,7 +220,8 @@ def moved_to_owner(frontend: Frontend, slot: int) -> Error | None:
 
     The source of a move also forwards until the target has taken the slot. The target might send the client back."""
     groups = frontend.replica.groups
-    number = groups.owner_of(DATABASE).by_slot[slot]
+    owner = groups.owner_of(DATABASE)
+    number = owner.by_slot(owner.cluster_prefix)[slot]
     if number == groups.number or (leader_id := frontend.reachable_leader(number)) is None:
         return None
     table = groups.table
@@ -239,8 +242,8 @@ def redirection(client: ClientState, spec: Command, argv: list[bytes]) -> Error 
     if spec.kind is LOCAL or not spec.key_specs or (client.readonly and spec.kind is not WRITE):
         return None
     groups, db = frontend.replica.groups, client.db if client.transaction is None else client.transaction.db
-    slot = _slot(spec, argv)
-    if db == DATABASE and slot is not None and groups.owner_of(db).by_slot[slot] != groups.number:
+    key = _first_key(spec, argv)
+    if db == DATABASE and key is not None and groups.owner_of(db).group_of(key) != groups.number:
         return None  # it is forwarded to the other group
     return moved(frontend, argv, leader_id)
 

@@ -51,7 +51,7 @@ def shards(frontend: Frontend) -> list[Shard]:
         leader_id = frontend.reachable_leader(number)
         nodes.sort(key=lambda node: (node.id != leader_id, node.id))
         epoch = groups.leadership_of(number)[1] + owner.version
-        found.append(Shard(cluster_id, owner.slots_of(number), nodes, size, leader_id, epoch))
+        found.append(Shard(cluster_id, owner.slots_of(number, owner.cluster_prefix), nodes, size, leader_id, epoch))
     return found
 
 
@@ -59,7 +59,7 @@ def own_slots(frontend: Frontend) -> SlotRanges:
     """The slots whose keys this member has now. A leader may have announced more."""
     groups = frontend.replica.groups
     owner = groups.owner_of(DATABASE) if groups.table is None else groups.table.owner_of(DATABASE)
-    return owner.slots_of(groups.number)
+    return owner.slots_of(groups.number, owner.cluster_prefix)
 
 
 def _foreign_view(frontend: Frontend, member_id: int, peer_address: str) -> PeerView:

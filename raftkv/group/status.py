@@ -105,7 +105,8 @@ class GroupSummary(msgspec.Struct, frozen=True):
     """One of several groups, as this member knows it.
 
     addresses: member -> peer address. leader_id: None while this member knows no leader.
-    databases: those that are whole in this group. slots: spread database -> the slots that this group has, if any.
+    databases: those that are whole in this group.
+    slots: (spread database, prefix) -> the slots that this group has, if any.
     """
 
     number: int
@@ -113,4 +114,4 @@ class GroupSummary(msgspec.Struct, frozen=True):
     addresses: Mapping[int, str]
     leader_id: int | None
     databases: list[int]
-    slots: Mapping[int, SlotRanges] = {}
+    slots: Mapping[tuple[int, bytes], SlotRanges] = {}

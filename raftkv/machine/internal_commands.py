@@ -6,7 +6,7 @@ internal command from the queued ones.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -99,7 +99,45 @@ def with_messages_command(argv: list[bytes]) -> list[bytes]:
     return [WITH_MESSAGES, b"", *argv]
 
 
-WRAPPERS: Final = (ON_BEHALF, WITH_MESSAGES, LIMITED, REWATCH)
+ON_COPIES: Final = b"ONCOPIES"
+"""Marks a write in a branch of a round. Its argument is `CommandNeeds`. It is never executed: the sequencer replaces it
+with EFFECTS (`redis/copies/`)."""
+
+EFFECTS: Final = b"EFFECTS"
+
+COPY_KEYS: Final = b"COPYKEYS"
+"""An internal read. Its arguments are a limit in bytes, and keys. It replies their copies in MessagePack."""
+
+
+class KeyNeed(msgspec.Struct, array_like=True, frozen=True):
+    """What a command has to know of a key, beside its type and TTL.
+
+    ends: this many elements from each end of a list or sorted set. names: members of a set, or groups of a stream.
+    """
+
+    is_whole: bool = False
+    ends: int = 0
+    names: tuple[bytes, ...] = ()
+
+    @classmethod
+    def total(cls, needs: Sequence[KeyNeed]) -> KeyNeed:
+        names = tuple(name for each in needs for name in each.names)
+        return cls(any(each.is_whole for each in needs), sum(each.ends for each in needs), names)
+
+
+class CommandNeeds(msgspec.Struct, array_like=True, frozen=True):
+    """position: of the command in its transaction. keys: those in one group."""
+
+    position: int
+    keys: dict[bytes, KeyNeed]
+
+
+decode_needs: Final = msgspec.msgpack.Decoder(CommandNeeds).decode
+
+AWAIT: Final = b"AWAIT"
+"""Waits like the blocking command inside it, which has one key, but takes nothing. It replies the key's length."""
+
+WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, LIMITED, REWATCH, AWAIT)
 """Each has one argument, followed by a command. They nest in this order."""
 
 

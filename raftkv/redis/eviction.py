@@ -399,7 +399,7 @@ def evict(db: Database, argv: list[bytes]) -> Reply:
             for key in keys:
                 # The leader has chosen before it applied the latest commands. One of them may have been PERSIST.
                 may_go = (not evicted.only_expiring or key in database.expires) and (number, key) not in spared
-                if number in keyspace.locks and keyspace.locks.overlap(KeySet(number, [key])):
+                if number in keyspace.locks and keyspace.is_locked(KeySet(number, [key])):
                     continue
                 if may_go and database.remove(key):
                     count += 1

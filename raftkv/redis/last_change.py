@@ -25,7 +25,7 @@ KEPT_MS: Final = 2000
 def last_change(db: Database, keys: list[bytes], *, is_first_round: bool) -> int | None:
     """None: a key is locked, so it may have changed in the eyes of other groups."""
     keyspace = db.keyspace
-    if keyspace.write_locks.overlap(KeySet(db.number, keys)):
+    if keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.spread):
         return None
     if is_first_round and len(db.unchanged_since) > KEYS_MAX:
         db.forget_unchanged()

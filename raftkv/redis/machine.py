@@ -33,6 +33,8 @@ from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
 from raftkv.redis import change_stream, last_change, lookups, transactions
+from raftkv.redis.copies.copying import copy_keys
+from raftkv.redis.copies.effects import apply_effects
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_COST_MAX, ENTRY_COST_MAX, Budget
@@ -486,7 +488,7 @@ def _commands_for(registry: Registry, use: Use) -> _Handlers:
     """Return the table of what a transaction may have."""
     specs = {name: spec for name, spec in registry.commands.items() if use.is_entry or spec.kind is not Kind.WRITE}
     handlers = {name: (wrapped(registry, spec, use), spec.arity) for name, spec in specs.items()}
-    return _with_messages(_with_limits(handlers))
+    return _with_copies(_with_messages(_with_limits(handlers)))
 
 
 @cache
@@ -560,6 +562,18 @@ def _with_messages(handlers: _Handlers) -> _Handlers:
             runner.messages = None
 
     return handlers | _internal(internal_commands.WITH_MESSAGES, with_messages, -3)
+
+
+def _with_copies(handlers: _Handlers) -> _Handlers:
+    """Add the internal commands COPYKEYS and EFFECTS to a table."""
+
+    def effects(db: Database, argv: list[bytes]) -> Reply:
+        if not db.keyspace.is_committing:
+            return unknown_command(argv)
+        return apply_effects(db, argv[1], lambda each: _run(handlers, db.keyspace, [each], {0: db.number})[0])
+
+    reading = _internal(internal_commands.COPY_KEYS, copy_keys, -3)
+    return handlers | reading | _internal(internal_commands.EFFECTS, effects, 2)
 
 
 def _with_origins(handlers: _Handlers) -> _Handlers:

@@ -105,6 +105,13 @@ def publishing_events(keyspace: Keyspace, argv: list[bytes], execute: Callable[[
         _hand_out(notifier, keyspace, argv)
 
 
+def tell_events(keyspace: Keyspace, events: list[KeyEvent]) -> None:
+    """Publish and record the events of a command that was executed elsewhere (`copies/`)."""
+    if (notifier := keyspace.notifier) is not None:
+        notifier.touched, notifier.told = {}, events
+        _hand_out(notifier, keyspace, [])
+
+
 def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
     """Give the events of a command that was executed to those who want them."""
     events = _events(notifier, keyspace, argv) if notifier.is_heard else None

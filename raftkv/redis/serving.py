@@ -18,11 +18,14 @@ from collections import deque
 from functools import partial
 from heapq import heapify, heappop, heapreplace
 
+from raftkv.commands.keys import slots_of_keys
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, Waiter
+from raftkv.machine.internal_commands import AWAIT
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.versions import OLDEST_FIRST_SINCE
+from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, OLDEST_FIRST_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
 
@@ -111,10 +114,11 @@ class Serving:
 
 def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
     """Whether a transaction across groups has locked a key that this client may use."""
-    if not keyspace.locks or waiter.database not in keyspace.spread:
+    if not keyspace.locks or waiter.database not in keyspace.spread or waiter.command[0] == AWAIT:
         return False
-    used = keyspace.registry.keys.keys_used([waiter.command], {0: waiter.database}, [waiter.database])
-    return any(map(keyspace.locks.overlap, used))
+    keys = keyspace.registry.keys.named_keys(waiter.command)
+    slots = [*slots_of_keys(keys)] if keyspace.is_before(CROSS_SLOT_SINCE) else []
+    return keyspace.is_locked(KeySet(waiter.database, keys, slots))
 
 
 def first_ready_key(keyspace: Keyspace, number: int, wait: Wait) -> bytes | None:

@@ -1,23 +1,39 @@
 """Which keys of a spread database a command may use. They decide its group, and which locks it has to wait for.
 
-A command that has one key, or that can be split (`Command.scope`), uses the keys that it names. Any other may use
-its whole slot, as a script does.
+A command uses the keys that it names. A script or SORT may also use their slot (`engine/reach.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping
+from itertools import pairwise
+from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import WRITE, Command, Scope
-from raftkv.commands.keys import SLOTS, SlotFinder
+from raftkv.commands.keys import keys_of
+from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.compiled import has_compiled
-from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LATER_READS, as_sent, decode_transaction
+from raftkv.machine.internal_commands import (
+    COPY_KEYS,
+    EXEC,
+    INTERNAL_SCOPES,
+    LAST_CHANGE,
+    LATER_READS,
+    ON_COPIES,
+    as_sent,
+    decode_needs,
+    decode_transaction,
+)
 from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.reach import common_slot
 
 KeySteps = dict[bytes, int]
 """The name of each *simple* command -> how many arguments belong to each of its keys, or 0 if it has only one key."""
+
+
+_REACHING: Final = frozenset(b"eval eval_ro evalsha evalsha_ro fcall fcall_ro sort sort_ro".split())
 
 
 def unwrapped(argv: list[bytes]) -> list[bytes]:
@@ -46,9 +62,13 @@ class CommandKeys:
 
     def __init__(self, commands: Mapping[bytes, Command]) -> None:
         self.commands = commands
-        self._slots = SlotFinder(commands)
-        self.with_one_key = self._slots.with_one_key
-        self.only_reading = frozenset(name for name, spec in commands.items() if spec.kind is not WRITE)
+        self.with_one_key = frozenset(
+            name for name, spec in commands.items() if spec.keys == (1, 1, 1) and "movablekeys" not in spec.flags
+        )
+        """The names of the commands whose only key is their first argument. These are most."""
+
+        reads = (name for name, spec in commands.items() if spec.kind is not WRITE)
+        self.only_reading = frozenset({*reads, COPY_KEYS})
         splittable = {name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key"}
         self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
 
@@ -71,23 +91,36 @@ class CommandKeys:
         spec = self.spec_of(argv)
         return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
 
-    def add_keys_of(self, argv: list[bytes], used: KeySet) -> bool:
-        """Add what a command uses. False: it needs several slots in one group, which a spread database refuses."""
+    def named_keys(self, argv: list[bytes]) -> list[bytes]:
+        """A command whose arguments make no sense has none: it fails before it looks at a key."""
         if argv[0] in self.with_one_key:
-            used.keys += argv[1:2]
-        elif step := self.split_step(argv):
-            used.keys += argv[1::step] if (len(argv) - 1) % step == 0 else ()
-        else:
-            slots = self._slots.slots_of(argv[1:] if argv[0] == LATER_READS and len(argv) > 1 else argv)
-            used.slots += slots
-            return len(slots) < 2
-        return True
+            return argv[1:2]
+        if argv[0] in (LAST_CHANGE, COPY_KEYS):
+            return argv[2:]
+        if argv[0] == LATER_READS and len(argv) > 1:
+            return self.named_keys(argv[1:])
+        if step := self.split_step(argv):
+            return argv[1::step] if (len(argv) - 1) % step == 0 else []
+        spec = self.spec_of(argv)
+        return _keys_by_spec(spec, argv) if spec is not None and spec.takes(len(argv)) else []
+
+    def add_keys_of(self, command: list[bytes], used: KeySet, owner: DatabaseOwner) -> None:
+        """Add what a command uses."""
+        if command[0] == ON_COPIES:
+            used.keys += decode_needs(command[1]).keys
+            return
+        argv = unwrapped(command)
+        keys = self.named_keys(argv)
+        used.keys += keys
+        if argv[0].lower() in _REACHING and (slot := common_slot(owner, keys)) is not None:
+            used.slots.append(slot)
+            used.keys += [] if keys else [b""]  # it stands for the empty prefix
 
     def keys_used(
         self,
         commands: list[list[bytes]],
         databases: Mapping[int, int],
-        spread: Iterable[int],
+        spread: Mapping[int, DatabaseOwner],
         *,
         only_written: bool = False,
     ) -> list[KeySet]:
@@ -96,13 +129,14 @@ class CommandKeys:
         used = {number: KeySet(number) for number in spread}
         if 0 in used and not databases and not only_written and (keys := simple_keys(commands, self.key_steps)):
             return [KeySet(0, keys)]
-        self._add_all(commands, databases, used, (EXEC,), only_written)
+        self._add_all(commands, databases, spread, used, (EXEC,), only_written)
         return [each for each in used.values() if each.keys or each.slots]
 
     def _add_all(
         self,
         commands: list[list[bytes]],
         databases: Mapping[int, int],
+        spread: Mapping[int, DatabaseOwner],
         used: Mapping[int, KeySet],
         opened: Container[bytes],
         only_written: bool,
@@ -117,15 +151,17 @@ class CommandKeys:
                 continue
             argv = unwrapped(command)
             if argv[0] in opened and len(argv) == 2:
-                self._add_transaction(argv[1], used, only_written)
+                self._add_transaction(argv[1], spread, used, only_written)
             elif self.writes_all_keys(argv):
                 for each in used.values():
                     if each is own or self.scope_of(argv) == "all databases":
-                        each.slots = [*range(SLOTS)]
+                        each.slots = [*range(WHOLE_SLOT + 1)]
             elif own is not None:
-                self.add_keys_of(argv, own)
+                self.add_keys_of(command, own, spread[own.database])
 
-    def _add_transaction(self, packed: bytes, used: Mapping[int, KeySet], only_written: bool) -> None:
+    def _add_transaction(
+        self, packed: bytes, spread: Mapping[int, DatabaseOwner], used: Mapping[int, KeySet], only_written: bool
+    ) -> None:
         try:
             transaction = decode_transaction(packed)
         except msgspec.DecodeError:
@@ -133,4 +169,15 @@ class CommandKeys:
         for database, key, _ in transaction.watched:
             if database in used and not only_written:
                 used[database].keys.append(key)
-        self._add_all(transaction.commands, transaction.databases, used, (), only_written)
+        self._add_all(transaction.commands, transaction.databases, spread, used, (), only_written)
+
+
+def _keys_by_spec(spec: Command, argv: list[bytes]) -> list[bytes]:
+    if "movablekeys" not in spec.flags:
+        first, last, step = spec.keys
+        return argv[first : last + 1 or None : step] if first else []
+    if spec.group == "scripting" and argv[2] == b"1":  # hot, and `keys_of` is slow
+        return argv[3:4]
+    if spec.name in ("georadius", "georadiusbymember"):  # the key specs find the first STORE, but the last one counts
+        return [argv[1], *(key for option, key in pairwise(argv[5:]) if option.lower() in (b"store", b"storedist"))]
+    return [key for key, _ in keys_of(spec, argv) or ()]

@@ -19,7 +19,7 @@ At the client's member:
     placement.py       which group a command needs
     ownership.py       what this member knows of the owners, and the owner's check
     routing.py         sends each request to its group
-    waiting.py         the same for blocked clients
+    waiting.py         the same for blocked clients. `cross_shard_waits.py` has those that need several groups
     remote_group.py    one other group: its leader, and what is on the way there
     scatter.py         scatter-gather, which the next three and `transactions/` use
     pipelines.py       pipelines that need several groups

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.commands.slots import SPREAD, ranges_of, slots_in
+from raftkv.commands.slots import PREFIXES_MAX, SPREAD
 from raftkv.machine.interface import Context
 from raftkv.redis import sharing
 from raftkv.redis.engine.versions import (
@@ -46,6 +46,10 @@ from raftkv.sharding.transactions.entries import RoundChange, TransactionChange
 from raftkv.wording import counted
 
 MALFORMED: Final = Error("ERR malformed change of the groups; nothing was changed")
+TOO_MANY_PREFIXES: Final = Error(
+    f"ERR a database has at most {PREFIXES_MAX} prefixes; nothing was changed. To drop one, place it like the keys"
+    " around it"
+)
 
 
 def shared_of(state: ShardState, table: GroupTable) -> Shared:
@@ -218,24 +222,30 @@ def _remove(table: GroupTable, number: int, databases: int) -> GroupTable | Erro
         listed = ", ".join(map(str, own[:20]))
         return Error(
             f"ERR group {number} has keys of {counted(len(own), 'database')} ({listed}): move them first, with"
-            " `raftkv move` or `raftkv spread --groups`. If the group is lost, use `raftkv group remove --lost`"
+            " `raftkv move` or `raftkv spread --groups`, and with `--prefix` for each prefix in `raftkv group list`."
+            " If the group is lost, use `raftkv group remove --lost`"
         )
     return table.with_members(number, {})
 
 
 def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable | Error:
     if (move := table.move) is not None:
-        if (move.database, move.target) != (change.database, change.target) or move.is_stopping:
+        is_repeat = (move.database, move.target) == (change.database, change.target)
+        if not is_repeat or move.prefix not in change.prefixes_in(move.before) or move.is_stopping:
             return move.conflict
         return replace(table, move=replace(move, is_forced=move.is_forced or change.is_forced))
     owner = table.owner_of(change.database)
-    by_slot = owner.by_slot
-    elsewhere = [slot for slot in slots_in(change.slots) if by_slot[slot] != change.target]
-    if not elsewhere:
-        return table
-    source = by_slot[elsewhere[0]]
-    slots = ranges_of(slot for slot in elsewhere if by_slot[slot] == source)
-    return replace(table, move=Move(index, change.database, source, change.target, slots, owner, change.is_forced))
+    for prefix in change.prefixes_in(owner):
+        if not (elsewhere := owner.keys_in(prefix, change.slots) - owner.share_of(change.target)):
+            continue
+        if prefix not in owner.runs_by_prefix and len(owner.prefixes) >= PREFIXES_MAX:
+            return TOO_MANY_PREFIXES
+        first_slot = elsewhere.slots_of(prefix)[0][0]
+        source = owner.by_slot(prefix)[first_slot]
+        slots = (elsewhere & owner.share_of(source)).slots_of(prefix)
+        move = Move(index, change.database, source, change.target, slots, owner, change.is_forced, prefix=prefix)
+        return replace(table, move=move)
+    return table
 
 
 # ---- the other groups

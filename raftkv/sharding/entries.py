@@ -13,7 +13,7 @@ from typing import Final, TypeVar, cast
 
 import msgspec
 
-from raftkv.commands.slots import ALL_SLOTS, SlotRanges
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis import sharing
@@ -53,12 +53,22 @@ class RemoveGroup(msgspec.Struct, array_like=True, tag="remove"):
 
 
 class BeginMove(msgspec.Struct, array_like=True, tag="move"):
-    """Begins to move those of the slots that one other group has. The reply is `Move.id`, or 0 if none is left."""
+    """Begins to move those of the slots that one other group has. The reply is `Move.id`, or 0 if none is left.
+
+    prefix: None stands for each prefix in turn if the slots are all, and otherwise for the empty one.
+    """
 
     database: Natural
     target: Natural
     slots: SlotRanges = ALL_SLOTS
     is_forced: bool = False
+    prefix: bytes | None = None
+
+    def prefixes_in(self, owner: DatabaseOwner) -> list[bytes]:
+        """Longer ones come first, so that none has to move together with a shorter one."""
+        if self.prefix is None and self.slots == ALL_SLOTS:
+            return sorted(owner.runs_by_prefix, reverse=True)
+        return [self.prefix or b""]
 
 
 class StopMove(msgspec.Struct, array_like=True, tag="stop"):

@@ -181,8 +181,12 @@ class Groups(Part):
             leader_id = self.leadership_of(number)[0]
             databases = [each for each, owner in routing.placement.groups.items() if owner == number]
             listed = table.groups[number]
-            spread = sorted(each for each, owner in routing.placement.owners.items() if owner.is_spread)
-            slots = {each: own for each in spread if (own := routing.placement.owners[each].slots_of(number))}
+            slots = {
+                (database, prefix): own
+                for database, owner in routing.placement.spread.items()
+                for prefix in owner.runs_by_prefix
+                if (own := owner.slots_of(number, prefix))
+            }
             found.append(GroupSummary(number, listed.cluster_id, listed.addresses, leader_id, databases, slots))
         return found
 

@@ -7,9 +7,9 @@ from random import Random
 from zlib import crc32
 
 from raftkv.commands.command import Command
-from raftkv.commands.replies import Encoded, Reply
+from raftkv.commands.replies import NULL_ARRAY, Encoded, Reply
 from raftkv.wire.resp_encode import encode
-from raftkv.wire.resp_values import is_null, value_of
+from raftkv.wire.resp_values import error_in, is_null, value_of
 
 
 def merge(
@@ -34,6 +34,15 @@ def merge(
             return _joined_pages([(int(cursor), keys) for cursor, keys in map(value_of, parts)])
         case "minimum":
             return [min(column) for column in zip(*map(value_of, parts), strict=True)]
+
+
+def merge_streams(replies: list[Reply], *, resp3: bool) -> Reply:
+    """Join the replies to XREAD or XREADGROUP for one stream each."""
+    for error in filter(None, map(error_in, replies)):
+        return error
+    bodies = [encode(reply, resp3).partition(b"\r\n")[2] for reply in replies if not is_null(reply)]
+    header = b"%c%d\r\n" % (b"%" if resp3 else b"*", len(bodies))
+    return Encoded(b"".join([header, *bodies])) if bodies else NULL_ARRAY
 
 
 def _concatenated(arrays: list[Reply]) -> Reply:

@@ -17,6 +17,7 @@ from raftkv.group.events import KeysChanged
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request
 from raftkv.group.retries import Retries
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.scripts.calls import lacks_script
 from raftkv.sharding.scripts.entries import shares_scripts
@@ -61,11 +62,13 @@ class Ownership:
     def follow(self, announced: list[dict[int, DatabaseOwner]]) -> bool:
         """Take in the owners that the other leaders have announced. Return whether there is news from any group."""
         own = {} if self.table is None else self.table.owners
-        if own != self._own_placement.owners:
-            self._own_placement = Placement(own, self._databases, self._keys)
+        crosses_slots = self.table is not None and self.table.cluster_version >= CROSS_SLOT_SINCE
+        is_upgraded = crosses_slots != self.placement.crosses_slots
+        if is_upgraded or own != self._own_placement.owners:
+            self._own_placement = Placement(own, self._databases, self._keys, crosses_slots=crosses_slots)
             self._group.events.append(KeysChanged([(None, 0)]))  # reads that wait here may have to wait elsewhere
         told = [own, *announced]
-        if told == self._told:
+        if told == self._told and not is_upgraded:
             return False
         self._told, self._told_ms = told, self._group.node.now_ms
         owners: dict[int, DatabaseOwner] = {}
@@ -73,8 +76,8 @@ class Ownership:
             for number, owner in each.items():
                 if number not in owners or owner.version > owners[number].version:
                     owners[number] = owner
-        if owners != self.placement.owners:
-            self.placement = Placement(owners, self._databases, self._keys)
+        if is_upgraded or owners != self.placement.owners:
+            self.placement = Placement(owners, self._databases, self._keys, crosses_slots=crosses_slots)
             self._group.events.append(KeysChanged([(None, 0)]))
         return True
 

@@ -1,7 +1,7 @@
 """Divides many commands of a spread database among the groups at once. Hot.
 
 These functions know only *simple* commands, which have one key or can be split by their keys (`CommandKeys.key_steps`).
-They return None if they meet any other. `by_slot` has the group of each slot.
+They return None if they meet any other.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from itertools import islice, pairwise
 
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.slots import SlotTables, group_in
 from raftkv.compiled import has_compiled
 from raftkv.redis.used_keys import KeySteps, simple_keys_of
 
@@ -21,32 +21,32 @@ Pieces = dict[int, tuple[list[list[bytes]], list[bytes]]]
 """Group -> its commands, and their keys."""
 
 
-def _places(commands: list[list[bytes]], steps: KeySteps, by_slot: Sequence[int]) -> list[Place] | None:
+def _places(commands: list[list[bytes]], steps: KeySteps, tables: SlotTables) -> list[Place] | None:
     places: list[Place] = []
     for argv in commands:
         if not (keys := simple_keys_of(argv, steps)):
             return None
-        groups = [by_slot[hash_slot(key)] for key in keys]
+        groups = [group_in(tables, key) for key in keys]
         places.append(groups[0] if len(set(groups)) == 1 else (argv, groups))
     return places
 
 
 @has_compiled
 def groups_of_commands(
-    commands: list[list[bytes]], steps: KeySteps, by_slot: Sequence[int], several: int
+    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, several: int
 ) -> list[int] | None:
     """Return the group of each command, or `several`."""
-    places = _places(commands, steps, by_slot)
+    places = _places(commands, steps, tables)
     return None if places is None else [place if isinstance(place, int) else several for place in places]
 
 
 @has_compiled
 def groups_of_clients(
-    commands: list[list[bytes]], steps: KeySteps, by_slot: Sequence[int], counts: list[int], parts_max: int
+    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, counts: list[int], parts_max: int
 ) -> list[int | frozenset[int] | None] | None:
     """Return for each client its group, or the groups of its transaction. A pipeline that has at most `parts_max` parts
     is no transaction, and gets None (`pipelines.py`). `counts`: how many commands each client has sent."""
-    if (places := _places(commands, steps, by_slot)) is None:
+    if (places := _places(commands, steps, tables)) is None:
         return None
     remaining = iter(places)
     return [_groups_of_client(list(islice(remaining, count)), parts_max) for count in counts]
@@ -61,10 +61,8 @@ def _groups_of_client(places: list[Place], parts_max: int) -> int | frozenset[in
 
 
 @has_compiled
-def partition(
-    commands: list[list[bytes]], steps: KeySteps, by_slot: Sequence[int]
-) -> tuple[list[Place], Pieces] | None:
-    if (places := _places(commands, steps, by_slot)) is None:
+def partition(commands: list[list[bytes]], steps: KeySteps, tables: SlotTables) -> tuple[list[Place], Pieces] | None:
+    if (places := _places(commands, steps, tables)) is None:
         return None
     pieces: Pieces = {}
     for argv, place in zip(commands, places, strict=True):

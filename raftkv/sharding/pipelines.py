@@ -55,11 +55,14 @@ def may_all_join(commands: list[list[bytes]], keys: CommandKeys) -> bool:
     return _joinable(keys).issuperset(names_of(commands))
 
 
-def joining(stops: list[int], request: Request, groups: Sequence[int | Error], placement: Placement) -> list[int]:
+def joining(stops: list[int], request: Request, groups: Sequence[object], placement: Placement) -> list[int]:
     """Return fewer `stops`: more than PARTS_MAX parts in a row are one, if they may go as a transaction."""
     if len(stops) <= PARTS_MAX:
         return stops
     joinable = _joinable(placement.keys)
+    if SEVERAL_GROUPS in groups:  # a command on copies may be refused for their size, so it goes alone
+        steps, pairs = placement.keys.key_steps, zip(request.commands, groups, strict=True)
+        groups = [None if group == SEVERAL_GROUPS and argv[0] not in steps else group for argv, group in pairs]
     is_one_run = may_all_join(request.commands, placement.keys) and {*map(type, groups)} == {int}
     if is_one_run and placement.spread_for(request.commands, request.databases):  # hot
         return stops[-1:]

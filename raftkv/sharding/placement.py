@@ -3,29 +3,29 @@
 Nearly every command needs the group of its client's database. The machine refuses what reaches from there into a
 database of another group: MOVE, COPY, SWAPDB, and SELECT or FLUSHALL in a script.
 
-In a spread database, a command needs the group of its slot. One without keys counts as slot 0. Transactions, and
-commands that can be split, may need several groups. Others are refused if they have several slots, even if one group
-has them all, so that a move breaks no application.
+In a spread database, a command needs the groups of its keys, and one without keys that of the empty key. RAFT.ONCE is
+refused if it has several slots, even if one group has them all, so that a move breaks no application.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import Command, Scope
-from raftkv.commands.keys import hash_slot, hash_slots, slots_of_keys
+from raftkv.commands.keys import hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import CROSS_SLOT, across_groups, needs_whole
 from raftkv.commands.replies import Error
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands.slots import SPREAD, WHOLE_SLOT, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LAST_CHANGE, ON_BEHALF, as_sent, decode_transaction
 from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.reach import common_slot
 from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
@@ -62,19 +62,21 @@ def _special_names(commands: Mapping[bytes, Command]) -> Iterator[bytes]:
 
 
 class Placement:
-    """`owners`: as in `GroupTable`. `databases`: how many there are. `keys`: those of the machine's registry."""
+    """`owners`: as in `GroupTable`. `databases`: how many there are. `keys`: those of the machine's registry.
+    `crosses_slots`: whether all groups know CROSS_SLOT_SINCE. Until then, only commands that can be split do."""
 
-    def __init__(self, owners: Mapping[int, DatabaseOwner], databases: int, keys: CommandKeys) -> None:
+    def __init__(
+        self, owners: Mapping[int, DatabaseOwner], databases: int, keys: CommandKeys, *, crosses_slots: bool = False
+    ) -> None:
         self.keys = keys
+        self.crosses_slots = crosses_slots
         self._special = frozenset(map(bytes.lower, _special_names(keys.commands)))
         self.owners = owners
         self._owners = {number: owners.get(number, NEVER_MOVED) for number in range(databases)}
         self.groups = {number: owner.group for number, owner in self._owners.items()}
         """Database -> its group, or SPREAD."""
 
-        self.spread = {number: owner.by_slot for number, owner in self._owners.items() if owner.is_spread}
-        """Spread database -> the group of each slot."""
-
+        self.spread = {number: owner for number, owner in self._owners.items() if owner.is_spread}
         self.holders = {number: owner.groups for number, owner in self._owners.items()}
         """Database -> the groups that have slots of it."""
 
@@ -109,18 +111,19 @@ class Placement:
         if (simple := self._groups_of_simple(commands, databases)) is not None:
             return [*simple]
         return [
-            by_slot[hash_slot(argv[1])]
-            if (by_slot := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
+            owner.group_of(argv[1])
+            if (owner := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
             else self.group_of(argv, database_of(at, 0))
             for at, argv in enumerate(commands)
         ]
 
     def _groups_of_simple(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int] | None:
-        by_slot = self.spread_for(commands, databases)
-        return None if by_slot is None else groups_of_commands(commands, self.keys.key_steps, by_slot, SEVERAL_GROUPS)
+        if (owner := self.spread_for(commands, databases)) is None:
+            return None
+        return groups_of_commands(commands, self.keys.key_steps, owner.tables, SEVERAL_GROUPS)
 
-    def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> Sequence[int] | None:
-        """Return the group of each slot, if all these commands are for the same spread database."""
+    def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> DatabaseOwner | None:
+        """Return the owner, if all these commands are for the same spread database."""
         if not databases:
             return self.spread.get(0)
         first, *others = databases_of(commands, databases)
@@ -185,19 +188,28 @@ class Placement:
     # ---- commands with several keys
 
     def _group_of_keys(self, used: KeySet) -> int:
-        if (by_slot := self.spread.get(used.database)) is None:
+        if (owner := self.spread.get(used.database)) is None:
             return self.groups.get(used.database, FIRST_GROUP)
-        slots = slots_of_keys(used.keys)  # quick for many keys with one hash tag
-        groups = map(by_slot.__getitem__, chain(used.slots, hash_slots(used.keys) if len(slots) > 1 else slots))
-        first = next(groups, by_slot[0])
+        if owner.prefixes:
+            groups = map(owner.group_of, used.keys)
+        else:  # a member of release 0.4.0 names the slot of a script without its keys
+            slots = slots_of_keys(used.keys)  # quick for many keys with one hash tag
+            all_slots = chain({*used.slots} - {WHOLE_SLOT}, hash_slots(used.keys) if len(slots) > 1 else slots)
+            groups = map(owner.by_slot(b"").__getitem__, all_slots)
+        first = next(groups, None) or owner.group_of(b"")
         return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
 
     def _group_in_spread(self, command: list[bytes], argv: list[bytes], database: int) -> int | Error:
-        used = KeySet(database, argv[2:] if argv[0] == LAST_CHANGE else [])
-        if not self.keys.add_keys_of(argv, used):
-            return CROSS_SLOT
+        keys = self.keys.named_keys(argv)
         is_numbered = command[0].lower() == b"raft.once"  # its number moves with one slot
-        return CROSS_SLOT if is_numbered and len(slots_of_keys(used.keys)) > 1 else self._group_of_keys(used)
+        if is_numbered and keys and common_slot(self.spread[database], keys) is None:
+            return CROSS_SLOT
+        return CROSS_SLOT if self._is_refused_in_upgrade(argv) else self._group_of_keys(KeySet(database, keys))
+
+    def _is_refused_in_upgrade(self, argv: list[bytes]) -> bool:
+        if self.crosses_slots or argv[0] == LAST_CHANGE or self.keys.split_step(argv):
+            return False
+        return len(slots_of_keys(self.keys.named_keys(argv))) > 1
 
     def _group_of_transaction(self, packed: bytes, selected: int) -> int | Error:
         try:
@@ -217,8 +229,9 @@ class Placement:
             if argv and database in self.spread:
                 if self.keys.scope_of(argv) == "database":
                     return needs_whole(database)
-                if not self.keys.add_keys_of(argv, own):
+                if self._is_refused_in_upgrade(argv):
                     return CROSS_SLOT
+                self.keys.add_keys_of(argv, own, self.spread[database])
         groups.update(map(self._group_of_keys, used.values() if used or groups else [KeySet(selected)]))
         spread = used.keys() & self.spread.keys()
         if spread and (len(used) > 1 or (SEVERAL_GROUPS in groups and len(groups) > 1)):

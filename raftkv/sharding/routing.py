@@ -27,6 +27,7 @@ from raftkv.machine.internal_commands import GROUPS, WATCH
 from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
+from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.gathering import gather, needs_round
 from raftkv.sharding.ownership import Ownership
@@ -39,6 +40,7 @@ from raftkv.sharding.scripts.routing import ScriptRouting
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.entries import PrepareRound
+from raftkv.sharding.transactions.executor import Executor
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest, watch_in_groups
 from raftkv.sharding.waiting import WaitingRouter
@@ -52,11 +54,13 @@ class Routing(Part):
         self.retries = replica.retries
         self.locking = locking
         self.ownership = Ownership(group, locking, self.retries)
-        self.waiting = WaitingRouter(self, self.ownership, self._waiting_in)
+        self._crossing = CrossShardWaits(self, self, self._waiting_in)
+        self.waiting = WaitingRouter(self, self.ownership, self._waiting_in, self._crossing)
         self.remote: dict[int, RemoteGroup] = {}
         self.fences: dict[int, int] = {}
         """Group -> its fence, as it has last told (`transactions/unbatched/`)."""
 
+        self.executor = Executor(group)
         self.batches = Batches(self)
         self._replica = replica
         self._users = replica.users
@@ -162,9 +166,9 @@ class Routing(Part):
     ) -> Sequence[object] | None:
         """Return the `groups_of_clients`, if all commands are simple, and for one spread database."""
         placement = self.placement
-        if self._table is None or (by_slot := placement.spread_for(commands, databases)) is None:
+        if self._table is None or (owner := placement.spread_for(commands, databases)) is None:
             return None
-        return groups_of_clients(commands, placement.keys.key_steps, by_slot, counts, PARTS_MAX)
+        return groups_of_clients(commands, placement.keys.key_steps, owner.tables, counts, PARTS_MAX)
 
     def submit_to(self, destination: object, request: Request) -> None:
         """Like `submit`, for clients that have the same one of the `destinations`. If it is several groups, they are
@@ -357,6 +361,8 @@ class Routing(Part):
                 request.responder.on_not_done(error)
             else:
                 self.scripts.prepare(request)
+        if self._crossing.due:
+            self._crossing.poll()
         self._route_all()
         if self.batches.is_busy and not self._users.have_changed:
             self.batches.poll()
@@ -367,7 +373,7 @@ class Routing(Part):
             if not remote.poll():
                 del self._busy[remote]
         return self.batches.is_busy or bool(
-            self._busy or self._soon or self._later or self.waiting.unplaced or self._unshared
+            self._busy or self._soon or self._later or self.waiting.unplaced or self._unshared or self._crossing.due
         )
 
     def _held_up(self, request: Request) -> Failure | None:

@@ -26,6 +26,7 @@ from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.sharding.entries import Change
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.remote_group import RemoteGroup
+from raftkv.sharding.transactions.executor import Executor
 
 _T = TypeVar("_T")
 
@@ -52,6 +53,7 @@ class Routes(Protocol):
     retries: Retries
     number: int
     fences: dict[int, int]
+    executor: Executor
 
     @property
     def placement(self) -> Placement: ...

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from raftkv.commands.replies import Reply
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.extension import StateExtension, StoredFields
 from raftkv.group.system.state import SystemState, extension_in
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
-from raftkv.sharding.table import GroupTable
+from raftkv.sharding.table import GroupTable, Move, MoveEnd
 from raftkv.sharding.transactions.entries import ReplyAddress, TransactionTable
 
 
@@ -60,19 +61,36 @@ class ShardState(StateExtension):
     def snapshot(self) -> StoredFields | None:
         if self.groups is None:
             return None
-        return _encoded(self.groups, last_required="has_had_keys"), _encoded(self.transactions, last_required="fence")
+        return _encoded(self.groups), _encoded(self.transactions)
 
     def restore(self, fields: StoredFields | None) -> None:
         self.groups, self.transactions = _decoded(fields)
 
 
-def _encoded(table: msgspec.Struct, last_required: str) -> msgspec.Raw:
+_LAST_REQUIRED: Final[dict[type, str]] = {
+    GroupTable: "has_had_keys",
+    TransactionTable: "fence",
+    DatabaseOwner: "runs",
+    Move: "is_stopping",
+    MoveEnd: "reason",
+}
+
+
+def _encoded(table: msgspec.Struct) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.msgpack.encode(_trimmed(table)))
+
+
+def _trimmed(value: Any) -> object:
     """Leave out the empty fields at the end that release 0.4.0 lacks. Its members compare digests with newer ones."""
-    values = list(msgspec.structs.astuple(table))
-    required = table.__struct_fields__.index(last_required) + 1
+    if isinstance(value, dict):
+        return {key: _trimmed(each) for key, each in value.items()}
+    if type(value) not in _LAST_REQUIRED:
+        return value
+    values = list(msgspec.structs.astuple(value))
+    required = value.__struct_fields__.index(_LAST_REQUIRED[type(value)]) + 1
     while len(values) > required and not values[-1]:
         values.pop()
-    return msgspec.Raw(msgspec.msgpack.encode(values))
+    return [*map(_trimmed, values)]
 
 
 def _decoded(fields: StoredFields | None) -> tuple[GroupTable | None, TransactionTable]:

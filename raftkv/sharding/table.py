@@ -6,6 +6,7 @@ Each group's log says which databases and slots it has (`DatabaseOwner`). A data
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from hashlib import sha256
 from typing import Annotated, Final
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.failures import MOVE_RUNNING, Failure
 from raftkv.commands.keys import SLOTS
+from raftkv.commands.shares import EMPTY_SHARE, Share
 from raftkv.commands.slots import DatabaseOwner, SlotRanges
 from raftkv.settings import FIRST_GROUP
 
@@ -23,8 +25,14 @@ NEVER_MOVED: Final = DatabaseOwner(FIRST_GROUP, 0)
 
 
 def share_digest(owners: Iterable[DatabaseOwner], group: int) -> bytes:
-    """Return a digest of the slots that `group` has of these databases."""
-    return sha256(msgspec.msgpack.encode([owner.slots_of(group) for owner in owners])).digest()
+    """Return a digest of the keys that `group` has of these databases."""
+    return sha256(msgspec.msgpack.encode([_described_share(owner, group) for owner in owners])).digest()
+
+
+@lru_cache(maxsize=256)
+def _described_share(owner: DatabaseOwner, group: int) -> tuple[object, ...]:
+    share = owner.share_of(group)
+    return *share.slots_of(b""), *((prefix, share.slots_of(prefix)) for prefix in share.prefixes[1:])
 
 
 def superseding(owner: DatabaseOwner) -> DatabaseOwner:
@@ -40,7 +48,7 @@ class GroupMembers(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Move(msgspec.Struct, array_like=True, frozen=True):
-    """Slots of a database on their way from group `source` to group `target`.
+    """Slots of one prefix of a database, on their way from group `source` to group `target`.
 
     id: the entry of group 1 that has begun the move. before: who had the database then.
     is_forced: whether clients may have to wait for large keys that change all the time, and the target may evict.
@@ -55,6 +63,11 @@ class Move(msgspec.Struct, array_like=True, frozen=True):
     before: DatabaseOwner
     is_forced: bool = False
     is_stopping: bool = False
+    prefix: bytes = b""
+
+    def keys_in(self, slots: SlotRanges) -> Share:
+        """Longer prefixes stay where they are, even if a portion makes one of them redundant for a while."""
+        return self.before.keys_in(self.prefix, slots)
 
     @property
     def conflict(self) -> Failure:
@@ -123,6 +136,11 @@ class GroupTable(msgspec.Struct, array_like=True, frozen=True):
 
     def owner_of(self, database: int) -> DatabaseOwner:
         return self.owners.get(database, NEVER_MOVED)
+
+    @property
+    def in_transit(self) -> Share:
+        """The keys of the portion that this group has `given`."""
+        return EMPTY_SHARE if self.move is None or self.given is None else self.move.keys_in(self.given.slots)
 
     @property
     def has_ended(self) -> bool:

@@ -10,7 +10,9 @@ from raftkv.commands.replies import Error
 from raftkv.group.events import WaitEnded
 from raftkv.group.part import Part
 from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.ownership import Ownership
+from raftkv.sharding.placement import SEVERAL_GROUPS
 
 
 class _Unplaced(NamedTuple):
@@ -22,12 +24,15 @@ class _Unplaced(NamedTuple):
 class WaitingRouter:
     """`begin` and `stop` are those of `WaitingClients`."""
 
-    def __init__(self, part: Part, ownership: Ownership, waiting_in: Callable[[int], WaitingClients]) -> None:
+    def __init__(
+        self, part: Part, ownership: Ownership, waiting_in: Callable[[int], WaitingClients], crossing: CrossShardWaits
+    ) -> None:
         """`part`: calls `poll` while it is awake. `waiting_in`: returns the clients that wait in a group."""
         self.unplaced: dict[int, _Unplaced] = {}
         """The clients that no group has, by their tickets."""
 
         self._part = part
+        self._crossing = crossing
         self._ownership = ownership
         self._waiting_in = waiting_in
         self._groups_used: set[int] = set()
@@ -38,11 +43,14 @@ class WaitingRouter:
             self.back_off(ticket, database, command)
         elif isinstance(group, Error):
             self._end(ticket, group)
+        elif group == SEVERAL_GROUPS:
+            self._crossing.begin(ticket, database, command)
         else:
             self._groups_used.add(group)
             self._waiting_in(group).begin(ticket, database, command)
 
     def stop(self, ticket: int) -> None:
+        self._crossing.stop(ticket)
         if ticket in self.unplaced:
             self._end(ticket, None)
         for waiting in map(self._waiting_in, self._groups_used | {self._ownership.number}):

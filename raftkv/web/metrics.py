@@ -191,7 +191,11 @@ def _several_groups(frontend: Frontend) -> Iterator[Lines]:
     own = [each for each in known if each.number == groups.number]
     whole = [({"db": f"db{db}"}, 1) for each in own for db in each.databases]
     yield _metric("database_owned", "gauge", "The databases that are whole in this member's group", whole)
-    shares = [({"db": f"db{db}"}, count_slots(slots)) for each in own for db, slots in each.slots.items()]
+    shares = [
+        ({"db": f"db{db}"} | ({"prefix": prefix.decode()} if prefix else {}), count_slots(slots))
+        for each in own
+        for (db, prefix), slots in each.slots.items()
+    ]
     yield _metric("database_slots", "gauge", "How many slots of a spread database this member's group has", shares)
     labels = {"db": f"db{move[b'db']}", "from": move[b"from"], "to": move[b"to"]} if move else {}
     yield _metric("database_moving", "gauge", "The database that moves to another group", [(labels, 1)] * bool(move))

@@ -366,12 +366,14 @@ function showMembers(state, groups) {
 function heading({ number, databases, slots, moving, leaderId }) {
   const owned = [
     databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
-    ...slots.map((each) => `${sum(each.ranges.map(([first, last]) => last + 1 - first))} of ${SLOTS} slots of database ${each.db}`),
+    ...slots.map((each) => `${sum(each.ranges.map(([first, last]) => last + 1 - first))} of ${SLOTS} slots of ${placed(each)}`),
   ].filter(Boolean).join("; ") || "no database";
   return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
     leaderId ? element("span", { className: "soft" }, `member ${leaderId} leads`) : element("span", { className: "badge bad" }, "no leader"),
-    moving && element("span", { className: "badge warn" }, `database ${moving.db} comes from group ${moving.from}: ${percentOf(moving)} %`));
+    moving && element("span", { className: "badge warn" }, `${placed(moving)} comes from group ${moving.from}: ${percentOf(moving)} %`));
 }
+
+const placed = ({ db, prefix }) => (prefix ? `prefix "${prefix}" of database ${db}` : `database ${db}`);
 
 // A whole database changes its group at once, so its keys count, and not its slots.
 const percentOf = (move) =>

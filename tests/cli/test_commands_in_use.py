@@ -13,13 +13,16 @@ from raftkv.cli.commands_in_use import (
     PATTERNS,
     SCRIPT,
     SCRIPTS_MAX,
-    SEVERAL_SLOTS,
     TWO_DATABASES,
     MonitorReader,
 )
 from raftkv.commands.replies import OK, Error
+from raftkv.commands.slots import SPREAD, DatabaseOwner
 from tests.frontend.test_groups import ask
 from tests.support.cluster import Cluster
+
+HALVES = DatabaseOwner(SPREAD, 1, ((8192, 1), (8192, 2)))
+ONCE = [b"RAFT.ONCE", b"1", b"1"]
 
 
 @pytest.fixture
@@ -30,7 +33,7 @@ def cluster():
 
 def reader_of(cluster, *commands):
     """Each command is a line or a list of arguments. A line with "B " in front is that of a second client."""
-    monitor, reader = cluster.connect(), MonitorReader(0)
+    monitor, reader = cluster.connect(), MonitorReader(0, HALVES)
     first, second = cluster.connect(), cluster.connect()
     monitor.ask("MONITOR")
     for command in commands:
@@ -56,11 +59,7 @@ CASES = {
     "WATCH a|UNWATCH|SELECT 1|MULTI|SET b 1|EXEC": None,
     "WATCH a|MULTI|DISCARD|SELECT 1|MULTI|SET b 1|EXEC": None,
     "WATCH a|B SELECT 1|B MULTI|B SET b 1|B EXEC": None,
-    "msetnx a 1 b 2": ("MSETNX", SEVERAL_SLOTS),
-    "BLPOP a b 0.001": ("BLPOP", SEVERAL_SLOTS),
-    "SORT a STORE b": ("SORT", SEVERAL_SLOTS),
-    "EVAL return 2 a b": ("EVAL", SEVERAL_SLOTS),
-    "MULTI|SET a 1|RENAME a b|EXEC": ("RENAME", SEVERAL_SLOTS),
+    "msetnx a 1 b 2|DEL a b|BLPOP a b 0.001|SORT a STORE b|MULTI|SET a 1|RENAME a b|EXEC": None,
     "WATCH a b|SELECT 1|MULTI|MSET a 1 b 1|EXEC": ("MULTI", TWO_DATABASES),
     "MULTI|SET a 1|SELECT 1|SET a 1|EXEC": ("MULTI", TWO_DATABASES),
     "SELECT 1|MULTI|SET a 1|SELECT 0|SET a 1|EXEC": ("MULTI", TWO_DATABASES),
@@ -97,7 +96,7 @@ def test_a_numbered_command_needs_one_slot(cluster):
     session = cluster.connect().ask("RAFT.SESSION OPEN")
     lines = ("MSET a 1 b 2", "DEL {a}1 {a}2", "RENAME a b")
     found = counts(cluster, *(f"RAFT.ONCE {session} {number} {line}" for number, line in enumerate(lines, 1)))
-    assert found == {("MSET", NUMBERED): 1, ("RENAME", SEVERAL_SLOTS): 1}
+    assert found == {("MSET", NUMBERED): 1, ("RENAME", NUMBERED): 1}
 
 
 def test_a_script_is_one_with_its_hash(cluster):
@@ -108,23 +107,25 @@ def test_a_script_is_one_with_its_hash(cluster):
 
 def test_keys_are_read_byte_for_byte(cluster):
     tags = [b'" "', b"\\", b"\xff\x00\n", b"\a\b", b"] ", b"\\x41", b" "]
-    assert not counts(cluster, *([b"SUNION", tag, b'{%b}"' % tag, b"{%b}\\" % tag] for tag in tags))
-    assert counts(cluster, [b"SUNION", b'a" "a', b"a"], [b"SUNION", b"", b" "]) == {("SUNION", SEVERAL_SLOTS): 2}
+    assert not counts(cluster, *([*ONCE, b"DEL", tag, b'{%b}"' % tag, b"{%b}\\" % tag] for tag in tags))
+    assert counts(cluster, [*ONCE, b"DEL", b'a" "a', b"a"], [*ONCE, b"DEL", b"", b" "]) == {("DEL", NUMBERED): 2}
 
 
 def test_the_mark_of_a_long_command_is_no_key(cluster):
-    assert not counts(cluster, [b"SUNION", *[b"{a}"] * 1500])
+    assert not counts(cluster, [*ONCE, b"DEL", *[b"{a}"] * 1500])
 
 
 def test_examples_are_short_and_of_the_first_use(cluster):
-    findings = reader_of(cluster, [b"SDIFF", b"a", b"x" * 5000, b"b", b"\n"], "SDIFF c d", "GET a", "PING").findings
+    findings = reader_of(
+        cluster, [*ONCE, b"DEL", b"a", b"x" * 5000, b"b", b"\n"], "RAFT.ONCE 1 1 DEL c d", "GET a", "PING"
+    ).findings
     [finding] = findings.found.values()
-    assert (findings.commands, finding.count, finding.example) == (3, 2, f"SDIFF a {'x' * 40}... b '\\n'")
+    assert (findings.commands, finding.count, finding.example) == (3, 2, f"DEL a {'x' * 40}... b '\\n'")
 
 
 def test_memory_is_bounded(monkeypatch):
     monkeypatch.setattr(commands_in_use, "TRANSACTIONS_MAX", 10)
-    reader = MonitorReader(0)
+    reader = MonitorReader(0, HALVES)
     for number in range(100):
         reader.read(b'1.0 [0 [::1]:%d] "WATCH" "a"' % number)
         reader.read(b'1.0 [0 [::1]:%d] "EVAL" "return %d" "0"' % (number, number))

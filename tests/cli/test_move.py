@@ -17,6 +17,7 @@ from raftkv.cli.commands import app
 from raftkv.client import admin, blocking
 from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
+from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
 from tests.cli.fake_member import GONE, HELLO, member, peer, status
@@ -63,7 +64,7 @@ class Cluster:
                 "leader": leader,
                 "databases": [db for db, owner in self.owners.items() if owner.group == group],
                 "slots": [
-                    {"db": db, "ranges": [*map(list, owner.slots_of(group))]}
+                    {"db": db, "ranges": [*map(list, owner.slots_of(group, b""))]}
                     for db, owner in self.owners.items()
                     if owner.is_spread and group in owner.groups
                 ],
@@ -88,7 +89,7 @@ class Cluster:
             return reply() if callable(reply) else reply
         database, target, *ends = (int(word) for word in command if word.isdigit())
         slots = tuple(zip(ends[::2], ends[1::2], strict=True)) or ALL_SLOTS
-        self.owners[database] = self.owners[database].after_move(slots, target)
+        self.owners[database] = self.owners[database].after_move(Share.of({b"": slots}), target)
         return "OK"
 
     def run(self, line, *, watch_s=0):

@@ -8,12 +8,17 @@ from itertools import groupby
 
 import pytest
 
-from raftkv.client.slot_plans import owners_after, plan_move, plan_spread, read_groups, read_slots
+from raftkv.client.slot_plans import plan_move, plan_spread, read_groups, read_slots
 from raftkv.commands.keys import SLOTS
-from raftkv.commands.slots import ALL_SLOTS, count_slots
+from raftkv.commands.slots import ALL_SLOTS, count_slots, slots_in
 from raftkv.errors import YourFault
 
 WHOLE = [1] * SLOTS
+
+
+def owners_after(owners, plan):
+    targets = {slot: target for target, slots in plan.items() for slot in slots_in(slots)}
+    return [targets.get(slot, owner) for slot, owner in enumerate(owners)]
 
 
 def spread(owners, groups):

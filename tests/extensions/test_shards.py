@@ -32,7 +32,7 @@ def test_commands_are_routed_by_their_keys(cluster):
     assert pipeline(client, *ADD_TO_BOTH)[-1] == [1, 1]
     assert [list(each.machine.keyspace.databases[0].values) for each in cluster.replicas.values()] == [[b"b"], [b"a"]]
     assert pipeline(client, "BLOOM.EXISTS a x", "BLOOM.EXISTS b x", "PROBE.COUNT b {b}2") == [1, 1, 1]
-    assert ask(client, "PROBE.COUNT a b").text.startswith("CROSSSLOT")
+    assert ask(client, "PROBE.COUNT a b") == 2
 
 
 def test_a_backup_finishes_a_committed_transaction_or_refuses(cluster, tmp_path):

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import REPLY_TOO_LARGE
-from raftkv.commands.refusals import CROSS_SLOT
 from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
@@ -431,9 +430,9 @@ def test_long_pipelines_put_each_key_where_a_single_command_finds_it(three, odd)
 
 def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
     run = ["INCR a", "INCR b"] * 3
-    lines = [*run, "EVAL return(redis.call('INCR','a')) 1 a", *run, "RENAME a b", "SELECT 1", *run, "SELECT 0", *run]
+    lines = [*run, "EVAL return(redis.call('INCR','a')) 1 a", *run, "RENAMENX a b", "SELECT 1", *run, "SELECT 0", *run]
     replies = pipeline(connect(three, 2, 0), *lines)
-    assert replies[:14] == [1, 1, 2, 2, 3, 3, 4, 5, 4, 6, 5, 7, 6, CROSS_SLOT]
+    assert replies[:14] == [1, 1, 2, 2, 3, 3, 4, 5, 4, 6, 5, 7, 6, 0]
     assert replies[14:] == [OK, 1, 1, 2, 2, 3, 3, OK, 8, 7, 9, 8, 10, 9]
 
 

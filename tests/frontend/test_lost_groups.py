@@ -8,6 +8,7 @@ import pytest
 from raftkv.archive import refill
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import NULL_ARRAY, OK
+from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS
 from raftkv.sharding.moves.chunks import MoveChunk, ValuePart
 from raftkv.sharding.recovery.entries import Claim, Refill
@@ -87,7 +88,7 @@ def stop(cluster):
 
 
 def reassign(cluster, lost, target):
-    slots = table(cluster, 1).owner_of(0).slots_of(lost)
+    slots = table(cluster, 1).owner_of(0).slots_of(lost, b"")
     move_id = run(cluster, f"RAFT.GROUP REFILL {lost} 0 {target}")
     assert load(cluster, Claim((move_id, 7, 1), slots)) == OK
     stop(cluster)
@@ -113,7 +114,9 @@ def test_slots_are_unavailable_until_their_keys_are_back(cluster, monkeypatch, s
     lose(cluster, 2)
     move_id = run(cluster, f"RAFT.GROUP REFILL 2 0 {target}")
     restored, ranges = lost.machine.keyspace.databases[0], table(cluster, 1).move.slots
-    *steps, last = refill.steps_of(move_id, 7, ranges, restored, lambda: lost.group.state.time.now_ms)
+    *steps, last = refill.steps_of(
+        move_id, 7, Share.of({b"": ranges}), b"", restored, lambda: lost.group.state.time.now_ms
+    )
     for step in steps:
         assert [load(cluster, step), load(cluster, step)] == [OK, OK]
     assert says(run(cluster, f"GET {max(KEYS, key=hash_slot).decode()}"), "CLUSTERDOWN", "group 2")

@@ -17,7 +17,6 @@ from raftkv.cli.past import lost_keys_from
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import opened
 from raftkv.commands.replies import OK
-from raftkv.commands.slots import slots_in
 from raftkv.errors import YourFault
 from raftkv.group.state import date_of
 from raftkv.sharding.transactions.entries import PrepareRound
@@ -59,7 +58,7 @@ def restorer(recording):
 def restore(recording, group, cluster_id=""):
     known = table(recording.cluster, 3)
     cluster_id = cluster_id or known.groups[group].cluster_id
-    return restorer(recording)(LostGroup(group, cluster_id, lambda db: {*slots_in(known.owner_of(db).slots_of(group))}))
+    return restorer(recording)(LostGroup(group, cluster_id, lambda db: known.owner_of(db).share_of(group)))
 
 
 def values_of(keys):

@@ -94,7 +94,7 @@ def check_ended(cluster: Cluster) -> None:
         replica = cluster.replicas[first]
         table, keyspace = replica.groups.table, keyspace_at(cluster, first)
         assert (table.move, table.given, table.arrival, len(keyspace.hidden.values)) == (None, None, None, 0)
-        assert all(table.owner_of(0).by_slot[hash_slot(key)] == table.number for key in keyspace.databases[0].values)
+        assert all(table.owner_of(0).group_of(key) == table.number for key in keyspace.databases[0].values)
         for other in others:
             assert cluster.replicas[other].machine.state_hash() == replica.machine.state_hash()
             assert keyspace_at(cluster, other).databases[0].changed is None

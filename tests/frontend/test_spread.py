@@ -79,28 +79,11 @@ def test_commands_without_keys_get_their_usual_replies(spread) -> None:
         assert pipeline(connect(spread, at, 0), *lines) == expected
 
 
-def test_several_slots_are_refused_even_in_one_group(spread) -> None:
+def test_a_numbered_command_with_several_slots_is_refused_even_in_one_group(spread) -> None:
     client = connect(spread, 2, 0)
     session = ask(client, "RAFT.SESSION OPEN")
-    for line in (
-        *(
-            "MSETNX b 1 c 2",
-            "RENAME a d",
-            "EVAL return(1) 2 b c",
-            "ZUNIONSTORE b 1 c",
-            f"RAFT.ONCE {session} 3 DEL b c",
-        ),
-        *("BLPOP b c 0", "XREAD BLOCK 0 STREAMS b c $ $", "SORT b STORE c", "SORT b STORE get STORE c"),
-        *(
-            "GEORADIUS b 1 1 1 km STORE b STORE c",
-            f"RAFT.ONCE {session} 1 DEL b c",
-            f"RAFT.ONCE {session} 2 BLPOP a b 0",
-        ),
-    ):
-        assert pipeline(client, "DEL a", line, "DEL b") == [0, CROSS_SLOT, 0], line
-    assert pipeline(client, "MULTI", "SET a 1", "RENAME b c", "EXEC")[-1] == CROSS_SLOT
-    assert pipeline(client, "WATCH b", "MULTI", "SET c 1", "RENAME b c", "PING", "EXEC")[-1] == CROSS_SLOT
-    assert ask(client, "DBSIZE") == 0
+    for number, line in enumerate(("MSET b 1 c 2", "MSETNX b 1 c 2", "BLPOP a b 0"), 1):
+        assert pipeline(client, "DEL a", f"RAFT.ONCE {session} {number} {line}", "DBSIZE") == [0, CROSS_SLOT, 0], line
 
 
 @pytest.mark.parametrize("first", [b"{a}", b"x{a}y", b"{}{a}", b"{a", b"}{a}", b"{{a}}"])
@@ -247,13 +230,14 @@ def test_with_redirect_each_group_answers_for_itself(make_cluster) -> None:
 # ---- moves
 
 
-def test_a_client_that_waits_for_several_slots_is_refused_when_its_database_is_spread(whole) -> None:
-    lines = ("BLPOP b c 0", "XREAD BLOCK 0 STREAMS b c $ $")
+def test_a_client_goes_on_waiting_when_its_keys_move_apart(whole) -> None:
+    lines = ("BLPOP b a 0", "XREAD BLOCK 0 STREAMS c d $ $")
     clients = [(connect(whole, at, 0), line) for at in (1, 2, 5) for line in lines]
     for client, line in clients:
         client.send(line.encode().split())
     assert ask(whole.connect(), SPREAD) == OK
-    assert [wait(client) for client, _ in clients] == [CROSS_SLOT] * 6
+    assert pipeline(whole.connect(), "RPUSH a x x x", "XADD d 1 f v") == [3, b"1-0"]
+    assert [wait(client) for client, _ in clients] == [[b"a", b"x"], [[b"d", [[b"1-0", [b"f", b"v"]]]]]] * 3
 
 
 def test_waiting_clients_watches_caches_and_sessions_follow_their_slot(whole) -> None:

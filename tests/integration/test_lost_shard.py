@@ -213,7 +213,7 @@ def test_shard_2_is_destroyed_during_a_move(drill, source, target):
         operator.send("RAFT.GROUP", "MOVE", 0, target, "SLOTS", *SHARES[source])
         wait_until("slots have moved", lambda: named(drill.member.status()["moving"] or []).get("slots_moved", 0) > 500)
         drill.destroy(2)
-    held = drill.cluster.groups[3].wait_leader().status()["held_slots"]
+    held = named(drill.cluster.groups[3].wait_leader().status()["held_slots"][0])["ranges"]
     drill.run("group", "remove", 2, "--lost", "--from", drill.archive, "--yes")
     drill.load.wait_for_more()
     drill.load.stop()

@@ -57,12 +57,12 @@ def test_a_database_is_watched_at_all_members_spread_and_made_whole(tmp_path, mo
         with ThreadPoolExecutor(1) as pool:
             refused = pool.submit(CliRunner().invoke, app, f"spread --db 0 --watch-seconds 1 --at :{first.port}")
             while not refused.done():
-                client("SDIFF", "[red]a", "\x1b[2Jb")
-        assert "SDIFF    keys in several slots  SDIFF [red]a \\x1b[2Jb\n" in refused.result().output
+                client("SORT", "[red]a", "BY", "\x1b[2Jb*")
+        assert "SORT     a pattern reaches other slots  SORT [red]a BY \\x1b[2Jb*\n" in refused.result().output
         assert str(refused.result().exception).endswith("add --yes")
         assert "8,192 slots in group 2" in run(first, "spread", "--db", 0, "--watch-seconds", 0)
         with pytest.raises(ReplyError, match="CROSSSLOT"):
-            client("SDIFF", "a", "b")
+            client("SORT", "a", "BY", "b*")
         assert "group 2: 8,192 slots of database 0\n" in wait_until("leaders", lambda: status(first), PATIENCE_S)
         assert run(first, "move", "--db", 0, "--to", 2) == "database 0 is in group 2\n"
         assert count_keys(first) == 2000

@@ -895,7 +895,8 @@ NEWER_DIFFERENCES: Final = (
 """Further differences from Redis 8 and Valkey 9. "There" means these servers."""
 
 SHARDED_REFUSALS = {
-    "CROSSSLOT": "A script, a SORT pattern or a command that cannot be split uses several slots of a sharded database",
+    "uses the undeclared key": "A script uses an undeclared key outside the slot or whole prefix of its declared keys",
+    "a pattern of BY or GET": "The same for a pattern of SORT",
     "is spread over groups": "A transaction or script uses all keys of a sharded database, or a second database",
     "this uses databases of the groups": "A command or transaction uses databases of different shards",
 }

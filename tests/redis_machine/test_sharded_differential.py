@@ -1,4 +1,4 @@
-"""Random commands of every family on two shards whose slots keep moving, and on one redis-server.
+"""Random commands of every family on two shards whose slots and prefixes keep moving, and on one redis-server.
 
 Each batch of commands goes to a random member, as a pipeline or as a transaction. Redis then gets the same batch,
 without the commands that were refused for a reason in `SHARDED_REFUSALS`.
@@ -12,7 +12,7 @@ from operator import itemgetter
 import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 
-from raftkv.commands.refusals import CROSS_SLOT
+from raftkv.redis.registry import BUILT_IN
 from raftkv.sharding import gathering
 from raftkv.sharding.moves.mover import Mover
 from tests.redis_machine.differences import SHARDED_REFUSALS
@@ -50,9 +50,9 @@ def is_refused(reply) -> bool:
 
 
 class Comparison:
-    def __init__(self, cluster: Cluster, redis: RespConnection, seed_number: int, *, resp3: bool) -> None:
+    def __init__(self, cluster: Cluster, redis: RespConnection, seed_number: int, prefixes, *, resp3: bool) -> None:
         cluster.add_group(2, [4, 5])
-        self.moving = Moving(cluster, seed_number)
+        self.moving = Moving(cluster, seed_number, prefixes)
         self.compared = self.refused = 0
         self._clients = [cluster.connect(resp3, at) for at in (1, 2, 4, 5)]
         self._redis = redis
@@ -97,7 +97,7 @@ class Comparison:
             self.refused += is_refused(reply)
             if not is_refused(reply):
                 pairs.append((argv, reply))
-            elif argv[0].lower() in (b"eval", b"eval_ro") and reply != CROSS_SLOT:
+            elif argv[0].lower() in (b"eval", b"eval_ro"):
                 # The script has run up to a refused call, so it is cached.
                 pairs.append(([b"SCRIPT", b"LOAD", argv[1]], sha1(argv[1]).hexdigest().encode()))
         return pairs
@@ -128,6 +128,11 @@ def draw_sequences(family: str, seed_number: int, count: int) -> list:
     return drawn
 
 
+def prefixes_in(sequences) -> list[str]:
+    keys = {key for sequence in sequences for _, argv in sequence for key in BUILT_IN.keys.named_keys(argv)}
+    return sorted({"k", *(key[:length].decode() for key in keys for length in (1, 9) if key[:length].isalnum())})
+
+
 def compare(redis_port: int, family: str, seed_number: int) -> Comparison:
     resp3 = seed_number % 2 == 1
     with closing(Cluster(voters=3, newest=True)) as cluster, RespConnection(redis_port, protocol=2 + resp3) as redis:
@@ -135,7 +140,7 @@ def compare(redis_port: int, family: str, seed_number: int) -> Comparison:
         redis.call(b"SCRIPT", b"FLUSH")
         cluster.now_ms = int(redis.call(b"TIME")[0]) * 1000
         cluster.advance(100)
-        comparison = Comparison(cluster, redis, seed_number, resp3=resp3)
+        comparison = Comparison(cluster, redis, seed_number, prefixes_in(sequences), resp3=resp3)
         for number, sequence in enumerate(sequences * 5):
             if number < len(sequences) or comparison.moving.moves < MOVES_MIN:
                 comparison.play(sequence)

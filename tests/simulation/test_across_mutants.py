@@ -47,7 +47,7 @@ FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 MUTANTS = {
     # ---- locks
     "locks stop no write": (Locking._is_blocked, "keyspace.locks, self._coming", "[self._coming]", WRITE),
-    "locks stop no flush": (used_keys.CommandKeys._add_all, "each.slots = [*range(SLOTS)]", "pass", FLUSH),
+    "locks stop no flush": (used_keys.CommandKeys._add_all, "each.slots = [*range(WHOLE_SLOT + 1)]", "pass", FLUSH),
     "locks stop no script": (Locks.overlap, "if not used.slots:", "if True:", SCRIPT),
     "locks in flight do not count": (
         Locking._is_blocked,
@@ -64,8 +64,8 @@ MUTANTS = {
     "locks stop no read": (Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True", READ),
     "a script locks nothing": (
         Branches._add,
-        "own.used.slots += used.slots",
-        "own.used.keys += argv[3:]",
+        "slots += used.slots",
+        "slots += []",
         directed.test_a_script_locks_its_slot,
     ),
     "a waiting client gets a locked key": (serving.is_locked, "not keyspace.locks", "True", SPARED),
@@ -123,7 +123,7 @@ MUTANTS = {
     ),
     "LASTCHANGE sees no lock": (
         last_change.last_change,
-        "keyspace.write_locks.overlap(KeySet(db.number, keys))",
+        "keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.spread)",
         "False",
         directed.test_a_read_notices_a_lock,
     ),

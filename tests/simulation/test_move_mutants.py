@@ -153,7 +153,7 @@ MUTANTS = {
     "Take replaces the other keys": (hidden_keys.take_over, "if database.values:", "if False:", ALL_TYPES),
     "watches outlive Give": (
         hidden_keys.give_up,
-        "hash_slot(key) in leaving",
+        "key in leaving",
         "False",
         groups.test_a_watch_ends_when_its_database_leaves,
     ),
@@ -185,14 +185,14 @@ MUTANTS = {
     ),
     "WATCH has no slot": (
         Placement._group_in_spread,
-        "if not self.keys.add_keys_of(argv, used):",
-        "if argv[0] != b'WATCH' and not self.keys.add_keys_of(argv, used):",
+        "self.keys.named_keys(argv)",
+        "[] if argv[0] == b'WATCH' else self.keys.named_keys(argv)",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "a transaction has no slot": (
         Placement._group_of_transaction,
-        "not self.keys.add_keys_of(argv, own)",
-        "False",
+        "self.keys.add_keys_of(argv, own, self.spread[database])",
+        "pass",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "the owner takes any share": (Placement.is_for, "share == self.share_of(group, request)", "True", ALL_KEYS),

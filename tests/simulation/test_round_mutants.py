@@ -94,8 +94,8 @@ MUTANTS = {
     "a read among writes waits for readers": (Locking._is_blocked, "only_written=True", "only_written=False", READERS),
     "a write does not wait for readers": (
         Locking._is_blocked,
-        "return _overlap(locks, s",
-        "return _overlap((), s",
+        "return self._overlap(locks, s",
+        "return self._overlap((), s",
         READERS,
     ),
     "the second question does not count": (
@@ -116,7 +116,7 @@ MUTANTS = {
     "a renamed key expires": (keys.place, "if is_locked", "if False", RENAMED),
     "a lock stops the time of all keys": (
         Database.time_of,
-        "locks.overlap(KeySet(self.number, [key]))",
+        "locks.overlap(KeySet(self.number, [key]), self.keyspace.spread)",
         "True",
         OTHER_KEYS,
     ),
@@ -160,7 +160,7 @@ MUTANTS = {
     ),
     "a resolver leaves nothing out": (Resolver._on_resolved, "isinstance(note, list)", "False", RESOLVED),
     # ---- groups that are down
-    "a silent group agrees": (Sequencer._decide, "sorted(round_.awaited)", "()", SILENT),
+    "a silent group agrees": (Sequencer._go_on, "sorted(round_.awaited)", "()", SILENT),
     "a round waits for ever": (Sequencer._has_waited_enough, "waited_ms <", "0 <", SILENT),
     "each round waits for a silent group": (Sequencer._begin, "self._unanswered & round_.work.keys()", "()", SILENT),
     "reads wait for each other's groups": (ReadBatch.on_tick, "self._separate()", "pass", SILENT),

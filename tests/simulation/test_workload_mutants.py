@@ -62,7 +62,7 @@ BUGS = {
         "prepare.work.sub_batches[:: 3 - 2 * machine.keyspace.group]",
     ),
     "a backup has no strings": Bug(
-        "backups", "complete backup", merging._Share.of_strings, "if self.has(name)", "if False"
+        "backups", "complete backup", merging._Selection.of_strings, "if self.has(name)", "if False"
     ),
     "shards execute a round in different orders": Bug(
         "types",

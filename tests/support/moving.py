@@ -12,14 +12,25 @@ from tests.support.cluster import Client, Cluster
 SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"
 
 
-class Moving:
-    """Moves the slots of database 0 to and fro in small portions, one step of all members at a time."""
+def random_moves(chance: Random, prefixes):
+    yield SPREAD
+    while True:
+        first, last = sorted(chance.sample(range(16384), 2))
+        prefix = f"PREFIX {chance.choice(prefixes)}" if chance.random() < 0.7 else ""
+        slots = f"SLOTS {first} {last}" if chance.random() < 0.6 else ""
+        yield f"RAFT.GROUP MOVE 0 {chance.randint(1, 2)} {prefix} {slots}"
 
-    def __init__(self, cluster: Cluster, seed: int) -> None:
+
+class Moving:
+    """Moves the slots of database 0 to and fro in small portions, one step of all members at a time.
+    With `prefixes`, the placements are random."""
+
+    def __init__(self, cluster: Cluster, seed: int, prefixes=()) -> None:
         self.cluster, self.chance, self.moves = cluster, Random(seed), 0
         for replica in cluster.replicas.values():
             replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
-        self._lines = cycle([SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"])
+        lines = [SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"]
+        self._lines = random_moves(self.chance, prefixes) if prefixes else cycle(lines)
         self._operator = cluster.connect(at=3)
         self._operator.post(next(self._lines).encode().split())
 

@@ -14,14 +14,14 @@ from raftkv.commands.keys import SLOTS
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.commands.slots import ALL_SLOTS, count_slots, ranges_of, slots_in
+from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges, count_slots, prefix_fault, ranges_of, slots_in
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.members import Asked
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.request import BAD_ADDRESS
 from raftkv.group.status import GroupSummary
-from raftkv.redis.engine.versions import GROUPS_SINCE, LOST_GROUPS_SINCE
+from raftkv.redis.engine.versions import GROUPS_SINCE, LOST_GROUPS_SINCE, PREFIXES_SINCE
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
 from raftkv.sharding.entries import AddGroup, BeginMove, Change, RemoveGroup, StopMove
 from raftkv.sharding.recovery.apply import NOT_REFILLING
@@ -62,12 +62,13 @@ def fields_of_groups(frontend: Frontend) -> dict[bytes, Reply]:
     table = groups.table
     if not groups.are_several:
         return {b"stream_db": table.stream_database} if table is not None and table.stream_database else {}
+    prefix = b"" if table is None or table.move is None else table.move.prefix
     return {
         b"moment_us": frontend.replica.moment_snapshots.now_us,
         b"group": groups.number,
         b"groups": _described(frontend),
         b"cluster_version": 0 if table is None else table.cluster_version,
-        b"moving": None if (move := present_move(frontend)) is None else {**move},
+        b"moving": None if (move := present_move(frontend)) is None else {**move, **_prefix_field(prefix)},
         b"stream_db": None if table is None else table.stream_database,
         **{name.encode(): value for name, value in fields_of_locks(frontend).items()},
     }
@@ -79,10 +80,18 @@ def fields_of_recovery(frontend: Frontend) -> dict[bytes, Reply]:
     problems = {b"fenced": groups.fenced, b"missed_move": groups.missed_move}
     fields: dict[bytes, Reply] = {name: text for name, text in problems.items() if text}
     if (table := groups.table) is not None and table.move is not None:
-        in_transit = () if table.given is None else table.given.slots
-        held = table.owner_of(table.move.database).slots_of(table.number) + in_transit
-        fields[b"held_slots"] = [[first, last] for first, last in sorted(held)]
+        database = table.move.database
+        held = table.owner_of(database).share_of(table.number) | table.in_transit
+        fields[b"held_slots"] = [_listed_slots(database, each, held.slots_of(each)) for each in held.prefixes]
     return fields
+
+
+def _listed_slots(database: int, prefix: bytes, ranges: SlotRanges) -> Reply:
+    return {b"db": database, b"ranges": [[first, last] for first, last in ranges], **_prefix_field(prefix)}
+
+
+def _prefix_field(prefix: bytes) -> dict[bytes, Reply]:
+    return {b"prefix": prefix} if prefix else {}
 
 
 def fields_of_locks(frontend: Frontend) -> dict[str, int | None]:
@@ -100,7 +109,7 @@ def present_move(frontend: Frontend) -> dict[bytes, int] | None:
     groups = frontend.replica.groups
     if groups.table is None or groups.routing is None or (move := groups.table.move) is None:
         return None
-    by_slot = groups.routing.placement.owners.get(move.database, move.before).by_slot
+    by_slot = groups.routing.placement.owners.get(move.database, move.before).by_slot(move.prefix)
     moved = sum(by_slot[slot] == move.target for slot in slots_in(move.slots))
     fields = {b"db": move.database, b"from": move.source, b"to": move.target}
     fields |= {b"slots": count_slots(move.slots), b"slots_moved": moved}
@@ -120,10 +129,7 @@ def _described(frontend: Frontend) -> Reply:
             b"cluster_id": group.cluster_id,
             b"leader": group.leader_id,
             b"databases": [*group.databases],
-            b"slots": [
-                {b"db": database, b"ranges": [[first, last] for first, last in ranges]}
-                for database, ranges in group.slots.items()
-            ],
+            b"slots": [_listed_slots(*place, ranges) for place, ranges in group.slots.items()],
             b"members": [
                 {
                     b"id": member,
@@ -168,8 +174,10 @@ def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """The reply comes when the target serves all these slots. Those of each source are a move of their own."""
     frontend, wanted = client.frontend, _wanted_move(argv)
     groups, due_ms = frontend.replica.groups, frontend.now_ms() + MOVE_MS_MAX
+    if wanted.prefix and (groups.table is None or groups.table.cluster_version < PREFIXES_SINCE):
+        return UPGRADE_PENDING.format(version=PREFIXES_SINCE) if groups.are_several else NO_OTHER_GROUP
     for group in summaries(frontend):  # other moves would have to wait for this one
-        if group.leader_id is None and _takes_part(group, wanted):
+        if group.leader_id is None and _takes_part(group.number, groups.owner_of(wanted.database), wanted):
             return NO_LEADER.in_group(group.number)
     asked = _ask(client, argv, wanted)
 
@@ -192,7 +200,8 @@ def move_database(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 
 def _wanted_move(argv: list[bytes]) -> BeginMove:
-    options = [word.upper() for word in argv[4:]]
+    prefix, rest = _split_prefix(argv[4:])
+    options = [word.upper() for word in rest]
     is_forced = options[-1:] == [b"FORCE"]
     options = options[: len(options) - is_forced]
     if options and (options[0] != b"SLOTS" or len(options) % 2 == 0 or len(options) == 1):
@@ -203,12 +212,21 @@ def _wanted_move(argv: list[bytes]) -> BeginMove:
     if not all(before < first <= last < SLOTS for before, (first, last) in zip(ends, ranges, strict=False)):
         raise Refused(BAD_SLOTS)
     slots = ranges_of(slots_in(tuple(ranges))) or ALL_SLOTS
-    return BeginMove(_number(argv[2]), _number(argv[3]), slots, is_forced)
+    return BeginMove(_number(argv[2]), _number(argv[3]), slots, is_forced, prefix)
 
 
-def _takes_part(group: GroupSummary, move: BeginMove) -> bool:
-    own = ALL_SLOTS if move.database in group.databases else group.slots.get(move.database, ())
-    return group.number == move.target or not {*slots_in(own)}.isdisjoint(slots_in(move.slots))
+def _split_prefix(options: list[bytes]) -> tuple[bytes | None, list[bytes]]:
+    """Read ``[PREFIX prefix]``, and also return the options after it. Raises Refused."""
+    if len(options) < 2 or options[0].upper() != b"PREFIX":
+        return None, options
+    if fault := prefix_fault(options[1]):
+        raise Refused(f"ERR {fault}; nothing was changed")
+    return options[1], options[2:]
+
+
+def _takes_part(group: int, owner: DatabaseOwner, move: BeginMove) -> bool:
+    own = owner.share_of(group)
+    return group == move.target or any(own & owner.keys_in(each, move.slots) for each in move.prefixes_in(owner))
 
 
 @command("raft.group|stop", 2, "admin noscript")
@@ -227,11 +245,14 @@ def declare_lost(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return client.answer_when(lambda: asked.reply)
 
 
-@command("raft.group|refill", 5, "admin noscript")
+@command("raft.group|refill", -5, "admin noscript")
 def begin_refill(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    lost, database, target = map(_number, argv[2:])
+    lost, database, target = map(_number, argv[2:5])
+    prefix, rest = _split_prefix(argv[5:])
+    if rest:
+        return SYNTAX
     _table_for_loss(client)
-    asked = _ask(client, argv, BeginRefill(lost, database, target))
+    asked = _ask(client, argv, BeginRefill(lost, database, target, prefix or b""))
     return client.answer_when(lambda: asked.reply)
 
 

@@ -18,7 +18,6 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from raftkv.commands.command import WRITE, Kind
-from raftkv.commands.keys import hash_slot
 from raftkv.frontend.part import FrontendPart
 from raftkv.group.request import INTERNAL, NOBODY, Request
 from raftkv.machine.interface import IN_DATABASE_0
@@ -109,8 +108,7 @@ class EndedWatches(FrontendPart[WatchingClient]):
         return replica.machine_view.can_have_groups and replica.groups.all_have_version(KEPT_WATCHES_SINCE)
 
     def _group_of(self, database: int, key: bytes) -> int:
-        owner = self.member.replica.groups.owner_of(database)
-        return owner.by_slot[hash_slot(key)] if owner.is_spread else owner.group
+        return self.member.replica.groups.owner_of(database).group_of(key)
 
     def release(self, watched: Iterable[WatchStamp]) -> None:
         for database, key, stamp in watched:

@@ -39,7 +39,8 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Mu
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
-from raftkv.commands.refusals import WRONG_TYPE, Refused, across_groups, needs_whole
+from raftkv.commands.keys import slots_of_keys
+from raftkv.commands.refusals import CROSS_SLOT, WRONG_TYPE, Refused, across_groups, needs_whole
 from raftkv.commands.replies import LazyItems, Reply
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
@@ -54,12 +55,20 @@ from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
+from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
 from raftkv.redis.engine.tables import HashTable, new_table
 from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
-from raftkv.redis.engine.versions import CAPPED_THRESHOLDS_SINCE, DEFER_SINCE, NEW_OPTIONS_SINCE, NEWEST, ROUNDS_SINCE
+from raftkv.redis.engine.versions import (
+    CAPPED_THRESHOLDS_SINCE,
+    CROSS_SLOT_SINCE,
+    DEFER_SINCE,
+    NEW_OPTIONS_SINCE,
+    NEWEST,
+    ROUNDS_SINCE,
+)
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
 from raftkv.redis.types.hash.value import Hash
@@ -248,6 +257,17 @@ class Keyspace:
         if db.number in self.spread:
             raise Refused(needs_whole(db.number))
         return self.database_here(number)
+
+    def is_locked(self, used: KeySet) -> bool:
+        return self.locks.overlap(used, self.spread)
+
+    def reach_of(self, number: int, keys: list[bytes]) -> Reach | None:
+        """Return what a command with these keys may use. None: the database is whole. Raises Refused."""
+        if number not in self.spread:
+            return None
+        if self.is_before(CROSS_SLOT_SINCE) and len(slots_of_keys(keys)) > 1:
+            raise Refused(CROSS_SLOT)
+        return Reach(self.spread[number], self.group, keys)
 
     def configure_thresholds(self, thresholds: Thresholds) -> None:
         self.configured_thresholds, self._capped_thresholds = thresholds, capped(thresholds)
@@ -744,7 +764,8 @@ class Database:
     def time_of(self, key: bytes) -> int:
         """Return the running time that decides whether a key and its fields have expired."""
         for locks, time_ms in self.keyspace.stopped_clocks.values():
-            if locks.overlap(KeySet(self.number, [key])) and not self.keyspace.is_before(ROUNDS_SINCE):
+            is_locked = locks.overlap(KeySet(self.number, [key]), self.keyspace.spread)
+            if is_locked and not self.keyspace.is_before(ROUNDS_SINCE):
                 return time_ms
         return self.keyspace.log_time_ms
 

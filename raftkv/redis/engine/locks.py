@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 
 
 class KeySet(msgspec.Struct, array_like=True):
-    """Some keys of a database, and all keys of some slots."""
+    """Some keys of a database, and all keys of some slots (`DatabaseOwner.slot_of`)."""
 
     database: int
     keys: list[bytes] = []
@@ -20,6 +20,8 @@ class KeySet(msgspec.Struct, array_like=True):
 
 EVERYTHING: Final = KeySet(-1)
 """All keys of all databases. A flush locks this."""
+
+_WITHOUT_PREFIXES: Final = DatabaseOwner(1, 0)
 
 
 def union(parts: Sequence[KeySet]) -> KeySet:
@@ -34,13 +36,14 @@ def union(parts: Sequence[KeySet]) -> KeySet:
 
 
 class _OfDatabase:
-    __slots__ = ("keys", "slots", "slots_of_keys")
+    __slots__ = ("keys", "owner", "slots", "slots_of_keys")
 
     def __init__(self) -> None:
         self.keys: set[bytes] = set()
         self.slots: set[int] = set()
-        self.slots_of_keys: set[int] | None = None
-        """None: nobody has asked for them."""
+        self.slots_of_keys: set[int] = set()
+        self.owner: DatabaseOwner | None = None
+        """By which `slots_of_keys` was computed. None: nobody has asked for them."""
 
 
 class Locks:
@@ -67,8 +70,8 @@ class Locks:
         own = self._databases.get(locked.database) or self._databases.setdefault(locked.database, _OfDatabase())
         own.keys.update(locked.keys)
         own.slots.update(locked.slots)
-        if own.slots_of_keys is not None:
-            own.slots_of_keys.update(map(hash_slot, locked.keys))
+        if own.owner is not None:
+            own.slots_of_keys.update(map(own.owner.slot_of, locked.keys))
 
     def remove(self, locked: KeySet) -> None:
         """Only for a set that overlaps no other."""
@@ -77,20 +80,27 @@ class Locks:
         elif (own := self._databases.get(locked.database)) is not None:
             own.keys.difference_update(locked.keys)
             own.slots.difference_update(locked.slots)
-            own.slots_of_keys = None
+            own.owner = None
             if not own.keys and not own.slots:
                 del self._databases[locked.database]
 
-    def overlap(self, used: KeySet) -> bool:
+    def has_hash_slots(self, database: int) -> bool:
+        return database in self and bool(self._databases[database].slots - {WHOLE_SLOT})
+
+    def overlap(self, used: KeySet, spread: Mapping[int, DatabaseOwner]) -> bool:
+        """`spread`: see `Keyspace`."""
         if self.has_everything or used.database == EVERYTHING.database:
             return bool(self)
         own = self._databases.get(used.database)
         if own is None:
             return False
-        if not own.keys.isdisjoint(used.keys) or (own.slots and not own.slots.isdisjoint(map(hash_slot, used.keys))):
+        if not own.keys.isdisjoint(used.keys):
+            return True
+        owner = spread.get(used.database, _WITHOUT_PREFIXES)
+        if own.slots and not own.slots.isdisjoint(map(owner.slot_of, used.keys)):
             return True
         if not used.slots:
             return False
-        if own.slots_of_keys is None:
-            own.slots_of_keys = {*map(hash_slot, own.keys)}
+        if own.owner is not owner:
+            own.owner, own.slots_of_keys = owner, {*map(owner.slot_of, own.keys)}
         return not (own.slots.isdisjoint(used.slots) and own.slots_of_keys.isdisjoint(used.slots))

@@ -96,5 +96,11 @@ LOST_GROUPS_SINCE: Final = 13
 EXTENSIONS_SINCE: Final = 13
 """RESTORE reads the values of extensions, and members of different groups exchange `MachineOffer`."""
 
+PREFIXES_SINCE: Final = 13
+"""Keys can be placed by prefix, once this is the `GroupTable.cluster_version`."""
+
+CROSS_SLOT_SINCE: Final = 13
+"""Any command may name keys of several slots. Members route such commands once this is the `cluster_version`."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

@@ -21,6 +21,7 @@ from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.specs import Specs
+from raftkv.machine.internal_commands import AWAIT
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE, SECOND_RELEASE
@@ -91,6 +92,10 @@ class Wait(ABC):
         """Return the time from which a key is ready, though nothing changes. None: time alone makes none ready."""
         return None
 
+    def probe(self, name: bytes) -> list[bytes]:
+        """Return a command that waits until the key `name` alone is ready, for AWAIT."""
+        return [b"BLPOP" if self.value_type is List else b"BZPOPMIN", name, b"0"]
+
     @abstractmethod
     def take(self, db: Database, name: bytes) -> Reply:
         """Execute the command on the key `name`, which `is_ready`. Raises Refused."""
@@ -156,6 +161,9 @@ class _MoveBatch(Wait):
 
     def is_ready(self, db: Database, name: bytes) -> bool:
         return super().is_ready(db, name) and len(db.values[name]) >= self._batch.least
+
+    def probe(self, name: bytes) -> list[bytes]:
+        return [b"BLMOVEM", name, name, b"LEFT", b"LEFT", b"0", b"EXACTLY", b"%d" % self._batch.least, b"BULK"]
 
     def take(self, db: Database, name: bytes) -> Reply:
         return lists.move_batch(db, name, self._target, self._batch)
@@ -225,6 +233,10 @@ class _GroupEntries(Wait):
         ]
         return min([each for each in times if each is not None], default=None)
 
+    def probe(self, name: bytes) -> list[bytes]:
+        claim = [] if self._options.claim_ms is None else [b"CLAIM", b"%d" % self._options.claim_ms]
+        return [b"XREADGROUP", b"GROUP", self._options.group or b"", b"", *claim, b"STREAMS", name, b">"]
+
     def may_be_answered(self, db: Database) -> bool:
         reads_again = any(text != b">" for text in self._options.ids)
         return reads_again or any(self.is_ready(db, name) for name in self.keys)
@@ -237,6 +249,29 @@ class _GroupEntries(Wait):
             if self._options.group not in stream.groups:
                 return _GROUP_GONE
         return read_as_group(db, self._options._replace(names=[name], ids=[b">"]))
+
+
+class _Probe(Wait):
+    """The internal command AWAIT."""
+
+    def __init__(self, inner: Wait) -> None:
+        super().__init__(inner.keys, 0)
+        self._inner = inner
+        self.needs_growth = inner.needs_growth
+
+    @property
+    def kind(self) -> bytes:
+        """Probes have a queue of their own, because they do not wait for locks."""
+        return b"probe " + self._inner.kind
+
+    def is_ready(self, db: Database, name: bytes) -> bool:
+        return self._inner.is_ready(db, name)
+
+    def due_ms(self, db: Database) -> int | None:
+        return self._inner.due_ms(db)
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        return 1 if self._inner.value_type is Stream else len(db.values[name])
 
 
 _STREAM_GONE: Final = Error("UNBLOCKED the stream key no longer exists")
@@ -327,6 +362,8 @@ _WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_option
 def wait_of(command: list[bytes]) -> Wait | None:
     """Return what a waiting command wants. None: it is no correct blocking command. Each member asks this several times
     for a client that waits."""
+    if command[:1] == [AWAIT]:
+        return None if (inner := wait_of(command[2:])) is None else _Probe(inner)
     found = _WAITS.get(command[0].lower()) if command else None
     if found is None or not fits(found[0], len(command)):
         return None

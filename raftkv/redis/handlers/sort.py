@@ -15,11 +15,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
-from raftkv.commands.keys import hash_slot
-from raftkv.commands.refusals import CROSS_SLOT, SYNTAX, WRONG_TYPE, Refused
+from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
@@ -107,8 +107,9 @@ def _options(args: list[bytes], *, may_store: bool) -> _Options:
 )
 def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     options = _options(argv[2:], may_store=may_store)
-    if db.number in db.keyspace.spread:
-        _check_slots(hash_slot(argv[1]), options)
+    reach = db.keyspace.reach_of(db.number, argv[1:2] if options.target is None else [argv[1], options.target])
+    if reach is not None and not reaches_patterns(reach, [options.by or b"", *options.get_patterns]):
+        raise Refused(_OTHER_SLOTS)
     found = db.peek(argv[1])
     if options.is_unsorted and isinstance(found, List | SortedSet):
         elements = _stored_part(found, options)
@@ -134,19 +135,9 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     return len(values)
 
 
-def _check_slots(slot: int, options: _Options) -> None:
-    """Raises Refused if the options may name a key of another slot."""
-    if options.target is not None and hash_slot(options.target) != slot:
-        raise Refused(CROSS_SLOT)
-    if any(leaves_slot(pattern, slot) for pattern in (options.by or b"", *options.get_patterns)):
-        raise Refused(_OTHER_SLOTS)
-
-
-def leaves_slot(pattern: bytes, slot: int) -> bool:
-    """Whether a pattern of BY or GET may name a key of another slot."""
-    before, star, _ = pattern.partition(b"*")
-    tag, end, _ = before.partition(b"{")[2].partition(b"}")
-    return bool(star) and not (tag and end and hash_slot(before) == slot)
+def reaches_patterns(reach: Reach, patterns: list[bytes]) -> bool:
+    """Whether these patterns of BY and GET name only keys within reach."""
+    return all(reach.has_all_from(pattern.partition(b"*")[0]) for pattern in patterns if b"*" in pattern)
 
 
 def _stored_part(found: List | SortedSet, options: _Options) -> list[bytes]:

@@ -20,9 +20,8 @@ from typing import Any, Final
 
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
-from raftkv.commands.keys import SlotFinder, hash_slot
 from raftkv.commands.numbers import parse_integer, shortest_text
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole
+from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole, undeclared_key
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
@@ -32,7 +31,8 @@ from raftkv.lua.numbers import to_argument, to_number, to_text
 from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
-from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.reach import Reach
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
     OTHER_SLOT,
@@ -46,6 +46,7 @@ from raftkv.redis.scripting.calls import (
 from raftkv.redis.scripting.command_steps import FREE_WORDS, steps_of
 from raftkv.redis.scripting.conversions import FRACTION_STEPS, LONG_BYTES, error_table, lua_value
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
+from raftkv.redis.used_keys import CommandKeys
 
 _VALKEY_VERSION: Final = "7.2.5"
 """The first release of Valkey. raftkv lacks some commands of later ones."""
@@ -91,7 +92,7 @@ class Caller:
     rights: the rights of the user who runs the script. None: everything is allowed.
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
-    slots: in a spread database, the slot of the script's declared keys, if it has any. None: the database is whole.
+    reach: the keys that the script may use in a spread database. None: the database is whole.
     """
 
     __slots__ = (
@@ -102,19 +103,19 @@ class Caller:
         "execute",
         "is_read_only",
         "is_speculative",
+        "keys",
+        "reach",
         "refuses_growth",
         "resp3",
         "rights",
         "runtime",
-        "slot_finder",
-        "slots",
         "specs",
     )
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
-        self.slots: set[int] | None = None
+        self.reach: Reach | None = None
         self.specs = {name: each.spec for name, each in commands.items() if each.spec is not None}
-        self.slot_finder = SlotFinder(self.specs)
+        self.keys = CommandKeys(self.specs)
         self.runtime = runtime
         self.database: Any = None
         self.is_read_only = False
@@ -143,21 +144,25 @@ class Caller:
             denial = self._denial(argv)
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
-        if self.slots is not None:
-            self._check_slots(argv, self.slots)
+        if self.reach is not None:
+            self._check_reach(argv, self.reach)
         if writes and self.refuses_growth:
             self._check_growth(argv)
         return found
 
-    def _check_slots(self, argv: list[bytes], slots: set[int]) -> None:
-        """Raise LuaError if the command uses other slots of a spread database. Hot."""
-        spec = self.specs.get(argv[0]) or self.specs.get(argv[0].lower())
-        if spec is not None and spec.scope == "database":
-            raise _refused(needs_whole(self.database.number))
-        if argv[0] in self.slot_finder.with_one_key and len(argv) > 1 and hash_slot(argv[1]) in slots:
+    def _check_reach(self, argv: list[bytes], reach: Reach) -> None:
+        """Raise LuaError if the command uses other keys of a spread database. Hot."""
+        if argv[0] in self.keys.with_one_key and len(argv) > 1 and argv[1] in reach:
             return
-        if not self.slot_finder.slots_of(argv) <= slots:
-            raise _refused(OTHER_SLOT)
+        is_older = self.database.keyspace.is_before(CROSS_SLOT_SINCE)
+        if self.keys.scope_of(argv) == "database" and (is_older or not reach.has_all_matches(argv)):
+            raise _refused(needs_whole(self.database.number))
+        for key in self.keys.named_keys(argv):
+            if key not in reach:
+                raise _refused(OTHER_SLOT if is_older else undeclared_key(key))
+        if argv[0].lower() in (b"sort", b"sort_ro") and not reach.has_slot and not is_older:
+            for pattern in (arg for arg in argv[2:] if b"*" in arg and arg not in reach):
+                raise _refused(undeclared_key(pattern))
 
     def _check_growth(self, argv: list[bytes]) -> None:
         """Raise LuaError if the command needs memory. After any other write, the script must be able to finish."""

@@ -18,8 +18,7 @@ from dataclasses import dataclass
 from operator import length_hint
 from typing import Any, Final
 
-from raftkv.commands.keys import slots_of_keys
-from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY, Refused
+from raftkv.commands.refusals import OUT_OF_MEMORY, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.lua.engine import Engine, Program
 from raftkv.lua.numbers import to_text
@@ -135,9 +134,7 @@ class Runner:
         if is_read and script.must_write and not is_speculative:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
-        slots = caller.slots = slots_of_keys(keys) if db.number in keyspace.spread else None
-        if slots is not None and len(slots) > 1:
-            return CROSS_SLOT
+        reach = caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
         memory_is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
             return OUT_OF_MEMORY
@@ -172,7 +169,7 @@ class Runner:
         caller.is_speculative = is_speculative
         caller.commands = caller.commands_of(version)
         caller.refuses_growth = memory_is_full and script.flags is None
-        is_unrestricted = may_write and caller.rights is None and slots is None and not memory_is_full
+        is_unrestricted = may_write and caller.rights is None and reach is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING
         caller.resp3 = False
         try:

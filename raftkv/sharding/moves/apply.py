@@ -18,7 +18,7 @@ from raftkv.redis import sharing
 from raftkv.redis.engine.database import Keyspace
 from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
-from raftkv.sharding.table import GroupTable, MoveEnd
+from raftkv.sharding.table import GroupTable, Move, MoveEnd
 
 TAKEN: Final = Error("TAKEN This group has the portion already")
 
@@ -34,8 +34,9 @@ def at_source(table: GroupTable, keyspace: Keyspace, change: Give | Done | End) 
     if isinstance(change, End) and table.given is None:
         return replace(table, ended=MoveEnd(move.id, owner, change.reason))
     if isinstance(change, Give) and table.given is None and change.version == owner.version:
-        hidden_keys.give_up(keyspace, move.database, change.given.slots, change.names)
-        owners = table.owners | {move.database: owner.after_move(change.given.slots, move.target)}
+        leaving = move.keys_in(change.given.slots)
+        hidden_keys.give_up(keyspace, move.database, leaving, change.names)
+        owners = table.owners | {move.database: owner.after_move(leaving, move.target)}
         return replace(table, owners=owners, given=change.given)
     raise Refused(NOT_NOW)
 
@@ -56,8 +57,10 @@ def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
     return replace(table, arrival=arrival)
 
 
-def check_may_take(keyspace: Keyspace, database: int, owner: DatabaseOwner) -> None:
-    if not owner.is_spread and database in keyspace.locks:
+def check_may_take(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> None:
+    if owner.is_whole(move.prefix) and keyspace.locks.has_hash_slots(move.database):
+        raise Refused(NOT_NOW)  # a prepared script would reach more keys than it has locked
+    if not owner.is_spread and move.database in keyspace.locks:
         raise Refused(NOT_NOW)  # commands in a whole database know no locks
     if keyspace.locks.has_everything:
         raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
@@ -69,7 +72,7 @@ def at_target(
     if table.move is None or table.arrival is None or table.arrival.attempt != change.attempt:
         raise Refused(NOT_NOW)
     if isinstance(change, Take):
-        check_may_take(keyspace, table.move.database, change.owner)
+        check_may_take(keyspace, table.move, change.owner)
         hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)

@@ -8,18 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.slots import SlotRanges, slots_in
+from raftkv.commands.shares import Share
 from raftkv.redis.engine.database import Database, Keyspace
 
 
-def give_up(keyspace: Keyspace, number: int, slots: SlotRanges, names: Iterable[bytes] | None) -> None:
-    """Hide the keys of these slots. `names`: at least these keys. None: the database has no others.
+def give_up(keyspace: Keyspace, number: int, leaving: Share, names: Iterable[bytes] | None) -> None:
+    """Hide the keys that are `leaving`. `names`: at least these keys. None: the database has no others.
 
     Their watches end, and it is not known any more that they are unchanged: nobody here will see their changes.
     """
-    database, leaving = keyspace.databases[number], {*slots_in(slots)}
-    keyspace.watches.drop(database.watched, [key for key in database.watched if hash_slot(key) in leaving])
+    database = keyspace.databases[number]
+    keyspace.watches.drop(database.watched, [key for key in database.watched if key in leaving])
     database.forget_unchanged()
     keyspace.hidden.clear()
     if names is None:
@@ -40,12 +39,12 @@ def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
     hidden.clear()
 
 
-def drop(keyspace: Keyspace, number: int, slots: set[int]) -> None:
-    """Remove the keys of slots that another group has. This reads all keys of the database."""
+def drop(keyspace: Keyspace, number: int, gone: Share) -> None:
+    """Remove keys that another group has. This reads all keys of the database."""
     database = keyspace.databases[number]
-    keyspace.watches.drop(database.watched, [key for key in database.watched if hash_slot(key) in slots])
+    keyspace.watches.drop(database.watched, [key for key in database.watched if key in gone])
     database.forget_unchanged()
-    for key in [key for key in database.values if len(slots) == SLOTS or hash_slot(key) in slots]:
+    for key in [key for key in database.values if key in gone]:
         database.take_out(key)
 
 

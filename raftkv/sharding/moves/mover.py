@@ -17,7 +17,8 @@ from raftkv.commands.failures import MEMORY_FULL, Failure, Reason
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
-from raftkv.commands.slots import SlotRanges, ranges_of, slots_in
+from raftkv.commands.shares import Share
+from raftkv.commands.slots import ALL_SLOTS, WHOLE_SLOT, slots_in
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.raft.state import Role
@@ -126,13 +127,13 @@ class Mover:
     def _version(self) -> int:
         return self._table.owner_of(self.move.database).version
 
-    def _slots_left(self) -> SlotRanges:
-        by_slot = self._table.owner_of(self.move.database).by_slot
-        return ranges_of(slot for slot in slots_in(self.move.slots) if by_slot[slot] == self.move.source)
+    def _keys_left(self) -> Share:
+        move = self.move
+        return move.keys_in(move.slots) & self._table.owner_of(move.database).share_of(move.source)
 
     def _drive(self) -> Steps:
         reason = ""
-        while self._table.given is not None or (not reason and self._slots_left()):
+        while self._table.given is not None or (not reason and self._keys_left()):
             try:
                 yield from self._move_portions() if self._table.given is None else self._hand_over(is_repeat=True)
             except _Stop as stop:
@@ -171,11 +172,11 @@ class Mover:
     def _move_portions(self) -> Steps:
         """Returns early if the keys have to be listed again."""
         self._check_wanted()
-        self._unchecked_mb = yield from estimate_mb(self._database, self._slots_left())
-        with closing(Portions(self._database, self._slots_left())) as portions:
+        self._unchecked_mb = yield from estimate_mb(self._database, self._keys_left())
+        with closing(Portions(self._database, self._keys_left(), self.move.prefix)) as portions:
             yield from _working(portions.list_keys())
             self.keys, self.keys_copied = portions.total, 0
-            while portions.is_valid and self._slots_left():
+            while portions.is_valid and self._keys_left():
                 yield from self._copy(portions)
                 if self._table.given is not None:
                     yield from self._hand_over(is_repeat=False)
@@ -221,7 +222,9 @@ class Mover:
             yield from _working(portions.sort_changes())
         if not portions.is_valid or not self._may_be_last(portions, rounds):
             return
-        yield from self._wait_for_locks(KeySet(self.move.database, slots=[*slots_in(portions.slots)]))
+        owner = self._table.owner_of(self.move.database)
+        slots = [WHOLE_SLOT] if owner.prefixes and owner.is_whole(self.move.prefix) else [*slots_in(portions.slots)]
+        yield from self._wait_for_locks(KeySet(self.move.database, slots=slots))
         while portions.is_valid and (
             self._database.overdue or portions.unsorted > SORTED_MAX or group.state.applied < group.node.log.last_index
         ):
@@ -265,10 +268,11 @@ class Mover:
         return rounds >= ROUNDS_MAX or size_bytes <= self._size.size_bytes
 
     def _check_portion(self, portions: Portions) -> None:
-        """`Give` and `Take` go through all keys of a portion, and a slot cannot be divided."""
+        """`Give` and `Take` go through all keys of a portion, and a slot or a whole prefix cannot be divided."""
         if portions.names is not None and len(portions.names) > self._limits.slot_keys_max and not self._is_forced:
             slot = hash_slot(next(reversed(portions.names)))
-            raise _Stop(f"slot {slot} has {len(portions.names)} keys, which move at once. {_FORCE}")
+            what = f"the prefix {self.move.prefix.decode()!r}" if portions.slots == ALL_SLOTS else f"slot {slot}"
+            raise _Stop(f"{what} has {len(portions.names)} keys, which move at once. {_FORCE}")
 
     @property
     def _is_forced(self) -> bool:

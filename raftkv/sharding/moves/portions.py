@@ -7,13 +7,15 @@ keys change (`Database.changed`). Methods that are generators yield after a few 
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
+from functools import partial
 from itertools import islice
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.keys import hash_slot
+from raftkv.commands.shares import FULL_SHARE, Share
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, ranges_of, slots_in
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.tables import new_table
@@ -39,8 +41,13 @@ class _SlotKeys:
         return [*_decode_names(b"\xdd" + self.count.to_bytes(4) + self.packed), *self.changed]
 
 
+def _slot_in(keys: Share, name: bytes) -> int:
+    """-1: the key stays."""
+    return hash_slot(name) if name in keys else -1
+
+
 class Portions:
-    """The keys of `slots`. If these are all, they are one portion.
+    """The `keys` of one prefix. If they have all its slots, they are one portion.
 
     slots: those of the present portion.
     names: its keys, and perhaps some that are gone. None: it is the whole database.
@@ -48,12 +55,15 @@ class Portions:
     total: how many keys the slots had when they were listed.
     """
 
-    def __init__(self, database: Database, slots: SlotRanges) -> None:
+    def __init__(self, database: Database, keys: Share, prefix: bytes) -> None:
+        slots = keys.slots_of(prefix)
         self.slots: SlotRanges = ()
-        self.names: dict[bytes, None] | None = None if slots == ALL_SLOTS else {}
+        self.names: dict[bytes, None] | None = None if keys == FULL_SHARE else {}
         self.unsent: MutableMapping[bytes, None] = new_table()
         self.total = len(database.values)
         self._database = database
+        self._is_whole = slots == ALL_SLOTS
+        self._slot_of: Callable[[bytes], int] = hash_slot if len(keys.prefixes) == 1 else partial(_slot_in, keys)
         self._left = deque(slots_in(slots))
         self._wanted = {*self._left}
         self._present: set[int] = set()
@@ -80,7 +90,7 @@ class Portions:
         names, wanted, later = self._database.key_names(), self._wanted, self._later
         while listed := list(islice(names, SORTED_MAX)):
             for name in listed:
-                if (slot := hash_slot(name)) in wanted:
+                if (slot := self._slot_of(name)) in wanted:
                     keys = later[slot]
                     keys.packed += _encode(name)
                     keys.count += 1
@@ -99,7 +109,8 @@ class Portions:
             keys = self._later.get(self._left[0])
             if keys is not None:
                 size_bytes += len(keys.packed) + sum(map(len, keys.changed))
-                if self.names and (len(self.names) + keys.count > keys_max or size_bytes > bytes_max):
+                is_full = len(self.names) + keys.count > keys_max or size_bytes > bytes_max
+                if is_full and self.names and not self._is_whole:
                     break
                 self.names.update(dict.fromkeys(self._later.pop(self._left[0]).names()))
             self._present.add(self._left.popleft())
@@ -114,7 +125,7 @@ class Portions:
                 yield
             if self.names is None:
                 self.unsent[name] = None
-            elif (slot := hash_slot(name)) in self._present:
+            elif (slot := self._slot_of(name)) in self._present:
                 self.unsent[name] = self.names[name] = None
             elif slot in self._wanted:
                 self._later[slot].changed[name] = None

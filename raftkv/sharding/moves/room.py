@@ -14,8 +14,7 @@ from typing import Final, cast
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot
-from raftkv.commands.slots import SlotRanges, slots_in
+from raftkv.commands.shares import Share
 from raftkv.redis.engine.database import Database
 from raftkv.sharding.entries import decode_change, is_change
 from raftkv.sharding.moves.entries import Arrive, Fill
@@ -33,13 +32,13 @@ FILL_FACTOR: Final = 3
 """A chunk is in memory as a message, as an entry and as keys."""
 
 
-def estimate_mb(database: Database, slots: SlotRanges) -> Generator[bool, None, int]:
-    """Return about how much memory the keys of these slots take. Yields True after a few milliseconds of work."""
-    wanted, sizes = {*slots_in(slots)}, [0]
+def estimate_mb(database: Database, wanted: Share) -> Generator[bool, None, int]:
+    """Return about how much memory these keys take. Yields True after a few milliseconds of work."""
+    sizes = [0]
     stride = 1 + len(database.values) // SAMPLES
     samples_per_step = 1 + STEP_COST // (stride + SAMPLE_COST)
     for count, name in enumerate(islice(database.key_names(), 0, None, stride), 1):
-        if hash_slot(name) in wanted:
+        if name in wanted:
             sizes.append(database.size_bytes(name, samples=5))
         if count % samples_per_step == 0:
             yield True

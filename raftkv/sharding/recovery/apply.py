@@ -74,13 +74,14 @@ def _begin_refill(table: GroupTable, change: BeginRefill, index: int, databases:
     if change.target not in table.present:
         raise Refused(Error(f"ERR there is no group {change.target}"))
     if (move := table.move) is not None:
-        if change != BeginRefill(move.source, move.database, move.target) or move.is_stopping:
+        if change != BeginRefill(move.source, move.database, move.target, move.prefix) or move.is_stopping:
             raise Refused(move.conflict)
         return table
     owner = table.owner_of(change.database)
-    if not (slots := owner.slots_of(change.lost)):
+    if not (slots := owner.slots_of(change.lost, change.prefix)):
         raise Refused(Error(f"ERR group {change.lost} has no slot of database {change.database}"))
-    return replace(table, move=Move(index, change.database, change.lost, change.target, slots, owner))
+    move = Move(index, change.database, change.lost, change.target, slots, owner, prefix=change.prefix)
+    return replace(table, move=move)
 
 
 # ---- the surviving group of a move
@@ -93,7 +94,7 @@ def _abandon(table: GroupTable, keyspace: Keyspace, move_id: int) -> GroupTable:
         raise Refused(NOT_NOW)
     owner = table.owner_of(move.database)
     if table.given is not None:
-        owner = owner.after_move(table.given.slots, table.number)
+        owner = owner.after_move(table.in_transit, table.number)
     else:
         keyspace.hidden.clear()
     other = move.source if table.number == move.target else move.target
@@ -129,12 +130,12 @@ def _refill(table: GroupTable, keyspace: Keyspace, time_ms: int, change: Refill 
 
 def _claim(table: GroupTable, keyspace: Keyspace, move: Move, change: Claim) -> GroupTable:
     before = table.owner_of(move.database)
-    unclaimed = {*slots_in(before.slots_of(move.source))}
+    unclaimed = {*slots_in(before.slots_of(move.source, move.prefix))}
     for slot in slots_in(change.slots):
         if slot not in unclaimed:
             raise Refused(Error(f"ERR group {move.source} does not have slot {slot}; nothing was changed"))
         unclaimed.remove(slot)
-    owner = before.after_move(change.slots, table.number)
-    check_may_take(keyspace, move.database, owner)
+    owner = before.after_move(move.keys_in(change.slots), table.number)
+    check_may_take(keyspace, move, owner)
     hidden_keys.take_over(keyspace, move.database, keyspace.watches.version + WATCH_VERSION_GAP)
     return replace(table, owners=table.owners | {move.database: owner}, has_had_keys=True)

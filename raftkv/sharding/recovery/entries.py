@@ -4,7 +4,7 @@ A lost group keeps its slots, which are unavailable, until they are *refilled*. 
 stands in for the source (`archive/refill.py`). So clients never see a slot before its keys are back::
 
     group 1   LoseGroup     removes the group's members, and stops its move
-    group 1   BeginRefill   notes a move of its slots in one database
+    group 1   BeginRefill   notes a move of its slots in one prefix of a database
     target    Refill ...    puts restored keys into the hidden database
     target    Claim         makes them visible, and owns their slots. Then the next portion follows
     group 1   StopMove
@@ -30,6 +30,7 @@ class BeginRefill(msgspec.Struct, array_like=True, tag="begin refill"):
     lost: Natural
     database: Natural
     target: Natural
+    prefix: bytes = b""
 
 
 class Refill(msgspec.Struct, array_like=True, tag="refill"):

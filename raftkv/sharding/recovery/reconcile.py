@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from raftkv.commands.slots import DatabaseOwner, slots_in
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import LOST_GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP
@@ -34,11 +34,7 @@ def _is_missed(table: GroupTable, database: int, owner: DatabaseOwner) -> bool:
         return False
     if table.number == FIRST_GROUP and (table.move is None or table.move.database != database):
         return True  # every move begins and ends in this log
-    ranges = owner.slots_of(table.number)
-    for first, last in {*known.slots_of(table.number)}.difference(ranges):
-        if not any(begin <= first and last <= end for begin, end in ranges):
-            return True
-    return False
+    return bool(known.share_of(table.number) - owner.share_of(table.number))
 
 
 def reconcile(state: ShardState, table: GroupTable, context: Context) -> GroupTable:
@@ -46,14 +42,14 @@ def reconcile(state: ShardState, table: GroupTable, context: Context) -> GroupTa
     if context.version < LOST_GROUPS_SINCE:
         return table
     before = state.groups or GroupTable(table.number, {})
-    if (given := before.given) is not None and (move := before.move) is not None:
+    if before.given is not None and (move := before.move) is not None:
         known = before.owner_of(move.database)
-        returned = known.after_move(given.slots, table.number)
+        returned = known.after_move(before.in_transit, table.number)
         if table.last_move_id < move.id:  # a recovered group 1 has forgotten the move
             table = table.with_owners({move.database: superseding(returned)})
         owner = table.owner_of(move.database)
         if table.move is None or table.move.id != move.id or owner != known:
-            if not _slots(owner, table.number).isdisjoint(slots_in(given.slots)):
+            if owner.share_of(table.number) & before.in_transit:
                 hidden_keys.take_over(keyspace_of(state), move.database, 0)
                 before = before.with_owners({move.database: returned})
             keyspace_of(state).hidden.clear()
@@ -74,18 +70,14 @@ def _follow_missed_moves(state: ShardState, before: GroupTable, after: GroupTabl
     number = after.number
     for database, owner in after.owners.items():
         known = before.owner_of(database)
-        if known.slots_of(number) == owner.slots_of(number):
+        if known == owner:
             continue
-        held, owned = _slots(known, number), _slots(owner, number)
+        held, owned = known.share_of(number), owner.share_of(number)
         if gone := held - owned:
             hidden_keys.drop(keyspace_of(state), database, gone)
-            slots = counted(len(gone), "slot", grouped=True)
+            slots = counted(gone.slot_count, "slot", grouped=True)
             effect = f"has dropped its outdated keys in {slots} of database {database}"
             state.missed_moves.append(MissedMove(time_ms, effect))
         if empty := owned - held:
-            slots = counted(len(empty), "slot", grouped=True)
+            slots = counted(empty.slot_count, "slot", grouped=True)
             state.missed_moves.append(MissedMove(time_ms, f"has lost the keys in {slots} of database {database}"))
-
-
-def _slots(owner: DatabaseOwner, group: int) -> set[int]:
-    return {*slots_in(owner.slots_of(group))}

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Container, Hashable, Mapping
 from typing import Final
 
-from raftkv.commands.keys import hash_slot
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX, SCRIPTS_BYTES_MAX
 from raftkv.redis.handlers.scripting import NOT_SHOWN, is_flush_mode, split_keys
 from raftkv.redis.scripting.host import ScriptHost, sha_of
-from raftkv.sharding.placement import Placement
+from raftkv.sharding.placement import SEVERAL_GROUPS, Placement
 from raftkv.sharding.scripts.calls import BY_SHA, FLUSH, LOAD, QUERIES, ScriptCall
 
 NO_SUCH_SHA: Final = b"-" * 40
@@ -98,7 +97,7 @@ class Rewrite:
                 self._sent.add((sha, destination))
 
     def _destination_of(self, call: ScriptCall) -> Hashable | None:
-        """None: the call is invalid. A transaction counts by itself, because it may be aborted, and by slot, because a
+        """None: the call is invalid. A transaction counts by itself, because it may be aborted, and by keys, because a
         move may split it."""
         group = self._placement.group_of(call.argv, call.database)
         if isinstance(group, Error):
@@ -107,11 +106,11 @@ class Rewrite:
             keys = [] if call.name == LOAD else split_keys(call.argv)[0]
         except Refused:
             return None
-        self._groups[call] = group
-        if call.inner is None:
+        is_crossing = group == SEVERAL_GROUPS
+        self._groups[call] = self._placement.spread[call.database].group_of(keys[0]) if is_crossing else group
+        if call.inner is None and not is_crossing:
             return group
-        is_spread = call.database in self._placement.spread
-        return call.position, hash_slot(keys[0]) if keys and is_spread else 0
+        return (call.position, *keys) if call.database in self._placement.spread else (call.position,)
 
     def _compiles(self, sha: bytes, text: bytes) -> bool:
         try:

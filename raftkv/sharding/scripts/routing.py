@@ -72,9 +72,10 @@ class ScriptRouting:
         return any(_needs_help(call, store) for call in calls) or bool(self._crossing(request, calls))
 
     def _crossing(self, request: Request, calls: list[ScriptCall]) -> set[int]:
-        """Return the positions of the cross-shard transactions that have an EVALSHA."""
+        """Return the positions of the cross-shard commands and transactions that have an EVALSHA."""
         group_of, commands = self._routes.placement.group_of, request.commands
-        positions = {call.position for call in calls if call.inner is not None and call.name in BY_SHA}
+        may_cross = (call for call in calls if call.name in BY_SHA and (call.inner is not None or call.argv[2] != b"1"))
+        positions = {call.position for call in may_cross} if self._routes.placement.spread else ()
         return {at for at in positions if group_of(commands[at], request.databases.get(at, 0)) == SEVERAL_GROUPS}
 
     # ---- before the request

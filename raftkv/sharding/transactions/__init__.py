@@ -14,6 +14,7 @@ At the client's member:
 At the leader of group 1:
 
     sequencer.py   commits the batches of all members in rounds
+    executor.py    executes the commands that cannot be split, on copies of their keys
 
 In each group:
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import chain
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.failures import LOCKED
 from raftkv.commands.replies import OK, Reply
@@ -30,6 +31,7 @@ from raftkv.sharding.transactions.entries import (
     Prepared,
     PrepareRound,
     Resolve,
+    StoreEffects,
     SubmitBatch,
     TransactionChange,
     TransactionTable,
@@ -46,6 +48,8 @@ def execute(state: ShardState, machine: RedisMachine, context: Context, change: 
         return NOT_PREPARED
     if isinstance(change, Verdict | Resolve | Inquire | Forget):
         return _use_notes(table, change)
+    if isinstance(change, StoreEffects):
+        return _store_effects(table, change)
     if isinstance(change, DecideRound):
         return int(_decide(state, machine, context, change))
     machine.handle_write(context, [])  # this tells the time, so keys may expire
@@ -103,16 +107,30 @@ def _unlock(state: ShardState, id_: int) -> None:
 def _prepare(state: ShardState, machine: RedisMachine, change: PrepareRound) -> Reply:
     table, keyspace = state.transactions, machine.keyspace
     assert state.groups is not None
-    if keyspace.locks.overlap(change.used):
+    if keyspace.is_locked(change.used):
         return LOCKED
     refusals = voting.vote(state.groups, keyspace, change)
-    accepted = voting.without(change, refusals, keyspace.registry.keys) if refusals else change
+    accepted = voting.without(change, refusals, keyspace) if refusals else change
     sub_batches = accepted.work.sub_batches
     if sub_batches:
         table.prepared[change.id] = Prepared(accepted, keyspace.log_time_ms)
     if any(branch.libraries for each in sub_batches if not each.is_plain for branch in each.branches()):
         table.libraries[change.id] = libraries_of(keyspace)
-    return msgspec.msgpack.encode(refusals)
+    vote = msgspec.msgpack.encode(refusals)
+    return [vote, msgspec.msgpack.encode(voting.copies_for(keyspace, accepted))] if change.copy_bytes_max else vote
+
+
+def _store_effects(table: TransactionTable, change: StoreEffects) -> Reply:
+    prepared = table.prepared.get(change.id)
+    if prepared is None or not isinstance(prepare := prepared.prepare, PrepareRound):
+        return NOT_PREPARED
+    sub_batches = []
+    for each in prepare.work.sub_batches:
+        branches = [replace(own, commands=[change.commands.get(own.id, own.commands[0])]) for own in each.branches()]
+        sub_batches.append(replace(each, packed=msgspec.msgpack.encode(branches)))
+    work = replace(prepare.work, sub_batches=sub_batches)
+    table.prepared[change.id] = replace(prepared, prepare=replace(prepare, work=work))
+    return OK
 
 
 def _decide(state: ShardState, machine: RedisMachine, context: Context, change: DecideRound) -> bool:

@@ -45,6 +45,7 @@ class _Lane(NamedTuple):
     resp3: bool
     has_watches: bool
     flush: bytes
+    has_copies: bool
 
 
 class Batches:
@@ -97,7 +98,9 @@ class Batches:
 
     def _queue(self, request: SplitRequest, *, takes_locks: bool = True) -> None:
         resp3, flush = request.request.responder.resp3, min(request.names) if request.is_flush else b""
-        lane = _Lane(takes_locks, request.placement, request.database, resp3, request.has_watches, flush)
+        lane = _Lane(
+            takes_locks, request.placement, request.database, resp3, request.has_watches, flush, request.has_copies
+        )
         self._lanes.setdefault(lane, []).append(request)
         self._group.ask_turn()
 

@@ -1,22 +1,29 @@
-"""Cuts commands into one branch for each group that has their keys, and joins the replies."""
+"""Cuts commands into one branch for each group that has their keys, and joins the replies.
+
+A command whose keys are in several groups is split if it can be. Any other is executed on copies (`executor.py`).
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from random import Random
 from typing import cast
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot
-from raftkv.commands.replies import Reply
-from raftkv.machine.internal_commands import WatchStamp, as_sent
-from raftkv.redis.engine.locks import KeySet
-from raftkv.sharding.merging import merge
+from raftkv.commands.replies import Error, Reply
+from raftkv.group.system.stored_replies import unpack
+from raftkv.machine.internal_commands import COPY_KEYS, ON_COPIES, CommandNeeds, KeyNeed, WatchStamp, as_sent
+from raftkv.redis.copies.needs import by_stream, needs_of
+from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.sharding.merging import merge, merge_streams
 from raftkv.sharding.partition import Place, partition, split
 from raftkv.sharding.placement import Placement
-from raftkv.wire.resp_values import elements_of, error_in
+from raftkv.sharding.table import NEVER_MOVED
+from raftkv.sharding.transactions.executor import Executor
+from raftkv.wire.resp_values import elements_of, error_in, value_of
 
 
 class GroupCommands(msgspec.Struct):
@@ -27,13 +34,24 @@ class GroupCommands(msgspec.Struct):
     watched: list[WatchStamp] = []
 
 
+class _Combined(msgspec.Struct):
+    """A command that has become one command in each of `groups`, which may repeat. `combine` takes their replies."""
+
+    groups: list[int]
+    combine: Callable[[list[Reply]], Reply]
+
+
 class Branches:
-    def __init__(self, database: int, placement: Placement) -> None:
+    """has_copies: whether a write is executed on copies."""
+
+    def __init__(self, database: int, placement: Placement, executor: Executor, *, resp3: bool) -> None:
+        self.has_copies = False
+        self._executor, self._resp3 = executor, resp3
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
-        self._by_slot = placement.spread.get(database, ())
+        self._owner = placement.spread.get(database, NEVER_MOVED)
         self._keys = placement.keys
         self._database = database
-        self._places: list[Place] = []
+        self._places: list[Place | _Combined] = []
 
     def add_to_each(self, argv: list[bytes], groups: list[int]) -> None:
         for group in groups:
@@ -41,43 +59,82 @@ class Branches:
         self._places.append((argv, groups))
 
     def add_all(self, commands: list[list[bytes]], watched: list[WatchStamp]) -> None:
-        """The database is spread. Each command has one slot, or can be split."""
+        """The database is spread."""
         for stamp in watched:
-            own = self.of_group[self._by_slot[hash_slot(stamp[1])]]
+            own = self.of_group[self._owner.group_of(stamp[1])]
             own.watched.append(stamp)
             own.used.keys.append(stamp[1])
-        if (simple := partition(commands, self._keys.key_steps, self._by_slot)) is None:
-            for argv in commands:
-                self._add(argv)
+        if (simple := partition(commands, self._keys.key_steps, self._owner.tables)) is None:
+            on_copies = self._writes_on_copies(commands)
+            for position, argv in enumerate(commands):
+                self._add_on_copies(position, argv) if position in on_copies else self._add(argv)
             return
-        self._places, pieces = simple
+        self._places[:], pieces = simple
         for group, (own_commands, keys) in pieces.items():
             own = self.of_group[group]
             own.commands += own_commands
             own.used.keys += keys
 
-    def _add(self, argv: list[bytes]) -> None:
-        if argv[0] in self._keys.with_one_key and len(argv) > 1:  # hot in pipelines that also have other commands
-            own = self.of_group[group := self._by_slot[hash_slot(argv[1])]]
-            own.commands.append(argv)
-            own.used.keys.append(argv[1])
-            self._places.append(group)
-            return
+    def _used_by(self, command: list[bytes]) -> KeySet:
         used = KeySet(self._database)
-        self._keys.add_keys_of(as_sent(argv), used)
-        groups = [*map(self._by_slot.__getitem__, used.slots or map(hash_slot, used.keys))] or [self._by_slot[0]]
+        self._keys.add_keys_of(command, used, self._owner)
+        return used
+
+    def _append(self, group: int, command: list[bytes], keys: Iterable[bytes]) -> None:
+        own = self.of_group[group]
+        own.commands.append(command)
+        own.used.keys += keys
+
+    def _add(self, command: list[bytes]) -> None:
+        used = self._used_by(command)
+        groups = [*map(self._owner.group_of, used.keys or [b""])]
         if len(set(groups)) == 1:
-            own = self.of_group[groups[0]]
-            own.commands.append(argv)
-            own.used.keys += used.keys
-            own.used.slots += used.slots
+            self._append(groups[0], command, used.keys)
+            self.of_group[groups[0]].used.slots += used.slots
             self._places.append(groups[0])
-            return
-        step = self._keys.split_step(argv)
-        for group, piece in split(argv, step, groups).items():
-            self.of_group[group].commands.append(piece)
-            self.of_group[group].used.keys += piece[1::step]
-        self._places.append((argv, groups))
+        elif step := self._keys.split_step(command):
+            for group, piece in split(command, step, groups).items():
+                self._append(group, piece, piece[1::step])
+            self._places.append((command, groups))
+        elif reads := by_stream(command):
+            for group, (key, piece) in zip(groups, reads, strict=True):
+                self._append(group, piece, [key])
+            self._places.append(_Combined(groups, partial(merge_streams, resp3=self._resp3)))
+        else:
+            of_groups = split([COPY_KEYS, *used.keys], 1, groups)
+            for group, (_, *keys) in of_groups.items():
+                self._append(group, [COPY_KEYS, b"%d" % self._executor.bytes_max, *keys], keys)
+            self._places.append(_Combined([*of_groups], partial(self._executor.read, command, self._database)))
+
+    def _writes_on_copies(self, commands: list[list[bytes]]) -> set[int]:
+        """Return the positions of the writes that cannot be split, and of the earlier writes to their keys."""
+        positions, copied = set[int](), Locks()
+        for position, command in reversed([*enumerate(commands)]):
+            argv = as_sent(command)
+            if argv[0].lower() in self._keys.only_reading or (not copied and argv[0] in self._keys.key_steps):
+                continue
+            used = self._used_by(command)
+            crosses = not self._keys.split_step(argv) and len({*map(self._owner.group_of, used.keys)}) > 1
+            if crosses or copied.overlap(used, {self._database: self._owner}):
+                positions.add(position)
+                copied.add(KeySet(self._database, used.keys))
+        return positions
+
+    def _add_on_copies(self, position: int, command: list[bytes]) -> None:
+        self.has_copies = True
+        of_groups = defaultdict[int, dict[bytes, KeyNeed]](dict)
+        for key, need in (needs_of(as_sent(command), self._keys) or {b"": KeyNeed()}).items():
+            of_groups[self._owner.group_of(key)][key] = need
+        for group, needs in of_groups.items():
+            self._append(group, [ON_COPIES, msgspec.msgpack.encode(CommandNeeds(position, needs)), *command], needs)
+        self._places.append(_Combined([*of_groups], partial(self._reply_in_effects, command, [*of_groups])))
+
+    def _reply_in_effects(self, command: list[bytes], groups: list[int], replies: list[Reply]) -> Reply:
+        left = {group: iter(elements_of(reply)) for group, reply in zip(groups, replies, strict=True)}
+        reply = unpack(b"".join(value_of(next(own)) for own in left.values()))
+        if isinstance(reply, Error) or not (reads := by_stream(command)):
+            return reply
+        return merge_streams([next(left[self._owner.group_of(key)]) for key, _ in reads], resp3=self._resp3)
 
     def joined(self, replies: Mapping[int, Reply], chance: Random) -> list[Reply]:
         """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
@@ -86,15 +143,18 @@ class Branches:
         if sum(map(len, arrays.values())) == len(self._places) and len(arrays) > 1:  # hot: no command is split
             return [*map(next, map(left.__getitem__, cast(list[int], self._places)))]
         return [
-            next(left[place]) if isinstance(place, int) else self._joined(*place, left, chance)
-            for place in self._places
+            next(left[place]) if isinstance(place, int) else self._joined(place, left, chance) for place in self._places
         ]
 
     def _joined(
-        self, argv: list[bytes], groups: list[int], left: Mapping[int, Iterator[Reply]], chance: Random
+        self, place: tuple[list[bytes], list[int]] | _Combined, left: Mapping[int, Iterator[Reply]], chance: Random
     ) -> Reply:
-        replies = {group: next(left[group]) for group in dict.fromkeys(groups)}
-        for reply in replies.values():
+        asked = place.groups if isinstance(place, _Combined) else dict.fromkeys(place[1])
+        replies = [next(left[group]) for group in asked]
+        for reply in replies:
             if (error := error_in(reply)) is not None:
                 return error
-        return merge(self._keys.spec_of(argv), replies, chance, groups)
+        if isinstance(place, _Combined):
+            return place.combine(replies)
+        argv, groups = place
+        return merge(self._keys.spec_of(argv), dict(zip(asked, replies, strict=True)), chance, groups)

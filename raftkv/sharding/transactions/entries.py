@@ -15,6 +15,11 @@ clients' members (`outcomes.py`). Nothing is ever undone. The leaders see to the
     each group   Inquire   of group 1's leader: which of the noted rounds are still prepared?
     group 1      Forget    drops the notes of all others
 
+**Writes on copies** have rounds of their own, with one more step. The votes bring copies of the keys, the sequencer
+executes the commands (`executor.py`), and each group stores their effects before the decision::
+
+    each group   StoreEffects      replaces these commands in its branches
+
 **The fence.** No decision may follow a `Resolve` that has found no note. So the deciding group has a counter, and a
 round names its value from before `PrepareRound`. Such a `Resolve` raises the counter above this value, and a decision
 with a lower one is refused. So nobody has to remember aborted rounds.
@@ -32,6 +37,7 @@ import msgspec
 
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import WatchStamp
+from raftkv.redis.copies.copying import KeyCopy
 from raftkv.redis.engine.locks import KeySet, union
 from raftkv.redis.sharing import Libraries
 from raftkv.settings import FIRST_GROUP
@@ -117,6 +123,7 @@ class SubmitBatch(msgspec.Struct, array_like=True, frozen=True, tag="batch"):
     has_watches: bool
     users_index: Natural
     work: dict[Natural, GroupWork]
+    has_copies: bool = False
 
 
 class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare round"):
@@ -125,6 +132,7 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
     member, term, index: the sequencer, and the last entry that it had applied.
     unfinished: the earlier rounds that some group may still have to commit.
     refusals: those that the sequencer and this group's leader have found.
+    copy_bytes_max: if it is not 0, the reply is an array of the vote and `VoteCopies`.
     """
 
     decider: ClassVar[int] = FIRST_GROUP
@@ -138,6 +146,7 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
     database: Natural
     work: GroupWork
     refusals: Refusals
+    copy_bytes_max: Natural = 0
 
     @property
     def used(self) -> KeySet:
@@ -150,6 +159,20 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
     @property
     def written(self) -> KeySet:
         return self.work.written
+
+
+class VoteCopies(msgspec.Struct, array_like=True, frozen=True):
+    """refusals: the prepared transactions whose copies do not fit."""
+
+    copies: list[KeyCopy]
+    refusals: Refusals
+
+
+class StoreEffects(msgspec.Struct, array_like=True, frozen=True, tag="effects"):
+    """Replies OK or NOT_PREPARED. commands: transaction -> the only command of its branch from now on."""
+
+    id: Natural
+    commands: dict[Natural, list[bytes]]
 
 
 class DecideRound(msgspec.Struct, array_like=True, frozen=True, tag="decide round"):
@@ -197,7 +220,7 @@ class Forget(msgspec.Struct, array_like=True, tag="forget"):
     ids: list[Natural]
 
 
-RoundChange = SubmitBatch | PrepareRound | DecideRound | Verdict
+RoundChange = SubmitBatch | PrepareRound | StoreEffects | DecideRound | Verdict
 TransactionChange = RoundChange | Prepare | Decide | Commit | Abort | Resolve | Inquire | Forget
 
 

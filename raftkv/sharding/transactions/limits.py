@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftkv.group.part import ReplicaContext, Tick
+from raftkv.redis.copies.copying import COPY_BYTES_MAX
 
 
 def together_ms_max(group: ReplicaContext) -> int:
@@ -30,3 +31,8 @@ def waited_too_long_ms(group: ReplicaContext, tick: Tick) -> int:
 def round_bytes_max(group: ReplicaContext) -> int:
     """The size of a batch or a round, unless it has only one transaction."""
     return min(group.settings.entry_bytes_max, group.settings.message_bytes_max // 2)
+
+
+def copy_bytes_max(group: ReplicaContext) -> int:
+    """Copies, effects and a reply have to fit into a message together with their round."""
+    return min(COPY_BYTES_MAX, group.settings.message_bytes_max // 4)

@@ -16,7 +16,9 @@ from typing import NamedTuple
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import LEADERSHIP_LOST, LOCK_TIMED_OUT, LOCKED
+from raftkv.commands.keys import SLOTS
 from raftkv.commands.replies import Error
+from raftkv.commands.slots import ALL_SLOTS, count_slots
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.receiver import is_sent_again
 from raftkv.group.forwarding.remote_replies import RemoteResponder
@@ -25,7 +27,7 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request, apart, by_age
 from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.raft.state import Role
-from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks
 from raftkv.sharding.entries import change_in
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.transactions.entries import PrepareRound
@@ -50,7 +52,9 @@ class Locking(Part):
         """Oldest first."""
 
         self._judged: dict[Request, _Needs] = {}
-        """Those that are being judged again."""
+        """Those that are being judged again, unless the table of groups has changed since the last time."""
+
+        self._judged_by = self._state.groups
 
         self._wanted = Locks()
         """What they wait for."""
@@ -77,7 +81,11 @@ class Locking(Part):
 
     def is_locked(self, keys: KeySet) -> bool:
         self._drop_applied()
-        return keyspace_of(self._state).locks.overlap(keys) or self._coming.overlap(keys)
+        return self._overlap((keyspace_of(self._state).locks, self._coming), [keys])
+
+    def _overlap(self, locks: Sequence[Locks], used: list[KeySet]) -> bool:
+        spread = keyspace_of(self._state).spread
+        return any(each.overlap(keys, spread) for each in locks for keys in used)
 
     # ---- judging
 
@@ -115,12 +123,12 @@ class Locking(Part):
         keyspace = keyspace_of(self._state)
         locks = keyspace.locks, self._coming
         if needs.prepares:
-            return _overlap((*locks, self._wanted, self._leaving), needs.used)
-        if not _overlap(locks, needs.used):
+            return self._overlap((*locks, self._wanted, self._leaving), needs.used)
+        if not self._overlap(locks, needs.used):
             return False
-        if request.system or _overlap((keyspace.write_locks, self._coming_writes), needs.used):
+        if request.system or self._overlap((keyspace.write_locks, self._coming_writes), needs.used):
             return True
-        return _overlap(locks, self._keys_of(request, only_written=True))
+        return self._overlap(locks, self._keys_of(request, only_written=True))
 
     def _may_wait_together(self, request: Request) -> bool:
         """Whether all commands of a request may wait because one has to. raftkv's own may be those that unlock."""
@@ -149,7 +157,18 @@ class Locking(Part):
     def _keys_of(self, request: Request, *, only_written: bool = False) -> list[KeySet]:
         keyspace = keyspace_of(self._state)
         keys = keyspace.registry.keys
-        return keys.keys_used(request.commands, request.databases, keyspace.spread, only_written=only_written)
+        used = keys.keys_used(request.commands, request.databases, keyspace.spread, only_written=only_written)
+        if any(each.slots and self._may_become_whole(each.database) for each in used):
+            return [EVERYTHING]
+        return used
+
+    def _may_become_whole(self, database: int) -> bool:
+        """Whether a `Take` may be on its way after which scripts reach a whole prefix instead of their slot."""
+        table = self._state.groups
+        if table is None or (move := table.move) is None or (move.database, move.target) != (database, table.number):
+            return False
+        slots = count_slots(move.slots) + count_slots(move.before.slots_of(move.target, move.prefix))
+        return slots == SLOTS and move.slots != ALL_SLOTS
 
     def hold_back_reads(self, requests: list[Request]) -> None:
         """Take out what must not be answered from the present state."""
@@ -167,7 +186,7 @@ class Locking(Part):
     def _finds_lock(self, request: Request) -> bool:
         if request.share and request.commands[0][0] == LAST_CHANGE:  # it reports locks itself (`reading.py`)
             return False
-        return _overlap([keyspace_of(self._state).write_locks], self._keys_of(request))
+        return self._overlap([keyspace_of(self._state).write_locks], self._keys_of(request))
 
     def _drop_applied(self) -> None:
         """The state has these locks by now. Or they never come, because the entry was not made."""
@@ -188,8 +207,10 @@ class Locking(Part):
     def poll(self) -> bool:
         self._drop_applied()
         if self._waiting and self._is_due and self.group.may_propose and self._proposer.has_room:
-            self._judged, self._waiting, self._wanted = self._waiting, {}, Locks()
-            for requests in _in_entries(self._judged, self.group.settings.entry_bytes_max):
+            waiting, self._waiting, self._wanted = self._waiting, {}, Locks()
+            self._judged = waiting if self._state.groups is self._judged_by else {}
+            self._judged_by = self._state.groups
+            for requests in _in_entries(waiting, self.group.settings.entry_bytes_max):
                 self._proposer.propose_requests(requests)
             self._judged, self._is_due = {}, False
         return bool(self._waiting)
@@ -221,10 +242,6 @@ class Locking(Part):
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
             _refuse(request, LOCK_TIMED_OUT.format(holder=what))
-
-
-def _overlap(locks: Sequence[Locks], used: list[KeySet]) -> bool:
-    return any(each.overlap(keys) for each in locks for keys in used)
 
 
 def _is_of_one_client(request: Request) -> bool:

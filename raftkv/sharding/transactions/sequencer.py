@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from raftkv.group.part import Part, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import Request
 from raftkv.raft.state import Role
+from raftkv.redis.copies.copying import KeyCopy
 from raftkv.redis.engine.locks import union
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_in, groups_command
@@ -37,17 +39,26 @@ from raftkv.sharding.transactions.entries import (
     GroupWork,
     PrepareRound,
     Refusals,
+    StoreEffects,
     SubmitBatch,
     Verdict,
+    VoteCopies,
     decode_refusals,
 )
 from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max, vote_ms_max, waited_too_long_ms
 from raftkv.wire.resp_values import error_in, value_of
 
+_UNITS_PER_MS: Final = 100
+"""A tenth of what an ordinary machine does, so that a round with large effects gets enough time."""
+
 
 class _Round(msgspec.Struct, eq=False):
     """batches: those whose members wait for this round. work: by group.
-    awaited: the groups whose votes are missing. prepared: those that have voted in time, and have locks."""
+    awaited: the groups whose votes are missing. prepared: those that have voted in time, and have locks.
+    copies: those of the votes so far. None: the round needs none.
+    executed: the transactions that were executed on them. None: it has not happened yet.
+    unstored, stored_by_ms: the groups that have not confirmed their effects, and how long the round waits for them.
+    """
 
     id: int
     fence: int
@@ -57,6 +68,13 @@ class _Round(msgspec.Struct, eq=False):
     refusals: Refusals = {}
     awaited: set[int] = set()
     prepared: list[int] = []
+    copies: list[KeyCopy] | None = None
+    executed: set[int] | None = None
+    unstored: set[int] = set()
+    stored_by_ms: int = 0
+
+    def refuse(self, refusals: Refusals) -> None:
+        self.refusals |= {id_: reason or self.refusals.get(id_, AGAIN) for id_, reason in refusals.items()}
 
     def postpone(self, work: GroupWork) -> None:
         for branch in work.branches():
@@ -96,11 +114,23 @@ class Sequencer(Part):
 
     def poll(self) -> bool:
         if self.group.may_propose:
-            if self._voting is not None and self._has_waited_enough(self._voting):
-                self._decide(self._voting)
+            if self._voting is not None:
+                self._go_on(self._voting)
             while self._waiting and self._may_begin:
                 self._begin()
         return bool(self._waiting) or self._voting is not None
+
+    def _go_on(self, round_: _Round) -> None:
+        if round_.executed is None:
+            if not self._has_waited_enough(round_):
+                return
+            for number in sorted(round_.awaited):
+                round_.postpone(round_.work[number])
+            if round_.copies is not None and round_.batches:
+                self._execute(round_, round_.copies)
+        is_storing = round_.unstored and all(map(self._routes.has_leader, round_.unstored))
+        if not is_storing or self.group.node.now_ms >= round_.stored_by_ms:
+            self._decide(round_)
 
     @property
     def _may_begin(self) -> bool:
@@ -117,12 +147,15 @@ class Sequencer(Part):
             round_.postpone(round_.work[number])
         self._finished &= table.committed.keys()
         unfinished = sorted(table.committed.keys() - self._finished)
-        database = next(iter(batches.values())).database
+        first = next(iter(batches.values()))
+        round_.copies, bytes_max = ([], self._routes.executor.bytes_max) if first.has_copies else (None, 0)
         for number, work in round_.work.items():
             refusals = _refusals_in([work], round_.refusals)
             if _has_accepted(work, refusals):
                 sequencer = node.id, node.term, self.group.state.applied
-                prepare = PrepareRound(round_.id, *sequencer, round_.fence, unfinished, database, work, refusals)
+                prepare = PrepareRound(
+                    round_.id, *sequencer, round_.fence, unfinished, first.database, work, refusals, bytes_max
+                )
                 round_.awaited.add(number)
                 self._unanswered.add(number)
                 self._routes.ask(number, prepare, partial(self._on_vote, round_, number))
@@ -135,7 +168,7 @@ class Sequencer(Part):
         oldest, room_bytes = next(iter(self._waiting.values())), round_bytes_max(self.group)
         chosen = []
         for request, batch in self._waiting.items():
-            is_alike = (batch.database, batch.is_flush) == (oldest.database, oldest.is_flush)
+            is_alike = _kind_of(batch) == _kind_of(oldest)
             if batch is oldest or (is_alike and request.size_bytes <= room_bytes):
                 chosen.append(request)
                 room_bytes -= request.size_bytes
@@ -148,9 +181,13 @@ class Sequencer(Part):
         has_voted = error_in(reply) is None
         if has_voted:
             self._vote_ms[number] = self.group.node.now_ms - round_.began_ms
-        if has_voted and round_ is self._voting:
-            refusals = decode_refusals(value_of(reply))
-            round_.refusals |= {id_: reason or round_.refusals.get(id_, AGAIN) for id_, reason in refusals.items()}
+        if has_voted and round_ is self._voting and round_.executed is None:
+            vote = value_of(reply)
+            if round_.copies is not None:
+                vote, copied = vote[0], msgspec.msgpack.decode(vote[1], type=VoteCopies)
+                round_.copies += copied.copies
+                round_.refuse(copied.refusals)
+            round_.refuse(refusals := decode_refusals(vote))
             if _has_accepted(round_.work[number], refusals):
                 round_.prepared.append(number)
         else:
@@ -166,13 +203,31 @@ class Sequencer(Part):
             for number in round_.awaited
         )
 
+    # ---- writes on copies
+
+    def _execute(self, round_: _Round, copies: list[KeyCopy]) -> None:
+        database, transactions = next(iter(round_.batches.values())).database, _accepted_in(round_)
+        result = self._routes.executor.write(transactions, database, copies)
+        round_.refuse(result.refusals)
+        round_.executed, round_.unstored = transactions.keys() - result.refusals.keys(), set(result.commands)
+        round_.stored_by_ms = self.group.node.now_ms + vote_ms_max(self.group) + result.units // _UNITS_PER_MS
+        for number, commands in result.commands.items():
+            self._routes.ask(number, StoreEffects(round_.id, commands), partial(self._on_stored, round_, number))
+
+    def _on_stored(self, round_: _Round, number: int, reply: Reply) -> None:
+        if error_in(reply) is None:
+            round_.unstored.remove(number)
+        else:
+            round_.stored_by_ms = 0
+        self.wake()
+
     # ---- deciding
 
     def _decide(self, round_: _Round) -> None:
-        for number in sorted(round_.awaited):
-            round_.postpone(round_.work[number])
         users_index = self._state.system.users.index
         _send_back(self._take(lambda _, batch: batch.users_index < users_index))
+        if round_.executed and (round_.unstored or not round_.executed.isdisjoint(round_.refusals)):
+            round_.refuse(dict.fromkeys(round_.executed, AGAIN))  # each may depend on the one that is missing
         self._voting = None
         verdicts = {
             request: Verdict(round_.id, _refusals_in(batch.work.values(), round_.refusals))
@@ -254,6 +309,20 @@ class Sequencer(Part):
 def _send_back(requests: list[Request]) -> None:
     for request in requests:
         give_replies(request.responder, [NOT_PREPARED])
+
+
+def _kind_of(batch: SubmitBatch) -> object:
+    return batch.database, batch.is_flush, batch.has_copies
+
+
+def _accepted_in(round_: _Round) -> dict[int, dict[int, list[bytes]]]:
+    """Return transaction -> group -> the first command of its branch, in the order of execution."""
+    accepted = defaultdict[int, dict[int, list[bytes]]](dict)
+    for batch in round_.batches.values():
+        branches = ((number, each) for number, work in batch.work.items() for each in work.branches(round_.refusals))
+        for number, branch in sorted(branches, key=lambda each: each[1].id):
+            accepted[branch.id][number] = branch.commands[0]
+    return accepted
 
 
 def _work_of(batches: dict[Request, SubmitBatch]) -> dict[int, GroupWork]:

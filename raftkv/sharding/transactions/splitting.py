@@ -10,11 +10,10 @@ from msgspec.structs import replace
 
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import GROUP_SILENT, OUTDATED, REPLY_TOO_LARGE, Certainty, Failure
-from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, names_of
-from raftkv.machine.internal_commands import EXEC, WatchStamp, as_sent, decode_transaction, exec_command
+from raftkv.machine.internal_commands import EXEC, ON_BEHALF, WatchStamp, as_sent, decode_transaction, exec_command
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.sharding.transactions.branches import Branches
@@ -38,25 +37,27 @@ class SplitRequest:
         self._routes, self._one_by_one = routes, one_by_one
         commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
         self.wrapper: list[bytes] = []
-        """What the member has put before the client's command."""
+        """The ONBEHALF that the member has put before the client's command."""
 
         self._is_exec = False
         if one_by_one is None:
             argv = as_sent(commands[0])
-            self.wrapper, commands, self._is_exec = commands[0][: -len(argv)], [argv], argv[0] == EXEC
+            self.wrapper = commands[0][:2] if commands[0][0] == ON_BEHALF else []
+            commands, self._is_exec = [commands[0][len(self.wrapper) :]], argv[0] == EXEC
             if self._is_exec:
                 transaction = decode_transaction(argv[1])
                 commands, watched = transaction.commands, transaction.watched
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self.database, self.has_watches = database, bool(watched)
-        self.names = names_of([*map(as_sent, commands)] if self._is_exec else commands)
+        self.names = names_of([*map(as_sent, commands)] if one_by_one is None else commands)
         self.is_flush = one_by_one is None and self.placement.keys.writes_all_keys(argv)
-        self._branches = Branches(database, self.placement)
+        self._branches = Branches(database, self.placement, routes.executor, resp3=request.responder.resp3)
         if self.is_flush:
             self._branches.add_to_each(commands[0], self.placement.owners_for(request))
         else:
             self._branches.add_all(commands, watched)
-        self.of_group = self._branches.of_group
+        self.of_group, self.has_copies = self._branches.of_group, self._branches.has_copies
+        self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and b"xread" in self.names)
 
     @property
     def is_pipeline(self) -> bool:
@@ -79,12 +80,12 @@ class SplitRequest:
 
     def commands_for(self, group: int) -> list[list[bytes]]:
         """See `RoundBranch.commands`."""
-        commands = [self.exec_for(group, [])] if self._is_exec else self.of_group[group].commands
+        commands = [self.exec_for(group, [])] if self._sends_exec else self.of_group[group].commands
         return [self.wrapper + commands[0]] if self.wrapper else commands
 
     def count_for(self, group: int) -> int:
         """The length of `commands_for`."""
-        return 1 if self._is_exec else len(self.of_group[group].commands)
+        return 1 if self._sends_exec else len(self.of_group[group].commands)
 
     # ---- the answer
 
@@ -96,7 +97,7 @@ class SplitRequest:
         for error in filter(None, map(error_in, only.values())):
             is_too_large = error == REPLY_TOO_LARGE and self.request.kind is READ
             return give_replies(self.request.responder, [TOO_LARGE if is_too_large else error])
-        return self.answer_from_arrays(only if self._is_exec else replies)
+        return self.answer_from_arrays(only if self._sends_exec else replies)
 
     def answer_from_arrays(self, arrays: Mapping[int, Reply]) -> None:
         """`arrays`: group -> the reply to its `exec_for`."""
@@ -156,8 +157,8 @@ def _without_effect(failure: Failure) -> Failure:
 
 def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
-    argv, by_slot = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
-    groups = [by_slot[hash_slot(key)] for key in argv[1:]]
+    argv, owner = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
+    groups = [*map(owner.group_of, argv[1:])]
     steps = {
         number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()
     }

@@ -28,7 +28,7 @@ def missing_subscriptions(routes: Routes, request: SplitRequest) -> dict[int, Ch
 def _may_be_cached(request: SplitRequest) -> bool:
     """Clients cache the keys of reads and of scripts. A script uses its whole slot."""
     has_reads = not request.placement.keys.only_reading.isdisjoint(request.names)
-    return has_reads or any(own.used.slots for own in request.of_group.values())
+    return has_reads or request.has_copies or any(own.used.slots for own in request.of_group.values())
 
 
 def subscribe(

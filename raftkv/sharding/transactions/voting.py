@@ -6,26 +6,35 @@ they apply it (`vote`).
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
-from itertools import chain
+from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
-from raftkv.commands.keys import hash_slots
+from raftkv.commands.refusals import Refused
 from raftkv.group.admission import Admission
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import EXEC, as_sent, exec_command
+from raftkv.machine.internal_commands import EXEC, ON_COPIES, KeyNeed, as_sent, decode_needs, exec_command, prepared_in
 from raftkv.redis import transactions
+from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks, union
 from raftkv.redis.machine import work_of
-from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.entries import change_in, groups_command, is_change
 from raftkv.sharding.table import GroupTable, share_digest
-from raftkv.sharding.transactions.entries import AGAIN, WATCH_FAILED, GroupWork, PrepareRound, Refusals, RoundBranch
+from raftkv.sharding.transactions.entries import (
+    AGAIN,
+    WATCH_FAILED,
+    GroupWork,
+    PrepareRound,
+    Refusals,
+    RoundBranch,
+    VoteCopies,
+)
 
 
 def admit_rounds(admission: Admission, requests: list[Request]) -> None:
@@ -69,7 +78,7 @@ class _Voter:
     """Judges the branches of a round in the order in which they will be executed."""
 
     def __init__(self, keyspace: Keyspace, prepare: PrepareRound) -> None:
-        self._keyspace, self._keys = keyspace, keyspace.registry.keys
+        self._keyspace, self._prepare = keyspace, prepare
         self._database = prepare.database
         self._is_flush = prepare.written == EVERYTHING
         self._units = 0
@@ -84,8 +93,11 @@ class _Voter:
         owner = self._keyspace.spread.get(self._database)
         if owner is None or self._is_flush:
             return False
-        used, by_slot = _keys_of([branch], self._database, self._keys), owner.by_slot
-        return all(by_slot[slot] == self._keyspace.group for slot in chain(used.slots, hash_slots(used.keys)))
+        used, work = _keys_of([branch], self._database, self._keyspace), self._prepare.work
+        written = _keys_of([branch], self._database, self._keyspace, only_written=True) if used.slots else used
+        if {*used.slots}.difference(work.read.slots, work.written.slots) or {*written.slots} - {*work.written.slots}:
+            return False  # a prefix has become whole or spread
+        return all(owner.group_of(key) == self._keyspace.group for key in used.keys)
 
     def refusal_of(self, branch: RoundBranch) -> str | None:
         if not transactions.are_unchanged(self._keyspace, branch.watched):
@@ -103,9 +115,9 @@ class _Voter:
         return None
 
     def _may_change(self, watched: KeySet) -> bool:
-        self._written.add(_keys_of(self._unlisted, self._database, self._keys, only_written=True))
+        self._written.add(_keys_of(self._unlisted, self._database, self._keyspace, only_written=True))
         self._unlisted = []
-        return self._written.overlap(watched)
+        return self._written.overlap(watched, self._keyspace.spread)
 
     def _work_of(self, commands: list[list[bytes]]) -> int | None:
         """A pipeline has a lower limit, because its commands can go one by one instead."""
@@ -115,7 +127,7 @@ class _Voter:
         return work_of(self._keyspace, exec_command(commands, databases, []), ENTRY_COST_MAX)
 
 
-def without(prepare: PrepareRound, refusals: Refusals, keys: CommandKeys) -> PrepareRound:
+def without(prepare: PrepareRound, refusals: Refusals, keyspace: Keyspace) -> PrepareRound:
     """Return the round without the refused transactions, and without their keys."""
     sub_batches, accepted = [], []
     for each in prepare.work.sub_batches:
@@ -125,17 +137,38 @@ def without(prepare: PrepareRound, refusals: Refusals, keys: CommandKeys) -> Pre
     if prepare.written == EVERYTHING:
         work = replace(prepare.work, sub_batches=sub_batches)
     else:
-        written = _keys_of(accepted, prepare.database, keys, only_written=True)
-        work = GroupWork(_keys_of(accepted, prepare.database, keys), written, sub_batches)
+        written = _keys_of(accepted, prepare.database, keyspace, only_written=True)
+        work = GroupWork(_keys_of(accepted, prepare.database, keyspace), written, sub_batches)
     return replace(prepare, work=work, refusals={})
 
 
 def _keys_of(
-    branches: Sequence[RoundBranch], database: int, keys: CommandKeys, *, only_written: bool = False
+    branches: Sequence[RoundBranch], database: int, keyspace: Keyspace, *, only_written: bool = False
 ) -> KeySet:
     commands = [argv for branch in branches for argv in branch.commands]
     databases = dict.fromkeys(range(len(commands)), database)
     watched = [] if only_written else [key for branch in branches for _, key, _ in branch.watched]
-    return union(
-        [KeySet(database, watched), *keys.keys_used(commands, databases, [database], only_written=only_written)]
-    )
+    used = keyspace.registry.keys.keys_used(commands, databases, keyspace.spread, only_written=only_written)
+    return union([KeySet(database, watched), *used])
+
+
+def copies_for(keyspace: Keyspace, prepare: PrepareRound) -> VoteCopies:
+    """If the copies for all transactions do not fit, only the first one gets its copies."""
+    branches = list(prepare.work.branches())
+    with suppress(Refused):
+        return VoteCopies(_copies(keyspace, prepare, branches), {})
+    postponed = {branch.id: AGAIN for branch in branches[1:]}
+    try:
+        return VoteCopies(_copies(keyspace, prepare, branches[:1]), postponed)
+    except Refused as refused:
+        return VoteCopies([], {branches[0].id: refused.reply.text, **postponed})
+
+
+def _copies(keyspace: Keyspace, prepare: PrepareRound, branches: list[RoundBranch]) -> list[KeyCopy]:
+    marked = (argv for branch in branches for argv in prepared_in(branch.commands[0])[0] if argv[0] == ON_COPIES)
+    needs = defaultdict[bytes, list[KeyNeed]](list)
+    for argv in marked:
+        for key, need in decode_needs(argv[1]).keys.items():
+            needs[key].append(need)
+    copier = Copier(keyspace.databases[prepare.database], prepare.copy_bytes_max)
+    return copier.copies({key: KeyNeed.total(own) for key, own in needs.items()})

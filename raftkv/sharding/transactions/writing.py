@@ -53,7 +53,8 @@ class WriteBatch:
                 of_groups[group][id_] = request
         self._replies: dict[int, list[Reply]] = {group: [] for group in of_groups}
         first, work = requests[0], {group: self._work_for(group, own) for group, own in of_groups.items()}
-        batch = SubmitBatch(first.database, first.is_flush, first.has_watches, self._system.users.index, work)
+        users_index = self._system.users.index
+        batch = SubmitBatch(first.database, first.is_flush, first.has_watches, users_index, work, first.has_copies)
         self._step = system_request(groups_command(batch))
         self._step.goes_alone, self._step.route = True, Step(group=FIRST_GROUP)
         self.size_bytes = self._step.size_bytes
@@ -97,7 +98,7 @@ class WriteBatch:
             read.append(own.used)
             if each.request.kind is WRITE:
                 databases = dict.fromkeys(range(len(own.commands)), database)
-                written += keys.keys_used(own.commands, databases, [database], only_written=True)
+                written += keys.keys_used(own.commands, databases, each.placement.spread, only_written=True)
         return union(read), union(written)
 
     # ---- the verdict

@@ -124,13 +124,14 @@ class GroupOperator(SpecialClients, Observer):
 
     def _is_met(self, wish: BeginMove) -> bool:
         owner = self._between.tables[FIRST_GROUP].owner_of(wish.database)
-        return owner.after_move(wish.slots, wish.target).by_slot == owner.by_slot
+        own = owner.share_of(wish.target)
+        return not any(owner.keys_in(prefix, wish.slots) - own for prefix in wish.prefixes_in(owner))
 
     def _any_database(self) -> int:
         """The bank's accounts should be in several groups most of the time."""
         scenario = self.scenario
-        by_slot = self._between.tables[FIRST_GROUP].owner_of(scenario.bank_database).by_slot
-        are_apart = len({by_slot[hash_slot(account)] for account in ACCOUNTS}) > 1
+        owner = self._between.tables[FIRST_GROUP].owner_of(scenario.bank_database)
+        are_apart = len({*map(owner.group_of, ACCOUNTS)}) > 1
         users = scenario.bank_clients + 3 * len(scenario.workloads)
         bank = [scenario.bank_database] * users * (1 if are_apart else 20)
         flushed = [scenario.flush_database] * 3 if "flushes" in scenario.workloads else []

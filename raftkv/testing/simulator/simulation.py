@@ -18,7 +18,6 @@ from random import Random
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.keys import hash_slot
 from raftkv.errors import RaftkvError
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
@@ -384,7 +383,7 @@ class Simulation:
 
     def _with_key(self, key: bytes, database: int = 0) -> list[SimulatedMember]:
         """Return the members that have a key."""
-        return self.present_in(self.between.tables[FIRST_GROUP].owner_of(database).by_slot[hash_slot(key)])
+        return self.present_in(self.between.tables[FIRST_GROUP].owner_of(database).group_of(key))
 
     def _in_bank(self, key: bytes) -> object:
         """Return the value of a key of bank_clients.py, at the member that has applied most."""

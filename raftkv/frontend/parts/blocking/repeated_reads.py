@@ -25,6 +25,7 @@ import msgspec
 
 from raftkv.commands.command import READ
 from raftkv.commands.failures import Failure
+from raftkv.commands.keys import split_streams
 from raftkv.commands.replies import Encoded, Error, NullArray, Reply
 from raftkv.group.events import KeysChanged
 from raftkv.group.request import INTERNAL, OwnResponder, Request, refusal_to_wait, waiting_bytes
@@ -118,7 +119,7 @@ class RepeatedReads:
         self._size_bytes += size_bytes
         commands = self._member.replica.keys.later_reads(command, database)
         if commands is None:
-            return self._ask(read, [[LATER_READS, *command]], self._on_later_reads)
+            return self._ask(read, [[LATER_READS, *each] for each in self._by_key(read)], self._on_later_reads)
         self._await(read, commands)
         return self._read_again(read, command)  # something may have come since the first read
 
@@ -149,7 +150,7 @@ class RepeatedReads:
             self.go_on()
 
     def _end_refused(self) -> None:
-        """A database may have become spread. Its clients cannot go on waiting for keys of several slots."""
+        """Until all groups are upgraded, clients cannot wait for several slots of a database that has become spread."""
         for read in list(self._reads.values()):
             refusal = self._member.replica.keys.refusal_of(read.command, read.database)
             if refusal is not None and read.ticket in self._reads:
@@ -187,6 +188,12 @@ class RepeatedReads:
 
     # ---- keys of another group
 
+    def _by_key(self, read: _Read) -> list[list[bytes]]:
+        """Keys of one group stay next to each other, so that each group is asked once."""
+        owner = self._member.replica.groups.owner_of(read.database)
+        reads = sorted(split_streams(read.command), key=lambda each: owner.group_of(each[0]))
+        return [command for _, command in reads] or [read.command]
+
     def _ask(self, read: _Read, commands: list[list[bytes]], then: Callable[[_Read, Sequence[bytes]], None]) -> None:
         read.is_asking = True
         databases = dict.fromkeys(range(len(commands)), read.database) if read.database else IN_DATABASE_0
@@ -203,9 +210,13 @@ class RepeatedReads:
             self._end(read, replies) if isinstance(replies, Error) else then(read, replies)
 
     def _on_later_reads(self, read: _Read, replies: Sequence[bytes]) -> None:
-        if replies[0].startswith(b"-"):
-            return self._end(read, Encoded(replies[0]))
-        self._await(read, decode_later_reads(replies[0].partition(b"\r\n")[2][:-2]))
+        commands: dict[bytes, list[bytes]] = {}
+        for reply in replies:
+            if reply.startswith(b"-"):
+                return self._end(read, Encoded(reply))
+            for key, command in decode_later_reads(reply.partition(b"\r\n")[2][:-2]).items():
+                commands.setdefault(key, command)
+        self._await(read, commands)
         read.due = list(read.commands.values())
         return self._ask_due(read)
 

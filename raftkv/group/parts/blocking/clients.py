@@ -24,7 +24,7 @@ the client was served.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 import msgspec
@@ -50,6 +50,9 @@ REPORT_BYTES_MAX: Final = 64 * 1024
 TURN_BYTES_MAX: Final = 512 * 1024
 """One turn tells of no further clients once their commands count this much. That is 2,000 keys, or 10 ms of the
 leader's time."""
+
+
+WaitEvent = ClientServed | WaitEnded | WaitLost
 
 
 class _Client(msgspec.Struct, eq=False, gc=False):
@@ -85,6 +88,8 @@ class WaitingClients(Part):
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
         self._leader_seen_ms = group.node.now_ms
+        self.listeners: dict[int, Callable[[WaitEvent], None]] = {}
+        """Ticket -> who gets its event instead of the front end. Such a client ends when its keys move."""
 
     @property
     def tickets(self) -> Collection[int]:
@@ -114,7 +119,10 @@ class WaitingClients(Part):
             self._size_bytes += size_bytes
             self._begun[ticket] = self._clients[ticket] = _Client(waiter, command, self._node.now_ms)
         else:
-            group.events.append(WaitEnded(ticket, refusal))
+            self._tell(WaitEnded(ticket, refusal))
+
+    def _tell(self, event: WaitEvent) -> None:
+        self.listeners.pop(event.ticket, self.group.events.append)(event)
 
     def _fault(self, command: list[bytes]) -> Error | None:
         """The leader asks the machine the same questions, and must not fail at a client's command."""
@@ -147,7 +155,7 @@ class WaitingClients(Part):
 
     def on_served(self, served: list[tuple[int, Reply]]) -> None:
         for ticket, reply in served:  # they may be clients of any member
-            self.group.events.append(ClientServed(ticket, reply))
+            self._tell(ClientServed(ticket, reply))
             self._forget(ticket)
 
     def _forget(self, ticket: int) -> bool:
@@ -162,7 +170,7 @@ class WaitingClients(Part):
     def _end(self, tickets: list[int], refusal: Error | None = None) -> None:
         """These clients were certainly not served."""
         for ticket in filter(self._forget, tickets):
-            self.group.events.append(WaitEnded(ticket, refusal))
+            self._tell(WaitEnded(ticket, refusal))
 
     # ---- the leader
 
@@ -182,7 +190,7 @@ class WaitingClients(Part):
             self._sync_receiver.after(message.index, lambda: self._on_not_served(message.tickets))
 
     def _on_not_served(self, tickets: list[int]) -> None:
-        self._end([ticket for ticket in tickets if ticket in self._leaving])
+        self._end([ticket for ticket in tickets if ticket in self._leaving or ticket in self.listeners])
         for ticket in tickets:
             if (client := self._clients.get(ticket)) is not None:
                 self._forget(ticket)
@@ -241,7 +249,7 @@ class WaitingClients(Part):
 
     def _lose(self, tickets: list[int], error: Failure) -> None:
         for ticket in filter(self._forget, tickets):
-            self.group.events.append(WaitLost(ticket, self.group.named(error)))
+            self._tell(WaitLost(ticket, self.group.named(error)))
 
     def on_tick(self, tick: Tick) -> None:
         """Give up clients that have stopped too long ago. Give up all clients if no leader is known for too long."""

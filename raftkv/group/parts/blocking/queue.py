@@ -221,7 +221,7 @@ class WaitingQueue(Part):
         self._sync_sender.when_known(member, partial(self.group.send, member, message))
 
     def send_back(self, check: OwnerCheck) -> None:
-        """Give up the clients whose keys have left this group, or have several slots of a spread database."""
+        """Give up the clients that this group may no longer serve, because keys have left it."""
         tickets: dict[int, list[int]] = {}
         for ticket, client in self.clients.items():
             if not check.is_here(client.waiter.command, client.waiter.database):

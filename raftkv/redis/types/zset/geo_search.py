@@ -19,8 +19,7 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from raftkv.commands.keys import hash_slot
-from raftkv.commands.refusals import COUNT_TOO_SMALL, CROSS_SLOT, SYNTAX, Refused
+from raftkv.commands.refusals import COUNT_TOO_SMALL, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
@@ -231,8 +230,8 @@ def _georadius(db: Database, argv: list[bytes], *, may_store: bool, by_member: b
         search.by_radius(argv[3], argv[4])
     search.read(argv[5 if by_member else 6 :], _RADIUS_OPTIONS if may_store else _COMMON_OPTIONS)
     _check(search, "STORE option in GEORADIUS")
-    if db.number in db.keyspace.spread and search.target is not None and hash_slot(search.target) != hash_slot(argv[1]):
-        raise Refused(CROSS_SLOT)  # the key specs find the first STORE, and the last one counts
+    if search.target is not None:
+        db.keyspace.reach_of(db.number, [argv[1], search.target])  # older entries refuse two slots
     return _answer(db, search)
 
 

@@ -15,7 +15,7 @@ from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepa
 def _refusal(machine: RedisMachine, branch: Branch) -> Reply:
     """None: the branch can be executed now, and later if its keys are locked."""
     keyspace = machine.keyspace
-    if branch.used.database not in keyspace.spread or keyspace.locks.overlap(branch.used):
+    if branch.used.database not in keyspace.spread or keyspace.is_locked(branch.used):
         return LOCKED
     if not transactions.are_unchanged(keyspace, branch.watched):
         transactions.unwatch(keyspace, branch.watched)

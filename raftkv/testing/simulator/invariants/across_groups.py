@@ -145,7 +145,7 @@ def _require_own(replica: ShardedReplica, group: int, prepare: PrepareRound | Pr
     if used == EVERYTHING:
         return
     owner = keyspace_of(replica.system_machine).spread.get(used.database)
-    if owner is None or any(owner.by_slot[slot] != group for slot in (*used.slots, *map(hash_slot, used.keys))):
+    if owner is None or any(owner.group_of(key) != group for key in used.keys):
         raise RuleBroken("own locks", f"group {group} has locked {used}, and the database has {owner}")
 
 
@@ -156,7 +156,8 @@ def _contents_of(replica: ShardedReplica, prepare: PrepareRound | Prepare) -> _C
         return {}
     database = keyspace.databases[used.database]
     context = ReadContext(keyspace.log_time_ms, {0: used.database}, keyspace.date_ahead_ms)
-    in_slots = [key for key in database.values if hash_slot(key) in used.slots] if used.slots else []
+    slot_of = keyspace.spread[used.database].slot_of if used.database in keyspace.spread else hash_slot
+    in_slots = [key for key in database.values if slot_of(key) in used.slots] if used.slots else []
     return {
         key: value if isinstance(value, bytes) else replica.machine.handle_read(context, [[b"DUMP", key]])
         for key in (*used.keys, *in_slots)

@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from raftkv.commands.keys import SLOTS, hash_slot
-from raftkv.commands.slots import count_slots, slots_in
+from raftkv.commands.shares import Share
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import shared_of
 from raftkv.sharding.state import keyspace_of, shard_state
@@ -62,15 +61,15 @@ class BetweenGroups(Observer):
         self.moves += group == FIRST_GROUP and table.move is not None and before.move is None
         for number, database in enumerate(keyspace_of(replica.system_machine).databases):
             owner = table.owner_of(number)
-            if owner.group != group and any(owner.by_slot[hash_slot(key)] != group for key in database.values):
+            if owner.group != group and any(owner.group_of(key) != group for key in database.values):
                 raise RuleBroken("only its own", f"group {group} has keys of another group in database {number}")
             if owner != before.owner_of(number):
                 self._on_owner(member, number, before)
 
     def _on_owner(self, member: SimulatedMember, database: int, before: GroupTable) -> None:
-        own = {number: _slots_of(table, database) for number, table in self.tables.items()}
-        had, has = _slots_of(before, database), own.pop(member.group)
-        if others := [number for number, slots in own.items() if not slots.isdisjoint(has)]:
+        own = {number: _share_of(table, database) for number, table in self.tables.items()}
+        had, has = _share_of(before, database), own.pop(member.group)
+        if others := [number for number, slots in own.items() if slots & has]:
             raise RuleBroken("one owner", f"groups {member.group} and {others} have a slot of database {database}")
         if had - has:
             self._moved_keys.on_given(had - has)
@@ -96,11 +95,11 @@ class BetweenGroups(Observer):
         if any(each != shared[0] for each in shared):
             raise RuleBroken("shared state", f"members differ: {shared}")
         for database, owner in first.owners.items():
-            own = [self.tables[number].owner_of(database).slots_of(number) for number in self.present]
-            if own != list(map(owner.slots_of, self.present)) or sum(map(count_slots, own)) != SLOTS:
+            own = [self.tables[number].owner_of(database).share_of(number) for number in self.present]
+            if own != list(map(owner.share_of, self.present)) or not {*owner.groups} <= {*self.present}:
                 raise RuleBroken("one owner", f"database {database} is listed as {owner}, but the groups have {own}")
         return True
 
 
-def _slots_of(table: GroupTable, database: int) -> set[int]:
-    return set(slots_in(table.owner_of(database).slots_of(table.number)))
+def _share_of(table: GroupTable, database: int) -> Share:
+    return table.owner_of(database).share_of(table.number)

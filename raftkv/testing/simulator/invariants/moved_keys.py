@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.commands.keys import hash_slot
+from raftkv.commands.shares import Share
 from raftkv.group.log_time import ROUNDING_MS
 from raftkv.machine.interface import ReadContext
 from raftkv.sharding.replica import ShardedReplica
@@ -89,17 +89,15 @@ class MovedKeys(Observer):
     def before_give(self, replica: ShardedReplica, database: int) -> None:
         self._before = _items_of(replica, database)
 
-    def on_given(self, slots: set[int]) -> None:
-        self._given = {name: item for name, item in self._before.items() if hash_slot(name[0]) in slots}
+    def on_given(self, keys: Share) -> None:
+        self._given = {name: item for name, item in self._before.items() if name[0] in keys}
 
-    def on_taken(self, member: SimulatedMember, database: int, slots: set[int]) -> None:
+    def on_taken(self, member: SimulatedMember, database: int, keys: Share) -> None:
         assert member.replica is not None
         entry = member.log[member.replica.applied - 1]
         if (taken_ms := self._taken_ms.get((member.group, entry.index, entry.term))) is None:
             raise RuleBroken("moved keys", f"group {member.group} has got slots of database {database} without Take")
-        taken = {
-            name: item for name, item in _items_of(member.replica, database).items() if hash_slot(name[0]) in slots
-        }
+        taken = {name: item for name, item in _items_of(member.replica, database).items() if name[0] in keys}
         self.count += len({key for key, _ in taken})
         for name in sorted(self._given.keys() | taken.keys()):
             before, after = self._given.get(name), taken.get(name)

@@ -22,7 +22,6 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import recognize
-from raftkv.commands.keys import hash_slot
 from raftkv.machine.internal_commands import WatchStamp
 from raftkv.settings import FIRST_GROUP
 from raftkv.testing.failure import RuleBroken
@@ -147,7 +146,7 @@ class Workload(SpecialClients, Observer, ABC):
 
     def group_of(self, key: str) -> int:
         owner = self.testbed.between.tables[FIRST_GROUP].owner_of(self.database)
-        return owner.by_slot[hash_slot(key.encode())]
+        return owner.group_of(key.encode())
 
     def new_key(self, group: int = 0) -> str:
         """Return an unused key. With `group`, one that this group owns. It must own many slots."""

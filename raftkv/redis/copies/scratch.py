@@ -1,0 +1,147 @@
+"""A machine outside the replicated state, which executes commands on copies of keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import count
+
+from msgspec.structs import replace
+
+from raftkv.commands.replies import Error, Reply
+from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.machine.changes import EVERY_KEY
+from raftkv.machine.interface import Context
+from raftkv.machine.internal_commands import KeyNeed, as_sent
+from raftkv.redis import sharing
+from raftkv.redis.copies.copying import Copier, KeyCopy
+from raftkv.redis.copies.effects import GroupEffects, KeyWrite
+from raftkv.redis.copies.needs import as_partial
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.notifier import KeyEvent, Notifier
+from raftkv.redis.engine.values import Stored, later
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.scripting.host import sha_of
+from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import Rope
+
+
+class _EventRecorder(Notifier):
+    def __init__(self) -> None:
+        super().__init__("Anoc", lambda _channel, _message: None)
+        self.events: list[KeyEvent] = []
+
+    def publish(self, letter: str, event: bytes, number: int, key: bytes, fields: Sequence[bytes] = ()) -> None:
+        self.events.append((letter, event, number, key, fields))
+
+
+class Scratch:
+    """Call `begin`, then `read` or `write` for each command, and `end`. Keep it, since it caches translated scripts.
+
+    units: the work of the writes since `begin`.
+    """
+
+    def __init__(self, registry: Registry, databases: int) -> None:
+        self.registry = registry
+        self.units = 0
+        self._machine = RedisMachine(databases, _registry=registry)
+        self._recorder = _EventRecorder()
+        self._keyspace = keyspace = self._machine.keyspace
+        self._machine.changes_part.report_events("A", lambda _channel, _message: None)
+        keyspace.notify(self._recorder)
+        keyspace.track(EVERY_KEY)
+        # It is no group and owns no slot, so scripts reach only their declared keys.
+        keyspace.group, keyspace.spread = SPREAD, dict.fromkeys(range(databases), DatabaseOwner(1, 0))
+        self._indexes = count(-1, -1)
+        self._copied_ms: dict[bytes, int] = {}
+        self._excerpts: set[bytes] = set()
+
+    def begin(self, model: Keyspace, database: int, copies: Iterable[KeyCopy], now: Context) -> None:
+        """model: has the settings and the function libraries. now: has the times, the version and a seed."""
+        keyspace = self._keyspace
+        keyspace.configure_thresholds(model.configured_thresholds)
+        keyspace.scripts.steps_max = model.scripts.steps_max
+        keyspace.scripts.libraries, keyspace.scripts.functions = sharing.libraries_of(model)
+        self._now, self._db, self.units = now, keyspace.databases[database], 0
+        time_ms = keyspace.log_time_ms = now.time_ms
+        for copy in copies:
+            for argv in copy.excerpt:
+                self._execute(argv, next(self._indexes))
+                self._excerpts.add(copy.name)
+            value = self._db.values[copy.name] if copy.excerpt else copy.value(self.registry, time_ms)
+            self._db.put_in(copy.name, value, None if copy.ttl_ms is None else later(time_ms, copy.ttl_ms))
+            self._copied_ms[copy.name] = copy.time_ms
+
+    def end(self) -> None:
+        self._db.clear()
+        self._keyspace.scripts.flush()
+        self._copied_ms, self._excerpts, self._recorder.events = {}, set(), []
+
+    def _execute(self, command: list[bytes], index: int) -> tuple[Reply, Context]:
+        now = self._now
+        context = Context(
+            index=index,
+            term=now.term,
+            time_ms=now.time_ms,
+            date_ms=now.date_ms,
+            seed=now.random.getrandbits(63),
+            version=now.version,
+            databases={0: self._db.number},
+        )
+        [reply] = self._machine.handle_write(context, [command])
+        now.exceptions += context.exceptions
+        return reply, context
+
+    def read(self, command: list[bytes]) -> Reply:
+        """Reads with the same `Context.index` share one budget."""
+        return self._execute(command, self._now.index)[0]
+
+    def copier(self, bytes_max: int) -> Copier:
+        return Copier(self._db, bytes_max)
+
+    def write(
+        self, command: list[bytes], groups: Mapping[bytes, int], copiers: Mapping[int, Copier]
+    ) -> tuple[Reply, dict[int, GroupEffects]]:
+        """Return the reply and the effects. `groups`: that of each key. Raises Refused if a group's copier is full."""
+        db, argv = self._db, as_sent(command)
+        effects = {group: GroupEffects() for group in groups.values()}
+        before = {key: (db.values.get(key), db.expires.get(key)) for key in groups}
+        fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []
+        reply, context = self._execute(command, next(self._indexes))
+        self.units += self._keyspace.budget.units
+        if (known := as_partial(argv)) is not None:
+            for key, each in () if isinstance(reply, Error) else known.effects(reply):
+                copiers[groups[key]].count(key, each)
+                effects[groups[key]].commands.append(each)
+            return reply, effects
+        noticed = {key for key, _ in context.changed}
+        for key, group in groups.items():
+            if key in noticed or (key in fetched and self._may_have_changed(key, before[key][0])):
+                write = self._write_of(key, *before[key], copiers[group])
+                effects[group].writes.append(replace(write, is_noticed=key in noticed))
+        for event in self._recorder.events:
+            if (key := event[3]) in groups:
+                copiers[groups[key]].count(key, [key, *event[4]])
+                effects[groups[key]].events.append(event)
+        first_key, first_group = next(iter(groups.items()))
+        copiers[first_group].count(first_key, [text for message in context.published for text in message[:2]])
+        effects[first_group].messages = context.published
+        if argv[0].lower() == b"eval":
+            effects[first_group].script = self._keyspace.scripts.find(sha_of(argv[1]))
+        return reply, effects
+
+    def _may_have_changed(self, key: bytes, old: Stored | None) -> bool:
+        """As in Redis, changes of consumer groups are not signaled, and neither is a string that BITFIELD extends."""
+        value = self._db.values.get(key)
+        is_changed = isinstance(value, Stream | Rope) or (isinstance(value, bytes) and value is not old)
+        return is_changed and key not in self._excerpts
+
+    def _write_of(self, key: bytes, old: Stored | None, old_deadline_ms: int | None, copier: Copier) -> KeyWrite:
+        self._excerpts.discard(key)
+        if self._db.values.get(key) is not old:
+            self._copied_ms.pop(key, None)
+        if self._db.peek_stored(key) is None:
+            return KeyWrite(key)
+        keeps_ttl = self._db.expires.get(key) == old_deadline_ms
+        copy = copier.copy(key, KeyNeed(is_whole=True))
+        return KeyWrite(key, copy, keeps_ttl=keeps_ttl, copied_ms=self._copied_ms.get(key))

@@ -1,0 +1,158 @@
+"""Executes commands on copies of their keys (`redis/copies/`): reads at the client's member, writes at the sequencer.
+
+The transactions of a round are executed in its order on the same copies, so each one may depend on all before it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from itertools import chain
+
+import msgspec
+
+from raftkv.commands.command import WRITE
+from raftkv.commands.refusals import Refused, too_large_to_copy
+from raftkv.commands.replies import Reply
+from raftkv.group.part import ReplicaContext
+from raftkv.group.system.stored_replies import is_longer, pack
+from raftkv.machine.interface import Context
+from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent, decode_needs, exec_command, prepared_in
+from raftkv.redis.copies.copying import PIECE_BYTES, Copier, KeyCopy, decode_copies
+from raftkv.redis.copies.scratch import Scratch
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.used_keys import CommandKeys
+from raftkv.sharding.state import keyspace_of
+from raftkv.sharding.transactions.entries import AGAIN, Refusals
+from raftkv.sharding.transactions.limits import copy_bytes_max
+from raftkv.wire.resp_values import value_of
+
+_Transaction = dict[int, list[bytes]]
+"""Group -> the internal EXEC of its branch."""
+
+
+class ExecutedCopies(msgspec.Struct):
+    """commands: group -> its `StoreEffects.commands`. units: about how many microseconds they are at each end."""
+
+    commands: dict[int, dict[int, list[bytes]]] = {}
+    refusals: Refusals = {}
+    units: int = 0
+
+
+class Executor:
+    def __init__(self, group: ReplicaContext) -> None:
+        self._group = group
+        self._scratch: Scratch | None = None
+
+    @property
+    def bytes_max(self) -> int:
+        return copy_bytes_max(self._group)
+
+    @contextmanager
+    def _loaded(self, database: int, copies: Iterable[KeyCopy]) -> Iterator[Scratch]:
+        group, time = self._group, self._group.state.time
+        keyspace = keyspace_of(group.state.system_machine)
+        if self._scratch is None or self._scratch.registry is not keyspace.registry:
+            self._scratch = Scratch(keyspace.registry, len(keyspace.databases))
+        now = Context(
+            index=group.node.now_ms,
+            term=group.node.term,
+            time_ms=time.now_ms,
+            date_ms=time.now_ms + time.applied_date_ahead_ms,
+            seed=group.random.getrandbits(63),
+            version=group.state.system_machine.version,
+        )
+        try:
+            self._scratch.begin(keyspace, database, copies, now)
+            yield self._scratch
+        finally:
+            self._scratch.end()
+            for name, error in now.exceptions:
+                group.report(name, error)
+
+    def read(self, command: list[bytes], database: int, replies: list[Reply]) -> Reply:
+        """`replies`: those to COPYKEYS."""
+        with self._loaded(database, [copy for each in replies for copy in decode_copies(value_of(each))]) as scratch:
+            return scratch.read(command)
+
+    def write(self, transactions: Mapping[int, _Transaction], database: int, copies: list[KeyCopy]) -> ExecutedCopies:
+        """`transactions`: by id, in the order of their round."""
+        result = ExecutedCopies(refusals=dict.fromkeys(transactions, AGAIN))
+        keyspace = keyspace_of(self._group.state.system_machine)
+        outdated = _Outdated(keyspace.registry.keys)
+        with self._loaded(database, copies) as scratch:
+            copiers = defaultdict[int, Copier](partial(scratch.copier, self.bytes_max))
+            for id_, transaction in transactions.items():
+                commands = {group: prepared_in(argv)[0] for group, argv in transaction.items()}
+                if scratch.units > ENTRY_COST_MAX or not outdated.admit([*chain(*commands.values())]):
+                    continue
+                try:
+                    self._replace_marked(scratch, commands, copiers)
+                except Refused as refused:  # the copies have a part of its writes, so no other can follow
+                    result.refusals[id_] = AGAIN if result.commands else refused.reply.text
+                    break
+                del result.refusals[id_]
+                for group, own in commands.items():
+                    wrapper, databases = transaction[group][:-2], dict.fromkeys(range(len(own)), database)
+                    result.commands.setdefault(group, {})[id_] = wrapper + exec_command(own, databases, [])
+            result.units = scratch.units + sum(each.size_bytes for each in copiers.values()) // PIECE_BYTES
+        return result
+
+    def _replace_marked(
+        self, scratch: Scratch, commands: Mapping[int, list[list[bytes]]], copiers: Mapping[int, Copier]
+    ) -> None:
+        """Execute each ONCOPIES of a transaction, and put its EFFECTS in its place. Raises Refused."""
+        for marked in _marked_in(commands):
+            if scratch.units > TRANSACTION_COST_MAX:
+                raise Refused(TRANSACTION_TOO_LONG)
+            reply, effects = scratch.write(marked.command, marked.groups, copiers)
+            first_key, first_group = next(iter(marked.groups.items()))
+            if is_longer(reply, self.bytes_max):
+                raise Refused(too_large_to_copy(first_key, self.bytes_max))
+            effects[first_group].reply = pack(reply)
+            copiers[first_group].count(first_key, [effects[first_group].reply])
+            for group, place in marked.places.items():
+                commands[group][place] = [EFFECTS, msgspec.msgpack.encode(effects[group])]
+
+
+class _Marked(msgspec.Struct):
+    """groups: that of each key. places: group -> where its branch has the command."""
+
+    command: list[bytes]
+    groups: dict[bytes, int] = {}
+    places: dict[int, int] = {}
+
+
+def _marked_in(commands: Mapping[int, list[list[bytes]]]) -> list[_Marked]:
+    by_position: dict[int, _Marked] = {}
+    for group, own in commands.items():
+        for place, argv in enumerate(own):
+            if argv[0] == ON_COPIES:
+                needs = decode_needs(argv[1])
+                marked = by_position.setdefault(needs.position, _Marked(argv[2:]))
+                marked.groups |= dict.fromkeys(needs.keys, group)
+                marked.places[group] = place
+    return [by_position[position] for position in sorted(by_position)]
+
+
+class _Outdated:
+    """The keys that the groups themselves write for earlier transactions of the round. The copies lack these writes."""
+
+    def __init__(self, lookups: CommandKeys) -> None:
+        self._lookups = lookups
+        self._keys: set[bytes] = set()
+        self._has_script = False
+
+    def admit(self, commands: list[list[bytes]]) -> bool:
+        """Return whether a transaction with these commands can use the copies. If so, note what it writes."""
+        lookups = self._lookups
+        copied = (key for argv in commands if argv[0] == ON_COPIES for key in decode_needs(argv[1]).keys)
+        if self._has_script or not self._keys.isdisjoint(copied):
+            return False
+        for argv in (as_sent(each) for each in commands if each[0] != ON_COPIES):
+            if (spec := lookups.spec_of(argv)) is not None and spec.kind is WRITE:
+                self._keys.update(lookups.named_keys(argv))
+                self._has_script = self._has_script or spec.group == "scripting"
+        return True
