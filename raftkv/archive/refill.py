@@ -102,4 +102,4 @@ def _portions(all_names: list[bytes], slots: SlotRanges) -> Iterator[tuple[SlotR
 def send_step(admin: AdminClient, step: Refill | Claim) -> int:
     """Return how many keys it has completed. Raises RaftkvError."""
     admin.execute(["RAFT.GROUP", "LOAD", msgspec.msgpack.encode(step)])
-    return sum(part.is_last for part in step.chunk.parts) if isinstance(step, Refill) else 0
+    return step.chunk.completed_keys if isinstance(step, Refill) else 0

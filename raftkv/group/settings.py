@@ -29,16 +29,16 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
 class MoveLimits(msgspec.Struct, frozen=True):
     """For `sharding/moves/mover.py`. Users cannot change these.
 
-    chunk_pieces, chunk_bytes: what one entry takes to the target: about 5 ms of work at each end.
-    portion_keys: `Give` and `Take` need about 5 microseconds for each key of a portion.
+    chunk_pieces, chunk_bytes: what one entry takes to the target: up to 20 ms of work at each end.
+    portion_keys: `Give` and `Take` need 1 to 4 microseconds for each key of a portion.
     The others: clients would wait long for more, so an operator has to allow it.
     """
 
-    chunk_pieces: int = 2048
+    chunk_pieces: int = 8192
     chunk_bytes: int = 512 * 1024
-    portion_keys: int = 1024
+    portion_keys: int = 8192
     slot_keys_max: int = 100_000
-    last_round_keys_max: int = 4096
+    last_round_keys_max: int = 8192
     last_round_bytes_max: int = 16 * 1024 * 1024
 
 

@@ -148,6 +148,19 @@ def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     assert not groups.replicas[5].groups.table.owner_of(0).is_spread
 
 
+def test_a_log_entry_moves_at_least_800_small_keys(make_cluster) -> None:
+    cluster = make_cluster(newest=True)
+    cluster.add_group(2, [2])
+    client = cluster.connect()
+    for first in range(0, 48_000, 1000):
+        pairs = ((b"key:%012d" % number, bytes(32)) for number in range(first, first + 1000))
+        assert client.call(b"MSET", *chain.from_iterable(pairs)) == OK
+    before = sum(replica.applied for replica in cluster.replicas.values())
+    assert ask(client, HALF) == OK
+    entries = sum(replica.applied for replica in cluster.replicas.values()) - before
+    assert len(keyspace_at(cluster, 2).databases[0].values) >= 800 * entries > 0
+
+
 @pytest.mark.parametrize("ahead_ms", [0, 7_000_000])
 def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
     groups.replicas[1].state.time._bound.ahead_ms += ahead_ms

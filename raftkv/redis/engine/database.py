@@ -49,7 +49,7 @@ from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
-from raftkv.redis.engine.lazy_free import free_later, free_some
+from raftkv.redis.engine.lazy_free import free_later, free_some, free_values_later
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
@@ -477,10 +477,14 @@ class Database:
             if self._ends_waiting(key):
                 self.serve_waiting(key)
         self._report_all()
-        if self.old_contents is None and isinstance(self.values, dict):  # otherwise a snapshot still needs them
+        if self.old_contents is None:  # otherwise a snapshot still needs them
+            self._free_contents()
+        self._reset()
+
+    def _free_contents(self) -> None:
+        if isinstance(self.values, dict):
             free_later(self.values)
             free_later(cast(dict[bytes, int], self.expires))
-        self._reset()
 
     def _reset(self) -> None:
         """Begin with empty contents."""
@@ -829,7 +833,39 @@ class Database:
             self._set_deadline(key, deadline_ms)
         if type(value) is ExpiringHash:
             self.note_deadlines(key)
-        if len(self.values) > tables.DICT_KEYS_MAX and type(self.values) is not HashTable:
+        self._make_room(0)
+
+    def take_all_out(self, keys: Iterable[bytes]) -> tuple[dict[bytes, Stored], dict[bytes, int]]:
+        """Like `take_out` for each key, but faster. Return the values and the deadlines."""
+        values: dict[bytes, Stored] = {}
+        deadlines_ms: dict[bytes, int] = {}
+        pop_value, has_deadlines = self.values.pop, bool(self.expires)
+        for key in keys:
+            if self.has_observers:
+                value, deadline_ms = self.take_out(key) or (None, None)
+            else:
+                value = pop_value(key, None)
+                deadline_ms = self._pop_deadline(key) if has_deadlines else None
+            if value is not None:
+                values[key] = value
+            if deadline_ms is not None:
+                deadlines_ms[key] = deadline_ms
+        return values, deadlines_ms
+
+    def put_all_in(self, values: Mapping[bytes, Stored], deadlines_ms: Mapping[bytes, int]) -> None:
+        """Like `put_in` for each key, but faster."""
+        self._make_room(len(values))
+        for key, value in values.items():
+            is_plain = type(value) is bytes or isinstance(value, Packed)
+            if is_plain and not self.has_observers and key not in self.expires:
+                self.values[key] = value
+            else:
+                self.put_in(key, value, None)
+        for key, deadline_ms in deadlines_ms.items():
+            self._set_deadline(key, deadline_ms)
+
+    def _make_room(self, more_keys: int) -> None:
+        if len(self.values) + more_keys > tables.DICT_KEYS_MAX and type(self.values) is not HashTable:
             self.use_tables()
 
     # Watched keys
@@ -1102,6 +1138,10 @@ class HiddenDatabase(Database):
 
     def _report_all(self) -> None:
         pass
+
+    def _free_contents(self) -> None:
+        if not isinstance(self.values, Overlay):
+            free_values_later(self.values, lambda value: 0 if isinstance(value, Packed) else len(value))
 
 
 def _as(value: Stored, kind: type[C]) -> C:

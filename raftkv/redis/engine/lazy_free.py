@@ -12,6 +12,7 @@ state.
 from __future__ import annotations
 
 import atexit
+from collections.abc import Callable, MutableMapping
 from sys import getrefcount
 from typing import Any, Final, Protocol
 
@@ -29,7 +30,34 @@ class _Cuttable(Protocol):
     def cut(self, first: int, behind: int, /) -> None: ...
 
 
-waiting: Final[list[dict[Any, Any] | list[Any] | _Cuttable]] = []
+class _Values:
+    """The values of a database. Thousands of collections below LARGE_MEMBERS are too much work for one step."""
+
+    def __init__(self, values: MutableMapping[bytes, Any], members_of: Callable[[Any], int]) -> None:
+        self._values, self._members_of = values, members_of
+        self._items = iter(values.items())
+        self._left = len(values)
+
+    def __len__(self) -> int:
+        return self._left
+
+    def free(self, budget: int) -> int:
+        """Free about so many members. Return how much of the budget that has taken."""
+        spent = 0
+        for key, value in self._items:
+            self._left -= 1
+            spent += 1
+            if type(value) is not bytes:
+                spent += self._members_of(value)
+                self._values[key] = b""
+            if spent >= budget:
+                break
+        if not self._left and isinstance(self._values, dict):
+            free_later(self._values)
+        return min(spent, budget)
+
+
+waiting: Final[list[dict[Any, Any] | list[Any] | _Cuttable | _Values]] = []
 """The containers that are still to be freed."""
 
 freed = 0
@@ -40,6 +68,14 @@ def free_later(container: dict[Any, Any] | list[Any] | _Cuttable) -> None:
     """Take over a container that nobody else refers to. A small one is freed at once."""
     if len(container) > LARGE_MEMBERS:
         waiting.append(container)
+
+
+def free_values_later(values: MutableMapping[bytes, Any], members_of: Callable[[Any], int]) -> None:
+    """Like `free_later`, for a dict or a table whose values have members of their own."""
+    rest = _Values(values, members_of)
+    rest.free(LARGE_MEMBERS)
+    if rest:
+        waiting.append(rest)
 
 
 def free_parts_later(parts: list[list[Any]]) -> None:
@@ -79,6 +115,8 @@ def free_some() -> bool:
         elif isinstance(container, dict):
             for _ in range(part):
                 container.popitem()
+        elif isinstance(container, _Values):
+            part = container.free(budget)
         else:
             container.cut(len(container) - part, len(container))
         budget -= part

@@ -102,5 +102,8 @@ PREFIXES_SINCE: Final = 13
 CROSS_SLOT_SINCE: Final = 13
 """Any command may name keys of several slots. Members route such commands once this is the `cluster_version`."""
 
+COMPACT_CHUNKS_SINCE: Final = 13
+"""The target of a move takes short strings in bulk, and builds a stream chunk by chunk."""
+
 NEWEST: Final = 13
 """Version 11 is that of raftkv 0.3.0, and version 12 that of 0.4.0. No release has version 13 yet."""

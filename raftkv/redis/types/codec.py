@@ -30,11 +30,14 @@ class ChunkSize(NamedTuple):
 
 
 class ValueChunk(msgspec.Struct, gc=False):
-    """`at`: how many pieces of the value came before, or bytes of a string."""
+    """at: how many pieces of the value came before, or bytes of a string.
+    work: for how many pieces it counts in a `ChunkSize`, if that is not their number.
+    """
 
     pieces: list[bytes]
     at: int
     is_last: bool
+    work: int = 0
 
 
 class ChunkCodec(ABC):
@@ -51,6 +54,12 @@ class ChunkCodec(ABC):
     @abstractmethod
     def split(self, value: Any, size: ChunkSize, freeze: Callable[[Collection], Collection]) -> Iterator[ValueChunk]:
         """Yield the value as it is at the first `next`, while commands change it. `freeze`: `Keyspace.frozen_copy`."""
+
+    def split_for_old_members(
+        self, value: Any, size: ChunkSize, freeze: Callable[[Collection], Collection]
+    ) -> Iterator[ValueChunk]:
+        """Like `split`, for a group whose version is below `COMPACT_CHUNKS_SINCE`. `join` accepts both forms."""
+        return self.split(value, size, freeze)
 
     @abstractmethod
     def join(self, partial: Any, chunk: ValueChunk, shift_ms: int) -> Stored:

@@ -15,14 +15,16 @@ from typing import Final
 import msgspec
 
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.values import Stored, later
+from raftkv.redis.engine.values import Packed, Stored, later
 from raftkv.redis.types.codec import PIECE_OVERHEAD_BYTES, ChunkSize, ValueChunk
-from raftkv.redis.types.string.rope import Rope
 
 _KEY_OVERHEAD_BYTES: Final = 4 * PIECE_OVERHEAD_BYTES
 
-_COLLECTION_PIECES: Final = 4
-"""To make a collection is as much work as so many pieces."""
+_PART_PIECES: Final = 3
+"""A part itself is as much work as so many pieces."""
+
+_PACKED_SPEEDUP: Final = 8
+"""The pieces of a packed collection are so many times less work."""
 
 
 class ValuePart(msgspec.Struct, array_like=True, gc=False):
@@ -37,43 +39,77 @@ class ValuePart(msgspec.Struct, array_like=True, gc=False):
 
 
 class MoveChunk(msgspec.Struct, array_like=True):
-    """time_ms: the source's running time, or less. gone: keys that do not exist."""
+    """time_ms: the source's running time, or less. gone: keys that do not exist.
+
+    strings, deadlines_ms: short strings, which are handled in bulk. Members before `COMPACT_CHUNKS_SINCE` ignore them.
+    """
 
     time_ms: int = 0
     gone: list[bytes] = []
     parts: list[ValuePart] = []
+    strings: dict[bytes, bytes] = {}
+    deadlines_ms: dict[bytes, int] = {}
+
+    @property
+    def completed_keys(self) -> int:
+        return len(self.strings) + sum(part.is_last for part in self.parts)
 
 
 def chunks_of(
-    database: Database, names: Iterable[bytes], size: ChunkSize, now_ms: Callable[[], int]
+    database: Database, names: Iterable[bytes], size: ChunkSize, now_ms: Callable[[], int], *, is_compact: bool = True
 ) -> Iterator[MoveChunk]:
-    """Yield these keys, each as it is when its turn comes. Commands may change the database between two chunks."""
+    """Yield these keys, each as it is when its turn comes. Commands may change the database between two chunks.
+
+    is_compact: whether the target has the version `COMPACT_CHUNKS_SINCE`.
+    """
+    pieces_max, bytes_max = size
     chunk, pieces, size_bytes = MoveChunk(), 0, 0
+
+    def take_chunk() -> MoveChunk:
+        nonlocal chunk, pieces, size_bytes
+        full, chunk, pieces, size_bytes = chunk, MoveChunk(), 0, 0
+        full.time_ms = now_ms()
+        return full
+
     for name in names:
         value = database.values.get(name)
-        for part in (None,) if value is None else _parts_of(database, name, value, size):
+        if value is None:
+            chunk.gone.append(name)
+            pieces += 1
             size_bytes += len(name) + _KEY_OVERHEAD_BYTES
-            if part is None:
-                chunk.gone.append(name)
-                pieces += 1
-            else:
+        elif is_compact and type(value) is bytes and len(value) <= bytes_max:
+            chunk.strings[name] = value
+            pieces += 1
+            size_bytes += len(name) + len(value) + PIECE_OVERHEAD_BYTES
+            if name in database.expires:
+                chunk.deadlines_ms[name] = database.expires[name]
+                size_bytes += len(name) + 2 * PIECE_OVERHEAD_BYTES
+        else:
+            for part, work in _parts_of(database, name, value, size, is_compact=is_compact):
                 chunk.parts.append(part)
-                pieces += 1 if part.type_name == Rope.type_name else _COLLECTION_PIECES + len(part.content)
+                pieces += work
+                size_bytes += len(name) + _KEY_OVERHEAD_BYTES
                 size_bytes += sum(map(len, part.content)) + PIECE_OVERHEAD_BYTES * len(part.content)
-            if pieces >= size.pieces or size_bytes >= size.size_bytes:
-                chunk.time_ms = now_ms()
-                yield chunk
-                chunk, pieces, size_bytes = MoveChunk(), 0, 0
+                if pieces >= pieces_max or size_bytes >= bytes_max:
+                    yield take_chunk()
+        if pieces >= pieces_max or size_bytes >= bytes_max:
+            yield take_chunk()
     if pieces:
-        chunk.time_ms = now_ms()
-        yield chunk
+        yield take_chunk()
 
 
-def _parts_of(database: Database, name: bytes, value: Stored, size: ChunkSize) -> Iterator[ValuePart]:
+def _parts_of(
+    database: Database, name: bytes, value: Stored, size: ChunkSize, *, is_compact: bool
+) -> Iterator[tuple[ValuePart, int]]:
+    """Yield each part, and for how many pieces it counts."""
     keyspace, deadline_ms = database.keyspace, database.expires.get(name)
     codec = keyspace.registry.type_of(value).codec
-    for each in codec.split(value, size, keyspace.frozen_copy):
-        yield ValuePart(name, codec.type_name, deadline_ms, each.pieces, each.at, each.is_last)
+    split = codec.split if is_compact else codec.split_for_old_members
+    for each in split(value, size, keyspace.frozen_copy):
+        work = _PART_PIECES + (each.work or len(each.pieces))
+        if isinstance(value, Packed):
+            work = _PART_PIECES + len(each.pieces) // _PACKED_SPEEDUP
+        yield ValuePart(name, codec.type_name, deadline_ms, each.pieces, each.at, each.is_last), work
 
 
 def unpack(chunk: MoveChunk, hidden: Database, time_ms: int) -> None:
@@ -81,6 +117,8 @@ def unpack(chunk: MoveChunk, hidden: Database, time_ms: int) -> None:
     shift_ms = time_ms - chunk.time_ms
     for name in chunk.gone:
         hidden.take_out(name)
+    deadlines_ms = {name: later(each, shift_ms) for name, each in chunk.deadlines_ms.items() if name in chunk.strings}
+    hidden.put_all_in(chunk.strings, deadlines_ms)
     for part in chunk.parts:
         if part.at:
             partial = hidden.fetch(part.name)

@@ -49,6 +49,4 @@ def drop(keyspace: Keyspace, number: int, gone: Share) -> None:
 
 
 def _carry(names: Iterable[bytes], source: Database, target: Database) -> None:
-    for name in names:
-        if (taken := source.take_out(name)) is not None:
-            target.put_in(name, *taken)
+    target.put_all_in(*source.take_all_out(names))

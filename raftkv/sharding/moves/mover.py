@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
-from itertools import count
+from itertools import accumulate, count
 from typing import Final
 
 from raftkv.commands.failures import MEMORY_FULL, Failure, Reason
@@ -22,12 +22,14 @@ from raftkv.commands.slots import ALL_SLOTS, WHOLE_SLOT, slots_in
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
 from raftkv.raft.state import Role
+from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.versions import COMPACT_CHUNKS_SINCE
 from raftkv.redis.types.codec import ChunkSize
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.moves.apply import TAKEN
-from raftkv.sharding.moves.chunks import chunks_of
+from raftkv.sharding.moves.chunks import MoveChunk, chunks_of
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.moves.portions import SORTED_MAX, Portions
 from raftkv.sharding.moves.room import estimate_mb
@@ -194,12 +196,12 @@ class Mover:
         names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
         self._check_portion(portions)
         for rounds in count(1):
-            for chunk in chunks_of(self._database, names, self._size, self._now_ms):
+            for chunk in self._chunks_of(self._database, names):
                 self._check_wanted()
                 yield from self._send(Fill(attempt, chunk))
                 if not portions.is_valid:
                     return
-                self.keys_copied += sum(part.is_last for part in chunk.parts) if rounds == 1 else 0
+                self.keys_copied += chunk.completed_keys if rounds == 1 else 0
             if rounds == 1 and self._state.system.sessions.table:  # so that few numbers are left while clients wait
                 yield from self._send_sessions()
             self._check_wanted()
@@ -260,12 +262,15 @@ class Mover:
             if rounds < ROUNDS_MAX:
                 return False
             raise _Stop(f"keys change faster than they are copied. {_FORCE}")
+        if rounds < ROUNDS_MAX:
+            totals = accumulate(self._database.size_bytes(name, samples=5) for name in unsent)
+            return all(total <= self._size.size_bytes for total in totals)
         sizes = [(self._database.size_bytes(name, samples=5), name) for name in unsent]
         size_bytes = sum(size for size, _ in sizes)
-        if rounds >= ROUNDS_MAX and size_bytes > limits.last_round_bytes_max:
+        if size_bytes > limits.last_round_bytes_max:
             size, name = max(sizes)
             raise _Stop(f"the key {repr(name[:100])[1:]} has {size >> 20} MB, and changes all the time. {_FORCE}")
-        return rounds >= ROUNDS_MAX or size_bytes <= self._size.size_bytes
+        return True
 
     def _check_portion(self, portions: Portions) -> None:
         """`Give` and `Take` go through all keys of a portion, and a slot or a whole prefix cannot be divided."""
@@ -287,7 +292,7 @@ class Mover:
             if is_repeat:
                 self._attempt = (self.move.id, self.term, next(self._attempts))
                 yield from self._send(Arrive(self.move.id, Arrival(owner.version, given.copy, self._attempt)))
-            for chunk in chunks_of(self._keyspace.hidden, given.changed, self._size, self._now_ms):
+            for chunk in self._chunks_of(self._keyspace.hidden, given.changed):
                 yield from self._send(Keep(self._attempt, chunk))
             yield from self._send_scripts()
             yield from self._send_sessions()
@@ -307,6 +312,10 @@ class Mover:
             yield from self._send(Keep(self._attempt, sessions=part))
 
     # ---- entries
+
+    def _chunks_of(self, database: Database, names: Iterable[bytes]) -> Iterator[MoveChunk]:
+        is_compact = self._routing.remote_group(self.move.target).state.version >= COMPACT_CHUNKS_SINCE
+        return chunks_of(database, names, self._size, self._now_ms, is_compact=is_compact)
 
     def _now_ms(self) -> int:
         return self._group.state.time.now_ms

@@ -135,15 +135,27 @@ class Producers:
 
     @classmethod
     def from_pieces(cls, pieces: Iterator[bytes]) -> Self:
-        made = cls()
-        made.duration_s, made.size_max, made.added, made.duplicates, made._turn_ms = _decode_head(next(pieces))
+        made = cls.from_head(next(pieces))
         for _ in range(2):
-            made._old, made._young = made._young, {}
+            made.add_piece(b"")
             while piece := next(pieces):
-                producer, part = _decode_messages(piece)
-                for name, time_ms, sequence, came_ms in part:
-                    made.put(producer, name, time_ms << 64 | sequence, came_ms)
+                made.add_piece(piece)
         return made
+
+    @classmethod
+    def from_head(cls, piece: bytes) -> Self:
+        made = cls()
+        made.duration_s, made.size_max, made.added, made.duplicates, made._turn_ms = _decode_head(piece)
+        return made
+
+    def add_piece(self, piece: bytes, shift_ms: int = 0) -> None:
+        """Add messages to the young generation. An empty piece begins the next generation."""
+        if not piece:
+            self._old, self._young = self._young, {}
+            return
+        producer, part = _decode_messages(piece)
+        for name, time_ms, sequence, came_ms in part:
+            self.put(producer, name, time_ms << 64 | sequence, came_ms + shift_ms)
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode

@@ -5,14 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.documentation import CommandDocs
-from raftkv.redis.types.codec import CollectionCodec
 from raftkv.redis.types.data_type import DataType, SizeSample
 from raftkv.redis.types.stream import commands, deleting, delivery, group_commands, reading
+from raftkv.redis.types.stream.codec import StreamCodec
 from raftkv.redis.types.stream.rdb import StreamRdb
-from raftkv.redis.types.stream.value import Stream
 
 STREAM: Final = DataType(
-    codec=CollectionCodec(Stream),
+    codec=StreamCodec(),
     rdb=StreamRdb(),
     commands=(commands.command, deleting.command, delivery.command, group_commands.command, reading.command),
     docs=CommandDocs.read(__package__, "commands.txt"),

@@ -766,26 +766,24 @@ class Stream(WithTimes):
                 if pending.consumer is not None:
                     group.deliver(entry_id, pending.consumer, pending.delivered_ms + shift_ms, pending.deliveries)
 
-    def pieces(self) -> Iterator[bytes]:
+    def packed_nodes(self) -> list[StreamNode]:
         self._settle()
-        nodes = self._nodes if self._tail is None else [*self._nodes, self._tail.node()]
+        return self._nodes if self._tail is None else [*self._nodes, self._tail.node()]
+
+    def append_node(self, node: StreamNode) -> None:
+        """Add a node to a stream that is being decoded."""
+        self._nodes.append(node)
+        self.length += node.count
+        if len(self._nodes) == 1:
+            self._find_first_id()
+
+    def pieces(self) -> Iterator[bytes]:
+        nodes = self.packed_nodes()
         ids = divmod(self.last_id, 2**64), divmod(self.max_deleted_id, 2**64)
         head = *ids, self.entries_added, self.length, len(nodes)
         yield _encode(head if self.producers is None else (*head, True))
         for node in nodes:
-            if node.hidden:  # depends on whether the node was packed when they were deleted
-                node = Tail.of(node).node()
-            yield _encode(
-                _NodePiece(
-                    divmod(node.first, 2**64),
-                    divmod(node.last, 2**64),
-                    node.count,
-                    node.deleted,
-                    0,
-                    node.gone_bytes,
-                )
-            )
-            yield node.packed
+            yield from node_pieces(node)
         if self.producers is not None:
             yield from self.producers.pieces()
         for name in sorted(self.groups):
@@ -799,18 +797,7 @@ class Stream(WithTimes):
         stream.max_deleted_id = _joined(head.max_deleted_id)
         stream.entries_added, stream.length = head.entries_added, head.length
         for _ in range(head.nodes):
-            piece = _decode_node(next(rest))
-            stream._nodes.append(
-                StreamNode(
-                    _joined(piece.first),
-                    _joined(piece.last),
-                    piece.count,
-                    piece.deleted,
-                    (1 << piece.skipped) - 1,
-                    piece.gone_bytes,
-                    next(rest),
-                )
-            )
+            stream._nodes.append(node_from(next(rest), next(rest)))
         stream.producers = Producers.from_pieces(rest) if head.has_producers else None
         stream.groups = ConsumerGroup.from_pieces(rest)
         stream._find_first_id()
@@ -886,6 +873,19 @@ class _NodePiece(msgspec.Struct, array_like=True, gc=False):
 
 _decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
 _decode_node: Final = msgspec.msgpack.Decoder(_NodePiece).decode
+
+
+def node_pieces(node: StreamNode) -> tuple[bytes, bytes]:
+    if node.hidden:  # depends on whether the node was packed when they were deleted
+        node = Tail.of(node).node()
+    first, last = divmod(node.first, 2**64), divmod(node.last, 2**64)
+    return _encode(_NodePiece(first, last, node.count, node.deleted, 0, node.gone_bytes)), node.packed
+
+
+def node_from(head: bytes, packed: bytes) -> StreamNode:
+    piece = _decode_node(head)
+    first, last, hidden = _joined(piece.first), _joined(piece.last), (1 << piece.skipped) - 1
+    return StreamNode(first, last, piece.count, piece.deleted, hidden, piece.gone_bytes, packed)
 
 
 def _joined(pair: _Id) -> int:
