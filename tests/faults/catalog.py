@@ -11,6 +11,7 @@ from tests.faults.topology import Need
 from tests.faults.workloads.availability import NoErrors, Stable
 from tests.faults.workloads.bulk import Bulk
 from tests.faults.workloads.change_stream import ChangeStream
+from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.counters import Counters
 from tests.faults.workloads.dataset import Dataset
 from tests.faults.workloads.event_log import EventLog
@@ -26,6 +27,7 @@ WORKLOADS = {
     "counters": Counters,
     "transfers": Transfers,
     "queues": Queues,
+    "conveyor": Conveyor,
     "locks": Locks,
     "event-log": EventLog,
     "change-stream": ChangeStream,

@@ -12,6 +12,7 @@ from tests.faults.runner import run
 from tests.faults.topology import ROOT, Topology
 from tests.faults.workloads import journal
 from tests.faults.workloads.availability import NoErrors, Stable
+from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.lists import Lists
 from tests.support.archives import restored
 
@@ -65,6 +66,32 @@ def test_a_workload_finds_the_bug(tmp_path, workload, right, wrong, finding):
     topology = Topology(members=1, release=copy_with_bug(tmp_path / "copy", right, wrong, when))
     with pytest.raises((AssertionError, SimulationFailed), match=finding):
         run(tmp_path, [parse_workload(workload)], topology, [], seconds=3, requests=200)
+
+
+SERVED = "self._end(client, ClientServed(client.ticket, _decoded(reply)))"
+EFFECTS = "msgspec.msgpack.encode(effects[group])"
+
+
+@pytest.mark.parametrize(
+    ("file", "right", "wrong", "finding"),
+    [
+        (
+            "cross_shard_waits.py",
+            "islice((each for each in queue.clients",
+            "islice((each for each in [*queue.clients][-1:]",
+            "starves",
+        ),
+        ("cross_shard_waits.py", SERVED, f"_decoded(reply) == b'0:7' or {SERVED}", "acknowledged, but lost"),
+        ("transactions/executor.py", EFFECTS, f"{EFFECTS}.replace(b'0:12', b'0:11')", "delivered twice"),
+    ],
+    ids=["the newest client is served", "a command is repeated", "a job replaces another"],
+)
+def test_the_conveyor_finds_the_bug(tmp_path, file, right, wrong, finding):
+    source = shutil.copytree(ROOT / "raftkv", tmp_path / "copy/raftkv") / "sharding" / file
+    assert right in source.read_text()
+    source.write_text(source.read_text().replace(right, wrong))
+    with pytest.raises(AssertionError, match=finding):
+        run(tmp_path, [Conveyor(rate=15)], Topology(shards=2, members=1, release=str(tmp_path / "copy")), [])
 
 
 def test_members_with_different_data_are_found(tmp_path):

@@ -9,6 +9,7 @@ from tests.faults.topology import PATIENT, Topology
 from tests.faults.workloads.availability import NoErrors, Stable
 from tests.faults.workloads.bulk import Bulk
 from tests.faults.workloads.change_stream import ChangeStream
+from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.counters import Counters
 from tests.faults.workloads.dataset import Dataset
 from tests.faults.workloads.event_log import EventLog
@@ -112,6 +113,12 @@ def test_transfers_keep_their_sum_in_reads_backups_and_restores(tmp_path):
 def test_queues_and_locks_survive_resharding(tmp_path):
     faults = ["merge", "kill", "split", "pause"]
     assert run(tmp_path, [Queues(), Locks(), EventLog()], Topology(shards=2), faults)["jobs delivered"]
+
+
+@deep
+def test_jobs_go_between_shards_under_kills(tmp_path):
+    faults = ["kill-leader", "kill", "failover"]
+    assert run(tmp_path, [Conveyor()], Topology(shards=2), faults, seconds=30)["jobs conveyed"]
 
 
 @deep

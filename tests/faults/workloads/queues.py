@@ -41,6 +41,36 @@ QUEUES = {
 }
 
 
+class PushedJobs:
+    def __init__(self):
+        self.acknowledged = set()
+        self._uncertain = set()
+
+    def push(self, connection, command, number):
+        job = b"%d:%d" % (connection.number, number)
+        reply = connection.ask(*command, job)
+        if reply is Failure.UNKNOWN:
+            self._uncertain.add(job)
+        elif not failed(reply):
+            self.acknowledged.add(job)
+
+    def check_delivery(self, delivered, missing_max):
+        twice = [job for job, times in Counter(delivered).items() if times > 1]
+        assert not twice, f"delivered twice: {twice[:5]}"
+        invented = set(delivered) - self.acknowledged - self._uncertain
+        assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
+        lost = self.acknowledged - set(delivered)
+        assert len(lost) <= missing_max, f"acknowledged, but lost: {sorted(lost)[:5]}"
+
+
+def check_order(jobs):
+    latest = {}
+    for job in jobs:
+        producer, number = map(int, job.split(b":"))
+        assert number > latest.get(producer, -1), f"the job {job} was delivered out of order"
+        latest[producer] = number
+
+
 @dataclass
 class Queues(Workload):
     """A job queue with a blocking command. Each job is delivered once, and in order."""
@@ -56,8 +86,7 @@ class Queues(Workload):
 
     def prepare(self):
         self._queue = QUEUES[self.command]
-        self._acknowledged = set()
-        self._uncertain = set()
+        self._pushed = PushedJobs()
         self._received = [[] for _ in range(2 * self.producers)]
 
     def clients(self):
@@ -68,12 +97,7 @@ class Queues(Workload):
 
     def _produce(self, connection):
         for number in count():
-            job = b"%d:%d" % (connection.number, number)
-            reply = connection.ask(*self._queue.push(number), job)
-            if reply is Failure.UNKNOWN:
-                self._uncertain.add(job)
-            elif not failed(reply):
-                self._acknowledged.add(job)
+            self._pushed.push(connection, self._queue.push(number), number)
             yield PAUSE_S
 
     def _consume(self, connection):
@@ -86,7 +110,7 @@ class Queues(Workload):
             yield 0
 
     def has_done_enough(self):
-        return len(self._acknowledged) >= self.jobs
+        return len(self._pushed.acknowledged) >= self.jobs
 
     def is_drained(self):
         with self.bed.admin() as client:
@@ -94,22 +118,10 @@ class Queues(Workload):
 
     def check(self):
         received = [job for jobs in self._received for job in jobs]
-        self._check_delivery(received, missing_max=self.bed.counts["replies lost by consumers"])
+        self._pushed.check_delivery(received, missing_max=self.bed.counts["replies lost by consumers"])
         if DONE in self._queue.arguments:
             with self.bed.admin() as client:
-                self._check_delivery(client("LRANGE", DONE, 0, -1), missing_max=0)
+                self._pushed.check_delivery(client("LRANGE", DONE, 0, -1), missing_max=0)
         for jobs in self._received:
-            latest = {}
-            for job in jobs:
-                producer, number = map(int, job.split(b":"))
-                assert number > latest.get(producer, -1), f"the job {job} was delivered out of order"
-                latest[producer] = number
+            check_order(jobs)
         self.bed.count("jobs delivered", len(received))
-
-    def _check_delivery(self, delivered, missing_max):
-        twice = [job for job, times in Counter(delivered).items() if times > 1]
-        assert not twice, f"delivered twice: {twice[:5]}"
-        invented = set(delivered) - self._acknowledged - self._uncertain
-        assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
-        lost = self._acknowledged - set(delivered)
-        assert len(lost) <= missing_max, f"acknowledged, but lost: {sorted(lost)[:5]}"
