@@ -21,8 +21,10 @@ if TYPE_CHECKING:
     from raftkv.machine.declared.signatures import DeclarationError
     from raftkv.machine.declared.state import Map, StateError
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
+    from raftkv.redis.extensions.client_handle import ClientHandle
     from raftkv.redis.extensions.database import DatabaseHandle
     from raftkv.redis.extensions.extension import Extension
+    from raftkv.redis.extensions.views.interface import KeyReader, Steps, View
     from raftkv.server.embed import local_members, open_server
     from raftkv.server.handle import EmbeddedServer
 
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Client",
+    "ClientHandle",
     "Command",
     "Context",
     "DatabaseHandle",
@@ -38,6 +41,7 @@ __all__ = [
     "Effect",
     "EmbeddedServer",
     "Extension",
+    "KeyReader",
     "Kind",
     "Machine",
     "Map",
@@ -45,7 +49,9 @@ __all__ = [
     "Refused",
     "StateError",
     "StateMachine",
+    "Steps",
     "SyncClient",
+    "View",
     "connect",
     "connect_sync",
     "dirty",
@@ -66,8 +72,10 @@ _MODULES = {
     "raftkv.machine.declared.signatures": ("DeclarationError",),
     "raftkv.machine.declared.state": ("Map", "StateError"),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
+    "raftkv.redis.extensions.client_handle": ("ClientHandle",),
     "raftkv.redis.extensions.database": ("DatabaseHandle",),
     "raftkv.redis.extensions.extension": ("Extension",),
+    "raftkv.redis.extensions.views.interface": ("KeyReader", "Steps", "View"),
     "raftkv.server.embed": ("local_members", "open_server"),
     "raftkv.server.handle": ("EmbeddedServer",),
 }

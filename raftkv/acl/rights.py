@@ -277,6 +277,15 @@ class Rights:
         denied = (prefix for prefix in prefixes if not self.may_hear_of_keys(prefix))
         return next((Denial("key", prefix, user=self._name) for prefix in denied), None)
 
+    def prefix_denial(self, spec: Command, argv: list[bytes], db: int, prefixes: Sequence[bytes]) -> Denial | None:
+        """Why a command may not read all keys with these prefixes. As for keys, one selector must allow it all."""
+        scopes = [scope for scope in self._scopes if scope.denial(spec, None, argv, [], db) is None]
+        for prefix in prefixes:
+            scopes = [scope for scope in scopes if scope.keys[READ].cover(prefix)]
+            if not scopes:
+                return Denial("key", prefix + b"*", user=self._name)
+        return None
+
     def may_read(self, db: int, key: bytes) -> bool:
         """Whether the user has read permission for a key, whatever commands it may send."""
         scopes = (scope for scope in self._scopes if scope.databases is None or db in scope.databases)
@@ -300,7 +309,7 @@ def _databases_of(spec: Command, argv: list[bytes], db: int | None) -> list[byte
     if spec.name in _IN_DATABASE_0:
         return [b"0"]
     if spec.kind in (LOCAL, ADMIN):
-        has_data = spec.name in ("watch", "clusterscan")
+        has_data = spec.name in ("watch", "clusterscan") or "module" in spec.flags
     else:
         has_data = not spec.is_system and (spec.group != "scripting" or spec.name in SCRIPTS)
     selected = [b"*" if db is None else b"%d" % db] if has_data else []

@@ -43,7 +43,7 @@ def show_commands(args: list[str], machine: str, extensions: Sequence[str] = ())
 
 
 def _extension_specs(names: Sequence[str]) -> dict[str, Command]:
-    return {spec.name: spec for name in names for spec in definitions_of(load_extension(name))[-1].specs}
+    return {spec.name: spec for name in names for spec in definitions_of(load_extension(name))[-1].all_specs}
 
 
 def _specs(machine: str) -> dict[str, Command]:

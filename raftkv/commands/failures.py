@@ -140,6 +140,12 @@ OVERLOADED: Final = _define(
     "TRYAGAIN The leader is overloaded: the command timed out in its queue (raft.request_timeout_ms), and was not"
     " carried out. Reduce the load, or try again later",
 )
+VIEW_LOADING: Final = _define(
+    Reason.LIMIT, "LOADING '{name}' is still being built after {timeout_ms:d} ms; nothing was read, try again later"
+)
+QUERY_TIMED_OUT: Final = _define(
+    Reason.LIMIT, "ERR Timeout limit was reached: the query of '{name}' took more than {timeout_ms:d} ms"
+)
 TOO_MANY_CLIENTS: Final = _define(Reason.LIMIT, "ERR max number of clients reached")
 OUTBOX_FULL: Final = _define(
     Reason.LIMIT,

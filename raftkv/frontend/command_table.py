@@ -7,13 +7,14 @@ group has a file in `handlers/`, which is found by itself.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import Command, command_table
 from raftkv.commands.specs import specs_in
-from raftkv.frontend import handlers
+from raftkv.frontend import handlers, procedures
 from raftkv.frontend.handlers import setup
 from raftkv.group.replica import Replica
 
@@ -31,6 +32,8 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     table = {**replica.commands, **own}
     for name in own.keys() & replica.commands.keys():
         table[name] = _joined(own[name], replica.commands[name])  # MEMORY
+    for name, spec in replica.machine_view.extensions.procedures.items():
+        table[name] = msgspec.structs.replace(spec, handler=partial(procedures.start, spec))
     return table if has_cluster else setup.without_cluster(table)
 
 

@@ -37,6 +37,7 @@ from raftkv.frontend.parts.limits import LIGHT_BYTES, Limits
 from raftkv.frontend.parts.monitors import Monitors
 from raftkv.frontend.parts.pause import Pause
 from raftkv.frontend.parts.polling import Poll, Polling
+from raftkv.frontend.parts.procedures import Procedures
 from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriptions
 from raftkv.frontend.parts.staleness import Staleness
@@ -135,6 +136,7 @@ class Frontend(Member):
         self.client_counts = ClientCounts(self.clients, self.commands, self.waiting)
         self.ended_watches = EndedWatches(self)
         self.copies = RdbCopies(self)
+        self.procedures = Procedures(self)
         self.polling = Polling(self)
         self.limits = Limits(self, self.clients, self.stats)
         self.parts: tuple[FrontendPart[ClientState], ...] = (
@@ -153,6 +155,7 @@ class Frontend(Member):
             self.waiting,
             self.ended_watches,
             self.copies,
+            self.procedures,
             self.polling,  # late: the replies depend on what the others have done in this tick
             self.limits,  # last: counts the memory of all that the others have sent
         )

@@ -48,6 +48,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
+    views_are_behind: whether writes have to wait for the views of extensions (`parts/view_upkeep.py`).
     named_group: the number that errors name. 0: the cluster has one group.
     owner_check, other_groups: see `hooks.py`.
     executing: with several groups, the requests that the machine is executing.
@@ -72,6 +73,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     barrier_index: int = 0
     gets_entries: bool = True
     is_catching_up: bool = False
+    views_are_behind: bool = False
     named_group: int = 0
     owner_check: OwnerCheck | None = None
     other_groups: OtherGroups | None = None

@@ -102,7 +102,7 @@ class Proposer(Part):
     def has_room(self) -> bool:
         """Whether another entry may be proposed now. Committed entries are answered first, because their clients come
         back with the next requests."""
-        if self._state.applied != self._node.log.commit or self._eviction.delays_writes:
+        if self._state.applied != self._node.log.commit or self._eviction.delays_writes or self.group.views_are_behind:
             return False
         in_flight, in_flight_max = len(self.proposals.waiting), self.group.settings.proposals_inflight_max
         if in_flight_max or not in_flight:

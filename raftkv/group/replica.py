@@ -69,6 +69,7 @@ from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.group.parts.users import UserChanges
+from raftkv.group.parts.view_upkeep import ViewUpkeep
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
 from raftkv.group.request import LONG_WEIGHT, Request, answer
@@ -206,7 +207,7 @@ class Replica:
         proposer = Proposer(group, self.eviction, self._queue)
         self._proposer: Proposer = proposer
         self._reader = ReadExecutor(group)
-        self.keys, self.machine_view = KeyView(state, self._reader), MachineView(state)
+        self.keys, self.machine_view = KeyView(state, self._reader), MachineView(state, versions.activation)
         self.reads = LeaderReads(group, proposer, self._reader)
         self.follower_reads = FollowerReads(group, self._reader)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
@@ -226,6 +227,7 @@ class Replica:
         self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of, self.health.blank)
+        views = system_machine.loaded_extensions.views
         group.parts += (
             Callbacks(group),
             self.users,  # a leader must know a member's users before this member's first command
@@ -236,6 +238,7 @@ class Replica:
             self.moment_snapshots,
             CatchingUp(group, self.snapshots),
             self.eviction,
+            *([] if views is None else [ViewUpkeep(group, views)]),
             self.effects,
             machine_config,
             self._housekeeping,

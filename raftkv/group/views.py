@@ -15,6 +15,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.group.hooks import OwnerCheck
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
+from raftkv.group.system.activation import Activation
 from raftkv.machine.interface import changes_of, waiting_of
 
 
@@ -63,12 +64,13 @@ class KeyView:
 class MachineView:
     """`StateMachine`, `Waiting`, `Changes` and `Inspection` explain what has the same name there."""
 
-    def __init__(self, state: ReplicatedState) -> None:
+    def __init__(self, state: ReplicatedState, activation: Activation) -> None:
         self._machine = machine = state.machine
         self._system_machine = state.system_machine
         self.name = machine.name
         self.options = state.system_machine.options
         self.extensions = state.system_machine.loaded_extensions
+        self.activation_refusal = activation.refusal
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions

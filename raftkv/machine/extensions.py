@@ -5,10 +5,12 @@ Only the Redis machine has any (`redis/extensions/`). `group/parts/machine_confi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import importlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import LOCAL, Command
 from raftkv.errors import WrongMachine
 
 USE_AN_EXTENSION: Final = "To add commands or types to those of Redis, use raftkv.Extension (docs/guides/extensions.md)"
@@ -31,11 +33,50 @@ def newest_of(*choices: ActiveVersions) -> ActiveVersions:
     return dict(sorted(pair for each in choices for pair in each.items()))
 
 
+def import_modules(modules: Sequence[str]) -> bool:
+    for name in modules:
+        importlib.import_module(name)
+    return True
+
+
+class Views(ABC):
+    """The views of all extensions on one member (`redis/extensions/views/`). The member replaces both attributes.
+
+    wake: called when there is work. load_modules: starts to import modules, and returns whether they are imported.
+    """
+
+    def __init__(self) -> None:
+        self.wake: Callable[[], None] = lambda: None
+        self.load_modules: Callable[[Sequence[str]], bool] = import_modules
+
+    @abstractmethod
+    def on_tick(self, now_ms: int) -> None:
+        """Follow the catalogs."""
+
+    @abstractmethod
+    def work(self) -> bool:
+        """Do a few milliseconds of work. Return whether to go on at once."""
+
+    @property
+    @abstractmethod
+    def has_work(self) -> bool: ...
+
+    @property
+    @abstractmethod
+    def is_behind(self) -> bool:
+        """Whether writes should wait."""
+
+    @abstractmethod
+    def are_loaded(self) -> bool:
+        """Whether each view of the catalogs is filled, or has failed."""
+
+
 class LoadedExtensions:
     def __init__(
         self, versions: Iterable[LoadedVersion] = (), on_activated: Callable[[ActiveVersions], None] = lambda _: None
     ) -> None:
         self.active: ActiveVersions = {}
+        self.views: Views | None = None
         self.offered: dict[str, list[ExtensionVersion]] = {}
         """All versions that this member can execute."""
 
@@ -53,6 +94,16 @@ class LoadedExtensions:
     @property
     def has_pending(self) -> bool:
         return self.active != self.newest
+
+    @property
+    def procedures(self) -> dict[bytes, Command]:
+        """Those of the newest versions. The machine's command table does not have them."""
+        tables = (self._commands[each] for each in self.newest.items())
+        return {name: spec for table in tables for name, spec in table.items() if spec.kind is LOCAL}
+
+    def active_spec(self, command: bytes) -> Command:
+        name = self.owners[command]
+        return self._commands[name, self.active[name]][command]
 
     def awaited_by(self, argv: list[bytes]) -> str | None:
         """Return the extension whose activation or upgrade this command needs, if any."""

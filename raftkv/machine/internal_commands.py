@@ -243,6 +243,15 @@ def last_change_command(keys: list[bytes], transaction: list[bytes] | None = Non
     return [LAST_CHANGE, b"" if transaction is None else transaction[1], *keys]
 
 
+READ_CATALOG: Final = b"READCATALOG"
+"""An internal read. It replies the database's catalog, or null if its argument is the digest of that."""
+
+CHANGE_CATALOG: Final = b"CHANGECATALOG"
+"""Its arguments are a digest, an extension, and `CatalogChanges`. It replies 1, or 0 if the digest is outdated."""
+
+QUERY_VIEW: Final = b"QUERYVIEW"
+"""An internal read: see `redis/extensions/views/messages.py`."""
+
 EVICT: Final = b"EVICT"
 
 
@@ -270,6 +279,7 @@ GROUPS: Final = b"RAFT.GROUPS"
 
 INTERNAL_SCOPES: Final[Mapping[bytes, Scope]] = {
     WATCH: "each key",
+    QUERY_VIEW: "database groups",
     CONFIGURE: "first group",
     ADD_LIBRARIES: "first group",
     SETTINGS: "first group",

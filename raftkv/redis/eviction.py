@@ -17,7 +17,7 @@ A large table (`engine/tables.py`) can draw keys. It is not listed, and its shar
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from itertools import islice, repeat
 from math import ceil, gcd
@@ -78,6 +78,7 @@ class KeyEvictor(Evictor):
     def __init__(self, keyspace: Keyspace) -> None:
         self.is_on = False
         self._settings = EvictionSettings()
+        self.view_bytes: Callable[[], int] = lambda: 0
         self._keyspace = keyspace
         self.notes_use = False
         """Whether the policy asks for the use of keys. Call `on_writes` and `on_reads` only then."""
@@ -200,7 +201,7 @@ class KeyEvictor(Evictor):
             self._sized_ms, self._sized_keys = now_ms, keys
             step = keys // SIZED_KEYS + 1
             self._key_bytes = sum([_estimated_bytes(each, step) for each in databases]) / max(1, keys)
-        return int(keys * self._key_bytes)
+        return int(keys * self._key_bytes) + self.view_bytes()
 
     def choose(self, wanted_bytes: int) -> Deletion | None:
         keys: dict[int, list[bytes]] = {}

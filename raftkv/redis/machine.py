@@ -54,7 +54,9 @@ from raftkv.redis.engine.versions import (
 )
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.extensions import loading
+from raftkv.redis.extensions.catalog_commands import adds_to_catalog, change_catalog, read_catalog
 from raftkv.redis.extensions.extension import Extension
+from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
@@ -66,7 +68,7 @@ from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_co
 from raftkv.redis.scripting.growth import is_script_without_flags, script_growth
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
-from raftkv.redis.snapshot import digests_of, keyspace_from, slices_of
+from raftkv.redis.snapshot import catalog_records, digests_of, keyspace_from, slices_of
 from raftkv.redis.speculation import READ_ONLY_FORMS, KeyspaceSpeculation
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.reading import later_reads
@@ -141,6 +143,9 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.commands = {**self.commands, **self.keyspace.registry.loaded}
         self.__make_inspection()
         self.inspection_part.extensions = loaded
+        if (keeper := loading.view_keeper(extensions, loaded, lambda: self.keyspace)) is not None:
+            loaded.views, self.evictor.view_bytes = keeper, keeper.size_bytes
+            self.keyspace.query_view = ViewQueries(keeper).execute
 
     def same_everywhere(self) -> str:
         return f"{self.name} with {len(self.keyspace.databases)} databases"
@@ -150,6 +155,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return {"databases": len(self.keyspace.databases)}
 
     def _use(self, keyspace: Keyspace) -> None:
+        keyspace.query_view = self.keyspace.query_view
         self.keyspace = keyspace
         keyspace.meter = self._meter
         self.evictor.move_to(keyspace)
@@ -218,6 +224,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return replies
 
     def may_grow(self, argv: list[bytes]) -> bool:
+        if adds_to_catalog(argv):
+            return True
         growth = script_growth(self.keyspace, argv)
         return super().may_grow(argv) if growth is None else growth
 
@@ -273,6 +281,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
         keyspace = self.keyspace
+        for record in catalog_records(keyspace):
+            digest.update(msgspec.msgpack.encode(record))
         for number, database in enumerate(keyspace.with_hidden if keyspace.hidden.values else keyspace.databases):
             for part in _digest_parts(number, database):
                 digest.update(b"%d:%b" % (len(part), part))
@@ -495,6 +505,7 @@ def _commands_for(registry: Registry, use: Use) -> _Handlers:
 def _table(registry: Registry, use: Use) -> _Handlers:
     """Return the whole table. An internal command may have those inside it that were added before it."""
     handlers = _with_exec(_commands_for(registry, use), is_read=not use.is_entry)
+    handlers |= _internal(internal_commands.READ_CATALOG, read_catalog, 2)
     return _with_origins(_LOG_ONLY | handlers) if use.is_entry else _READS_ONLY | handlers
 
 
@@ -653,6 +664,7 @@ _LOG_ONLY: Final = (
     | _internal(internal_commands.REWATCH, transactions.rewatch, -4)
     | _internal(internal_commands.EVICT, evict, 2)
     | _internal(internal_commands.ADD_LIBRARIES, add_prepared, 3)
+    | _internal(internal_commands.CHANGE_CATALOG, change_catalog, 4)
     | _internal(CONFIGURE, _configure, -3)
 )
 
@@ -668,8 +680,15 @@ def _last_change(db: Database, argv: list[bytes]) -> Reply:
     return [index, *_run(_table(db.keyspace.registry, Use(is_entry=False)), db.keyspace, [transaction], {})]
 
 
-_READS_ONLY: Final = _internal(internal_commands.LAST_CHANGE, _last_change, -2) | _internal(
-    internal_commands.LATER_READS, lambda db, argv: msgspec.msgpack.encode(later_reads(db, argv[1:])), -2
+def _query_view(db: Database, argv: list[bytes]) -> Reply:
+    execute = db.keyspace.query_view
+    return Error("ERR no extension has a view") if execute is None else execute(db, argv)
+
+
+_READS_ONLY: Final = (
+    _internal(internal_commands.QUERY_VIEW, _query_view, 2)
+    | _internal(internal_commands.LAST_CHANGE, _last_change, -2)
+    | _internal(internal_commands.LATER_READS, lambda db, argv: msgspec.msgpack.encode(later_reads(db, argv[1:])), -2)
 )
 
 

@@ -27,7 +27,7 @@ the same. A piece of zeros is written as an empty one. So a string of 512 MB wit
 snapshot, and little memory after it is restored.
 
 Scripts and function libraries come before the keys. A snapshot without any has no record of them, as in older versions.
-The same holds for `StreamSetting` while it has its default.
+The same holds for `StreamSetting` while it has its default, and for empty catalogs.
 
 A slice is MessagePack: a list of records. Each record is an array that starts with its tag. The first record is a
 `SnapshotHead`, and the last one is a `SnapshotEnd`. The order of the keys has no meaning. There is no checksum;
@@ -53,6 +53,7 @@ import msgspec
 
 from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
+from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, StoredScript
@@ -135,13 +136,18 @@ class Scripts(msgspec.Struct, array_like=True, tag="scripts"):
     scripts: list[StoredScript]
 
 
+class StoredCatalog(msgspec.Struct, array_like=True, tag="catalog"):
+    database: int
+    entries: CatalogEntries
+
+
 class SnapshotEnd(msgspec.Struct, array_like=True, tag="end"):
     """The last record. `keys`: how many keys the snapshot has."""
 
     keys: int
 
 
-Record = SnapshotHead | StreamSetting | WatchedKeys | Scripts | ShortStrings | ValuePieces | SnapshotEnd
+Record = SnapshotHead | StreamSetting | WatchedKeys | Scripts | StoredCatalog | ShortStrings | ValuePieces | SnapshotEnd
 _encode: Final = msgspec.msgpack.Encoder().encode
 _NOTHING: Final = _encode([])
 _unpack_names: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -184,11 +190,13 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
         sum(len(database.values) for database in keyspace.with_hidden),
     )
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
+    catalogs = catalog_records(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
         next(walk)
         yield head
         yield from map(_encode, _watched_records(watched))
         yield from map(_encode, scripts.records())
+        yield from (_encode([record]) for record in catalogs)
         yield from walk
     yield _encode([SnapshotEnd(keys)])
 
@@ -197,11 +205,13 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
     """Yield numbers whose sum stands for the state at the first `next` (`StateMachine.digests`)."""
     head = sum(part_hash(_encode(record)) for record in (_head(keyspace), *_settings(keyspace)))
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
+    catalogs = catalog_records(keyspace)
     with closing(_walk(keyspace, _digests_of, 0)) as walk:
         next(walk)
         yield head
         yield from (part_hash(_encode(records)) for records in _watched_records(watched))
         yield from (part_hash(_encode(records)) for records in scripts.records())
+        yield from (part_hash(_encode(record)) for record in catalogs)
         yield from walk
 
 
@@ -213,6 +223,10 @@ def _head(keyspace: Keyspace) -> SnapshotHead:
 
 def _settings(keyspace: Keyspace) -> list[StreamSetting]:
     return [] if keyspace.stream_setting == StreamSetting() else [keyspace.stream_setting]
+
+
+def catalog_records(keyspace: Keyspace) -> list[StoredCatalog]:
+    return [StoredCatalog(each.number, each.catalog.entries) for each in keyspace.with_hidden if each.catalog.entries]
 
 
 def _watched_records(entries: list[WatchEntry]) -> Iterator[list[WatchedKeys]]:
@@ -430,6 +444,7 @@ class _Reader:
         self._hashes: list[list[bytes]] = [[] for _ in keyspace.with_hidden]
         """For each database: the keys whose fields have deadlines."""
 
+        self._catalogs = [EMPTY_CATALOG for _ in keyspace.with_hidden]
         self._watched: list[WatchEntry] = []
         self._unfinished: dict[tuple[int, bytes], list[bytes]] = {}
         self._head: SnapshotHead | None = None
@@ -448,6 +463,8 @@ class _Reader:
             self._space.scripts.restore_steps_max(record.steps_max)
             for script in record.scripts:
                 self._space.scripts.restore(script)
+        elif isinstance(record, StoredCatalog):
+            self._catalogs[record.database] = Catalog(record.entries)
         elif isinstance(record, ShortStrings):
             self._take_strings(record)
             self._grow(record.database)
@@ -467,6 +484,7 @@ class _Reader:
         self._space.watches.load(self._head.watch_version, self._watched)
         for number, database in enumerate(self._space.with_hidden):
             database.load(self._values[number], self._expires[number], self._hashes[number])
+            database.catalog = self._catalogs[number]
 
     def _grow(self, number: int) -> None:
         self._values[number], self._expires[number] = grown(self._values[number]), grown(self._expires[number])

@@ -16,16 +16,19 @@ from raftkv.commands.keys import keys_of
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.compiled import has_compiled
 from raftkv.machine.internal_commands import (
+    CHANGE_CATALOG,
     COPY_KEYS,
     EXEC,
     INTERNAL_SCOPES,
     LAST_CHANGE,
     LATER_READS,
     ON_COPIES,
+    READ_CATALOG,
     as_sent,
     decode_needs,
     decode_transaction,
 )
+from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.reach import common_slot
 
@@ -68,7 +71,7 @@ class CommandKeys:
         """The names of the commands whose only key is their first argument. These are most."""
 
         reads = (name for name, spec in commands.items() if spec.kind is not WRITE)
-        self.only_reading = frozenset({*reads, COPY_KEYS})
+        self.only_reading = frozenset({*reads, COPY_KEYS, READ_CATALOG})
         splittable = {name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key"}
         self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
 
@@ -97,6 +100,8 @@ class CommandKeys:
             return argv[1:2]
         if argv[0] in (LAST_CHANGE, COPY_KEYS):
             return argv[2:]
+        if argv[0] in (READ_CATALOG, CHANGE_CATALOG):
+            return [CATALOG_KEY]
         if argv[0] == LATER_READS and len(argv) > 1:
             return self.named_keys(argv[1:])
         if step := self.split_step(argv):

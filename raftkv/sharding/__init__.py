@@ -32,6 +32,7 @@ At the group that has the keys:
     outcomes.py        replies for foreign members, which apply no entry, so that a failover loses none
     announcements.py   the leader tells foreign members who leads, who has which database, and which keys change
     slow_commands.py   the leader tells foreign members which of their commands were slow
+    catalog_copies.py  each member copies the catalogs of other groups, to build its views
     sharing.py         the leader copies from group 1 what all groups share, and reports to it
 
 `moves/`, `scripts/` and `transactions/` have both sides of their protocols.

@@ -17,7 +17,7 @@ from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import Context, changes_of
 from raftkv.raft.state import Role
-from raftkv.sharding.state import shard_state
+from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable
 from raftkv.wire.peer import ChangedKeys, ChangesWanted, GroupState, PeerMessage
 
@@ -34,6 +34,7 @@ class Announcements(Part):
         self._sync_sender = sync_sender
         self._told: GroupTable | None = None
         self._told_version = 0
+        self._told_catalogs: dict[int, bytes] = {}
         self._introduced: set[int] = set()
         """The foreign members that take this one for a leader."""
 
@@ -44,7 +45,11 @@ class Announcements(Part):
         system = self.group.state.system_machine
         if (table := shard_state(system).groups) is None:
             return GroupState(True, version=system.version)
-        return GroupState(True, table.owners, table.shared_index, system.version)
+        return GroupState(True, table.owners, table.shared_index, system.version, self._catalogs())
+
+    def _catalogs(self) -> dict[int, bytes]:
+        keyspace = keyspace_of(self.group.state.system_machine)
+        return {each: digest for each in keyspace.spread if (digest := keyspace.databases[each].catalog.digest)}
 
     def introduce(self, member: int) -> None:
         self._introduced.add(member)
@@ -62,9 +67,9 @@ class Announcements(Part):
 
     def on_entry(self, context: Context) -> None:
         system = self.group.state.system_machine
-        table = shard_state(system).groups
-        if table is not self._told or system.version != self._told_version:
-            self._told, self._told_version = table, system.version
+        table, catalogs = shard_state(system).groups, self._catalogs()
+        if table is not self._told or system.version != self._told_version or catalogs != self._told_catalogs:
+            self._told, self._told_version, self._told_catalogs = table, system.version, catalogs
             self._tell(self._introduced, self._state())
         if context.changed and self._watching:
             size_bytes = sum([len(key or b"") + _KEY_BYTES for key, _ in context.changed])

@@ -17,6 +17,7 @@ from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
+from raftkv.machine.internal_commands import QUERY_VIEW
 from raftkv.redis.used_keys import CommandKeys, unwrapped
 from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.sharding.merging import merge
@@ -38,6 +39,8 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
             return give_replies(request.responder, [_error_for(keys, argv, [*replies.values(), *down])])
         if not missing:
             current = {group: replies[group, share] for group, share in shares.items()}
+            if argv[0] == QUERY_VIEW:  # its procedure joins the replies
+                return give_replies(request.responder, [list(current.values())])
             return give_replies(request.responder, [merge(keys.spec_of(argv), current, routes.group.random)])
         steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
         for step in steps.values():

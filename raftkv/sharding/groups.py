@@ -24,6 +24,7 @@ from raftkv.machine.interface import Batch, Context, changes_of
 from raftkv.redis.engine.versions import EXTENSIONS_SINCE, SLOW_COMMANDS_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.announcements import Announcements
+from raftkv.sharding.catalog_copies import CatalogCopies
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.moves.events import move_events
 from raftkv.sharding.moves.mover import Moves
@@ -263,7 +264,9 @@ class Groups(Part):
         sequencer = Sequencer(routing, self._proposer, self._sync_sender)
         routing.ownership.take_batches = sequencer.take_batches
         self._slow_commands = SlowCommands(group, routing.remote)
+        self._catalogs = CatalogCopies(routing)
         self._parts = (
+            self._catalogs,
             self._slow_commands,
             self._announcements,
             self._outcomes,
@@ -278,6 +281,10 @@ class Groups(Part):
         group.attach(routing.ownership, self, self._parts)
         self._on_routing(routing)
         self.report_changes(self._reported)
+
+    @property
+    def lacks_catalogs(self) -> bool:
+        return self.routing is not None and bool(self._catalogs.outdated())
 
     # ---- the hook
 

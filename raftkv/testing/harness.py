@@ -14,10 +14,13 @@ from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
 from raftkv.machine.lineage import Lineage
+from raftkv.machine.meter import Meter
+from raftkv.redis.extensions.client_handle import Submit
 from raftkv.redis.extensions.extension import Extension
 from raftkv.server.embed import MachineLike, machine_factory
 from raftkv.settings import Settings
 from raftkv.testing.conformance_log import START_MS, spec_of
+from raftkv.testing.procedure_host import HarnessHost
 from raftkv.wire.arguments import Argument, encode_arguments
 from raftkv.wire.resp_encode import encode
 
@@ -57,6 +60,11 @@ class Harness:
         self._machine.init()
         loaded = self._machine.inspection_part.extensions
         loaded.activate(loaded.newest)
+        self._procedures, self._views = loaded.procedures, loaded.views
+        self._host = HarnessHost(self._machine.commands, lambda: self._time_ms)
+        meter = Meter()
+        meter.on_raised = _raise
+        self._machine.use_meter(meter)
         context = self._next_entry()
         self._machine.handle_system_write("config", list(context.members), context)
         self._write([])
@@ -100,17 +108,32 @@ class Harness:
         raise StateError(f"deadline_ms() stays at {deadline_ms}, which has passed: on_time must remove what is due")
 
     def _execute(self, argv: list[bytes]) -> Reply:
+        if argv and (procedure := self._procedures.get(argv[0].lower())) is not None:
+            self._update_views()
+            return self._host.run(procedure, argv, self._submit)
         spec = spec_of(self._machine, argv)
         if spec is None:
             return unknown_command(argv)
         if not spec.takes(len(argv)):
             return wrong_arity(spec.name)
         if spec.meant(argv).kind is not Kind.WRITE:
-            return self._machine.handle_read(ReadContext(self._time_ms, index=self._index), [argv])[0]
+            return self._read(argv)
         verdict = self._machine.is_command(argv)
         if isinstance(verdict, Error):
             return verdict
         return self._write([argv])[0] if verdict else Error(f"ERR is_command has rejected {spec.name!r}")
+
+    def _update_views(self) -> None:
+        if self._views is not None:
+            self._views.on_tick(self._time_ms)
+            while self._views.work():
+                pass
+
+    def _submit(self, wanted: Submit) -> Reply:
+        return self._write([wanted.argv])[0] if wanted.kind is Kind.WRITE else self._read(wanted.argv)
+
+    def _read(self, argv: list[bytes]) -> Reply:
+        return self._machine.handle_read(ReadContext(self._time_ms, index=self._index), [argv])[0]
 
     def _write(self, commands: list[list[bytes]]) -> list[Reply]:
         context = self._next_entry()
@@ -127,3 +150,7 @@ class Harness:
         context = Context(index=self._index, term=1, time_ms=self._time_ms, seed=seed, members=(1,), version=version)
         context.base_version = Lineage(self._machine).base_version
         return context
+
+
+def _raise(_work: str, error: Exception) -> None:
+    raise error

@@ -274,6 +274,8 @@ def problem_of(frontend: Frontend) -> str:
         return "the disk of this member is full"
     if status.commit - status.applied > ENTRIES_BEHIND_MAX:
         return f"this member is {status.commit - status.applied} entries behind"
+    if not frontend.procedures.has_loaded_views():
+        return "this member is still building its indexes"
     return ""
 
 

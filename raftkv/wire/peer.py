@@ -443,12 +443,14 @@ class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42)
     """A leader tells what its log says: see `GroupTable`. If `leads` is false, it has just stepped down.
 
     version: the machine version that is in force in its group. A leader of release 0.4.0 leaves it out.
+    catalogs: spread database -> the digest of its catalog, if this group has one.
     """
 
     leads: bool
     owners: dict[int, DatabaseOwner] = {}
     shared_index: Number = 0
     version: Number = 0
+    catalogs: dict[int, bytes] = {}
 
 
 class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):

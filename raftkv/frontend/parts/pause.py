@@ -66,4 +66,4 @@ class Pause(FrontendPart[PartClient]):
         """Whether CLIENT PAUSE WRITE stops a command."""
         if spec.kind is Kind.WRITE:
             return not self.member.replica.machine_view.has_no_writes_flag(argv)
-        return spec.name in _LIKE_WRITES
+        return spec.name in _LIKE_WRITES or ("module" in spec.flags and "write" in spec.flags)

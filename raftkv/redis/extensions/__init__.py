@@ -6,4 +6,11 @@ database.py     `raftkv.DatabaseHandle`: what that function may do
 calls.py        the Redis commands that it may call, and their replies as plain values
 value_types.py  encodes instances of a class. `types/module/` stores the result
 loading.py      the registry for each combination of active versions
+
+For commands about many keys (docs/guides/views.md):
+
+procedures.py        turns a generator into a command that runs at the client's member
+client_handle.py     `raftkv.ClientHandle`: what that generator may do
+catalog_commands.py  reads and changes the replicated definitions (`engine/catalog.py`)
+views/               what each member derives from these definitions and its keys
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 import re
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeVar, overload
 
@@ -15,9 +15,12 @@ from raftkv.commands.specs import CATEGORIES, Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ExtensionVersion
 from raftkv.redis.extensions.commands import DeclaredCommand
+from raftkv.redis.extensions.procedures import DeclaredProcedure
 from raftkv.redis.extensions.value_types import ValueType, value_type
+from raftkv.redis.extensions.views.interface import OpenView, ViewFactory
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+Opener = TypeVar("Opener", bound=OpenView)
 Class = TypeVar("Class", bound=type)
 
 _is_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}").fullmatch
@@ -36,6 +39,13 @@ class Definition:
     commands: Mapping[str, DeclaredCommand]
     types: Mapping[type, ValueType]
     specs: tuple[Spec, ...]
+    procedures: Mapping[str, DeclaredProcedure]
+    view: ViewFactory | None
+
+    @property
+    def all_specs(self) -> tuple[Spec, ...]:
+        """Also those of the procedures, which the machine does not execute."""
+        return (*self.specs, *(each.spec(self.name, self.version[0]) for each in self.procedures.values()))
 
 
 class Extension:
@@ -61,6 +71,8 @@ class Extension:
         self._previous = previous
         self._commands: dict[str, DeclaredCommand] = {}
         self._types: dict[type, ValueType] = {}
+        self._procedures: dict[str, DeclaredProcedure] = {}
+        self._view: ViewFactory | None = None
         self._definitions: tuple[Definition, ...] = ()
 
     def __repr__(self) -> str:
@@ -112,6 +124,50 @@ class Extension:
         """
         return _decorate(cls, lambda each: self._add_type(each, name))
 
+    @overload
+    def procedure(self, function: Function, /) -> Function: ...
+
+    @overload
+    def procedure(
+        self, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = ()
+    ) -> Callable[[Function], Function]: ...
+
+    def procedure(
+        self, function: Any = None, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = ()
+    ) -> Any:
+        """Declare a command without keys that runs at the client's member. The function takes a `ClientHandle`, and
+        then the command's arguments. It may be a generator, is not atomic, and need not be deterministic.
+
+        name: as in `write`.
+        writes: whether it may change keys or the catalog.
+        imports: modules to import in a thread before its first call.
+        """
+
+        def add(each: Callable[..., Any]) -> None:
+            full_name = self._new_name(each, name, list(self._procedures))
+            self._procedures[full_name] = DeclaredProcedure(
+                each, full_name, self.version, _modules(imports), writes=writes
+            )
+
+        return _decorate(function, add)
+
+    @overload
+    def view(self, function: Opener, /) -> Opener: ...
+
+    @overload
+    def view(self, /, *, imports: Sequence[str] = ()) -> Callable[[Opener], Opener]: ...
+
+    def view(self, function: Any = None, /, *, imports: Sequence[str] = ()) -> Any:
+        """Declare the function or class that makes the `View` of a catalog entry. It takes a `KeyReader`, and the
+        entry's name and definition. It returns None for an entry without a view. `imports` is as in `procedure`."""
+
+        def add(each: OpenView) -> None:
+            if self._view is not None or self._definitions:
+                raise DeclarationError(f"{self!r} can have one view function, declared before it is loaded")
+            self._view = ViewFactory(each, _modules(imports))
+
+        return _decorate(function, add)
+
     def _add_command(self, function: Callable[..., Any], name: str | None, flags: str) -> None:
         name = self._new_name(function, name, list(self._commands))
         self._commands[name] = DeclaredCommand(function, name, flags, self.version)
@@ -130,6 +186,12 @@ class Extension:
         if name in taken:
             raise DeclarationError(f"{where}: {self!r} already has {name!r}")
         return name
+
+
+def _modules(imports: Sequence[str]) -> tuple[str, ...]:
+    if isinstance(imports, str):
+        raise DeclarationError(f"imports must be a list of module names, such as [{imports!r}]")
+    return tuple(imports)
 
 
 def _precedes(previous: object, name: str, version: int) -> bool:
@@ -156,15 +218,20 @@ def definitions_of(extension: Extension) -> tuple[Definition, ...]:
 
 def _definition(extension: Extension, previous: Definition | None) -> Definition:
     commands, types = extension._commands, extension._types
+    procedures, view = extension._procedures, extension._view
     if previous is not None:
+        procedures, view = {**previous.procedures, **procedures}, view or previous.view
         for name in sorted(commands.keys() & previous.commands.keys()):
             _check_replacement(previous.commands[name], commands[name])
         commands = {**previous.commands, **commands}
         types = _inherited_types(extension, previous) | types
-    if not commands:
+    if both := commands.keys() & procedures.keys():
+        raise DeclarationError(f"{extension!r} has {min(both)!r} both as a procedure and as a read or write")
+    if not commands and not procedures:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
     specs = tuple(command.spec(extension.name, types) for command in commands.values())
-    return Definition(extension.name, (extension.version, _checksum(extension, commands)), commands, types, specs)
+    version = extension.version, _checksum(extension, commands)
+    return Definition(extension.name, version, commands, types, specs, procedures, view)
 
 
 def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:

@@ -91,6 +91,8 @@ def lock(keyspace: Keyspace, prepared: Prepared) -> None:
     prepare, used = prepared.prepare, prepared.prepare.used
     keyspace.locks.add(used)
     keyspace.write_locks.add(prepare.written)
+    if prepare.writes:
+        keyspace.prepared_writes[prepare.id] = used.database
     is_unbatched_write = isinstance(prepare, Prepare) and prepare.writes
     if not is_unbatched_write and used != EVERYTHING:
         keyspace.stopped_clocks[prepare.id] = Locks([used]), prepared.time_ms
@@ -102,6 +104,7 @@ def _unlock(state: ShardState, id_: int) -> None:
     keyspace.locks.remove(prepare.used)
     keyspace.write_locks.remove(prepare.written)
     keyspace.stopped_clocks.pop(id_, None)
+    keyspace.prepared_writes.pop(id_, None)
 
 
 def _prepare(state: ShardState, machine: RedisMachine, change: PrepareRound) -> Reply:

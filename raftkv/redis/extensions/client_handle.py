@@ -1,0 +1,179 @@
+"""`raftkv.ClientHandle`: the first argument of a procedure.
+
+It does no I/O. Its generators yield a `Submit` or PAUSE to the procedure's host: `frontend/procedures.py`, or the test
+harness.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple, Protocol
+
+import msgspec
+
+from raftkv.commands.command import READ, WRITE, Command, Kind
+from raftkv.commands.failures import QUERY_TIMED_OUT, VIEW_LOADING
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import printable, wrong_arity
+from raftkv.machine.internal_commands import CHANGE_CATALOG, QUERY_VIEW, READ_CATALOG
+from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogChanges
+from raftkv.redis.extensions.calls import as_bytes
+from raftkv.redis.extensions.views.interface import Steps
+from raftkv.redis.extensions.views.messages import ViewId, ViewQuery, decode_answer
+
+PAUSE: Final = object()
+"""Resume after a few milliseconds."""
+
+
+class Submit(NamedTuple):
+    """Resume with the reply to this command as a RESP3 value, or with its error as `Refused`."""
+
+    kind: Kind
+    argv: list[bytes]
+
+
+class ProcedureMemory:
+    """What the procedures of one member share. local: by extension. catalogs: by database, as they were last read."""
+
+    def __init__(self) -> None:
+        self.local: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
+        self.catalogs: dict[int, Catalog] = {}
+
+
+class ProcedureHost(Protocol):
+    """client_id: unique in the cluster. commands: those of the machine."""
+
+    client_id: str
+    user: bytes
+    database: int
+    wants_resp3: bool
+    memory: ProcedureMemory
+    commands: Mapping[bytes, Command]
+    command_bytes_max: int
+
+    def now_ms(self) -> int: ...
+
+    def check_prefixes(self, prefixes: Sequence[bytes]) -> None: ...
+
+    def load_modules(self, modules: Sequence[str]) -> bool: ...
+
+
+class ClientHandle:
+    """The client that has sent a procedure. Call the methods that return `Steps` with ``yield from``. They raise
+    `Refused` if a shard is unavailable."""
+
+    def __init__(self, host: ProcedureHost, extension: str, version: int, may_write: bool, /) -> None:
+        self.user: Final = host.user
+        """The name of the client's ACL user."""
+
+        self.database: Final = host.database
+        """The number of the selected database."""
+
+        self.resp3: Final = host.wants_resp3
+        """Whether the client uses RESP3."""
+
+        self.local: Final = host.memory.local[extension]
+        """A dict that all clients of this extension share on this member. It is lost at a restart."""
+
+        self._host = host
+        self._extension, self._version = extension, version
+        self._may_write = may_write
+
+    @property
+    def now_ms(self) -> int:
+        """This member's monotonic clock."""
+        return self._host.now_ms()
+
+    def catalog(self) -> Steps[Mapping[bytes, bytes]]:
+        """Return the extension's catalog in the selected database. This is a linearizable read."""
+        catalog = yield from self._read_catalog()
+        return MappingProxyType(catalog.of(self._extension))
+
+    def change_catalog(self, edit: Callable[[dict[bytes, bytes]], object]) -> Steps[None]:
+        """Change the catalog atomically. `edit` changes a copy in place, or raises `Refused`. It is called again if
+        another client has changed the catalog meanwhile."""
+        self._check_may_write("change the catalog")
+        while True:
+            catalog = yield from self._read_catalog()
+            changes = _changes_by(edit, catalog.of(self._extension))
+            if not changes:
+                return
+            changed = catalog.changed(self._extension, changes)
+            if len(changed.encoded) > len(catalog.encoded):
+                changed.check_size(self._host.command_bytes_max)
+            argv = [CHANGE_CATALOG, catalog.digest, self._extension.encode(), msgspec.msgpack.encode(changes)]
+            if (yield Submit(WRITE, argv)):
+                self._host.memory.catalogs[self.database] = changed
+                return
+
+    def _read_catalog(self) -> Steps[Catalog]:
+        catalogs = self._host.memory.catalogs
+        catalog = catalogs.get(self.database, EMPTY_CATALOG)
+        encoded = yield Submit(READ, [READ_CATALOG, catalog.digest])
+        if encoded is not None:
+            catalog = catalogs[self.database] = Catalog.decode(encoded)
+        return catalog
+
+    def query(
+        self, name: bytes, definition: bytes, request: bytes, *, timeout_ms: int = 5000, partial: bool = False
+    ) -> Steps[list[bytes]]:
+        """Run `View.query` for a catalog entry in each shard of the database, and return the results. Each key belongs
+        to exactly one result, which reflects all acknowledged writes. Call `check_prefixes` first.
+
+        timeout_ms: raise `Refused` after this time, with LOADING if a view is still being built. 0: no limit.
+        partial: do not wait for a view to be built. Use this only for statistics.
+        """
+        view = ViewId(self._extension, self._version, name, definition)
+        query = ViewQuery(view, self._host.client_id, request, partial, {})
+        results: dict[int, bytes] = {}
+        due_ms = self.now_ms + timeout_ms
+        while True:
+            reply = yield Submit(READ, [QUERY_VIEW, msgspec.msgpack.encode(query)])
+            answers = [decode_answer(each) for each in (reply if isinstance(reply, list) else [reply])]
+            results |= {each.group: each.result for each in answers if each.result is not None}
+            query.progress = {each.group: each.progress for each in answers}
+            states = {each.progress.state for each in answers}
+            if states == {"done"}:
+                return [results[each.group] for each in answers]
+            if timeout_ms and self.now_ms >= due_ms:
+                failure = VIEW_LOADING if "loading" in states else QUERY_TIMED_OUT
+                raise Refused(failure.format(name=printable(name), timeout_ms=timeout_ms))
+            if "running" not in states:
+                yield PAUSE
+
+    def call(self, command: str, /, *arguments: bytes | str | float) -> Steps[Any]:
+        """Execute a data command with the client's permissions, on any keys. The reply is as in `DatabaseHandle.call`.
+        Other clients' commands may run between two calls."""
+        argv = [command.lower().encode(), *map(as_bytes, arguments)]
+        spec = self._host.commands.get(argv[0])
+        if spec is None:
+            raise Refused(f"ERR a procedure cannot call {command!r}, which is not a data command")
+        if not spec.takes(len(argv)):
+            raise Refused(wrong_arity(spec.name))
+        if spec.kind is WRITE:
+            self._check_may_write(f"call {command}")
+        return (yield Submit(min(spec.kind, READ), argv))
+
+    def check_prefixes(self, prefixes: Iterable[bytes]) -> None:
+        """Raise `Refused` with NOPERM unless the user may read all keys with these prefixes. The empty prefix stands
+        for all keys."""
+        self._host.check_prefixes(tuple(prefixes))
+
+    def load(self, *modules: str) -> Steps[None]:
+        """Import modules in a thread, so that a following ``import`` does not block the member."""
+        while not self._host.load_modules(modules):
+            yield PAUSE
+
+    def _check_may_write(self, what: str) -> None:
+        if not self._may_write:
+            raise Refused(f"ERR a procedure needs writes=True to {what}")
+
+
+def _changes_by(edit: Callable[[dict[bytes, bytes]], object], before: Mapping[bytes, bytes]) -> CatalogChanges:
+    after = dict(before)
+    edit(after)
+    if not {bytes}.issuperset(map(type, (*after, *after.values()))):
+        raise TypeError("the names and definitions in a catalog must be bytes")
+    return {name: after.get(name) for name in {**before, **after} if after.get(name) != before.get(name)}

@@ -1,0 +1,81 @@
+"""Turns a decorated function into the spec of a procedure: a command that runs at the client's member, in slices.
+
+The handler of such a spec takes a `ProcedureHost` and the command, and returns a generator.
+"""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable, Generator
+from typing import Any, Final
+
+from raftkv.commands.command import LOCAL
+from raftkv.commands.replies import OK, Reply, wrong_arity
+from raftkv.commands.specs import Spec, Specs
+from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.signatures import DeclarationError, Signature
+from raftkv.redis.extensions.client_handle import ClientHandle, ProcedureHost
+from raftkv.redis.extensions.views.interface import Steps
+from raftkv.redis.types.module.value import MODULE
+
+_SLICE_ITEMS: Final = 128
+_SLICED_DEPTH: Final = 3
+
+
+class DeclaredProcedure:
+    def __init__(
+        self, function: Callable[..., Any], name: str, since: int, imports: tuple[str, ...], *, writes: bool
+    ) -> None:
+        """`since`: the version of the extension. Raises DeclarationError."""
+        self._function, self._since, self._imports, self._writes = function, since, imports, writes
+        self._signature = Signature.of(function, name, function.__name__)
+        first = next(iter(inspect.signature(function).parameters), "")
+        if typing.get_type_hints(function).get(first) is not ClientHandle:
+            raise DeclarationError(f"{function.__name__}: its first parameter must be client: raftkv.ClientHandle")
+        if self._signature.keys[0]:
+            raise DeclarationError(f"{function.__name__}: a procedure has no keys, so rename the parameter key or keys")
+
+    def spec(self, extension: str, version: int) -> Spec:
+        def start(host: ProcedureHost, argv: list[bytes]) -> Steps[Reply]:
+            return self._run(ClientHandle(host, extension, version, self._writes), argv)
+
+        command = Specs(MODULE, acl=extension, in_redis=False)
+        add = command(
+            self._signature.name,
+            self._signature.arity,
+            f"{'write' if self._writes else 'readonly'} module noscript no_multi",
+            kind=LOCAL,
+            takes_many_words=True,
+            summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
+            since=f"{self._since}.0.0",
+            arguments=self._signature.arguments,
+        )
+        add(start)
+        return command.specs[0]
+
+    def _run(self, client: ClientHandle, argv: list[bytes]) -> Steps[Reply]:
+        if not self._signature.fits(len(argv)):
+            return wrong_arity(self._signature.name)
+        arguments, options = self._signature.convert(argv)
+        yield from client.load(*self._imports)
+        result = self._function(client, *arguments, **options)
+        if isinstance(result, Generator):
+            result = yield from result
+        return OK if result is None else (yield from _reply_in_slices(result, 0))
+
+
+def _reply_in_slices(result: Any, depth: int) -> Steps[Any]:
+    """Like `reply_of`, but yield inside long lists near the top."""
+    if depth == _SLICED_DEPTH or type(result) not in (list, dict):
+        return reply_of(result, depth)
+    if type(result) is dict:
+        names: Any = reply_of(dict.fromkeys(result))
+        values = yield from _reply_in_slices(list(result.values()), depth)
+        return dict(zip(names, values, strict=True))
+    items = []
+    for count, item in enumerate(result, 1):
+        items.append(item if type(item) is bytes else (yield from _reply_in_slices(item, depth + 1)))
+        if count % _SLICE_ITEMS == 0:
+            yield
+    return items

@@ -1,0 +1,89 @@
+"""`raftkv.View`, which an extension implements, and `raftkv.KeyReader`, with which a view reads keys."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator, Iterable, Mapping
+from typing import Any, NamedTuple, TypeAlias, TypeVar
+
+from raftkv.redis.engine.database import Database
+from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.module.value import ModuleValue
+
+T = TypeVar("T")
+
+Steps: TypeAlias = Generator[Any, Any, T]
+"""A generator that returns a T. A bare ``yield`` lets other clients run, so yield after about a millisecond."""
+
+
+class View(ABC):
+    """Data that one member derives from the keys of its shard, for one catalog entry. It need not be deterministic.
+
+    A view starts empty. The member replaces it after a flush, and if `update` or `maintain` raises an exception.
+    """
+
+    prefixes: tuple[bytes, ...] = (b"",)
+    """The view is updated only for keys with one of these prefixes. Set it in the constructor."""
+
+    @abstractmethod
+    def update(self, key: bytes) -> Steps[None] | None:
+        """The key may have been created, changed or deleted. For long work, return a generator: no query, update or
+        maintenance of this view runs until it ends."""
+
+    @abstractmethod
+    def query(self, request: bytes) -> Steps[bytes]:
+        """Answer `ClientHandle.query`, or raise `Refused`. The view is up to date whenever the generator runs, but is
+        updated during its yields. So the result must be correct for the state after the last yield."""
+
+    def maintain(self) -> bool:
+        """Do about a millisecond of background work after updates, such as compaction. Return whether more is left."""
+        return False
+
+    def size_bytes(self) -> int:
+        """Return a quick estimate of the view's memory, which eviction then counts as data."""
+        return 0
+
+    def close(self) -> Steps[None] | None:
+        """The view is no longer used. Return a generator to free large data in slices."""
+        return None
+
+
+class KeyReader:
+    """Reads the current keys of a view's database in this shard. Reads do not count for eviction or statistics."""
+
+    def __init__(self, db: Database, types: Mapping[type, ValueType], /) -> None:
+        self.progress = 0.0
+        """The fraction of the existing keys that the new view has seen."""
+
+        self._db = db
+        self._types = types
+
+    def hash(self, key: bytes, fields: Iterable[bytes] | None = None) -> dict[bytes, bytes] | None:
+        """Return a copy of a hash, or those of `fields` that it has. None: the key is missing or has another type."""
+        value: Any = self._db.values.get(key)
+        if type(value) is not Hash.packed_form and not isinstance(value, Hash):
+            return None
+        if fields is None:
+            return dict(value.members.items())
+        find = value.members.get
+        return {field: found for field in fields if (found := find(field)) is not None}
+
+    def get(self, key: bytes, cls: type[T]) -> T | None:
+        """Return a copy of a value, whose class may belong to any loaded extension. None: the key is missing or has
+        another type."""
+        stored, kind = self._db.values.get(key), self._types.get(cls)
+        if kind is None or type(stored) is not ModuleValue or stored.type_name != kind.name:
+            return None
+        value: T = self._types[kind.subclass or cls].from_chunks(list(stored.chunks), stored.version)
+        return value
+
+
+OpenView = Callable[[KeyReader, bytes, bytes], View | None]
+
+
+class ViewFactory(NamedTuple):
+    """The arguments of `Extension.view`."""
+
+    open: OpenView
+    imports: tuple[str, ...]

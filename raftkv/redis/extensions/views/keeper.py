@@ -1,0 +1,252 @@
+"""Decides which views a member has, tells them of changed keys, and runs their background work.
+
+A view exists while it is in its database's catalog or is queried, and for LINGER_MS afterwards.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.machine.extensions import ActiveVersions, Views
+from raftkv.redis.engine.catalog import Catalog
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.extensions.views.interface import KeyReader, ViewFactory
+from raftkv.redis.extensions.views.live import HasTime, LiveView
+from raftkv.redis.extensions.views.messages import ViewId
+
+WORK_NS: Final = 4_000_000
+"""The time for updates in one turn. Maintenance gets as much, so that it keeps up with steady writes."""
+
+BACKLOG_KEYS_MAX: Final = 64
+"""The leader delays writes while the views have more changed keys to see."""
+
+LINGER_MS: Final = 5000
+"""Some clients drop and create their index at each start. An abandoned query is kept for as long."""
+
+RETRY_MS_MAX: Final = 60_000
+
+
+@dataclass(eq=False)
+class ViewSlot:
+    """live: None until it is opened, after a failure, and if the catalog entry has no view."""
+
+    id: ViewId
+    database: _DatabaseViews
+    wanted_ms: int
+    live: LiveView | None = None
+    is_opened: bool = False
+    failures: int = 0
+    retry_ms: int = 0
+
+
+_PrefixTables = dict[int, dict[bytes, list[tuple[ViewSlot, LiveView]]]]
+"""Length -> prefix -> its views. So a write does not visit every view."""
+
+
+class _DatabaseViews:
+    """The views of one database, until all its keys are replaced."""
+
+    def __init__(self, db: Database, on_backlog: Callable[[ViewSlot], None]) -> None:
+        self.db = db
+        self.slots: dict[ViewId, ViewSlot] = {}
+        self._on_backlog = on_backlog
+        self._by_prefix: _PrefixTables | None = None
+        db.observe(self._on_change)
+
+    @property
+    def is_valid(self) -> bool:
+        return self.db.on_change == self._on_change
+
+    def set_view(self, slot: ViewSlot, live: LiveView | None) -> None:
+        slot.live, self._by_prefix = live, None
+
+    def _on_change(self, key: bytes) -> None:
+        """Hot. It runs inside a log entry, so it calls no code of an extension."""
+        if self._by_prefix is None:
+            self._by_prefix = self._prefix_tables()
+        for length, table in self._by_prefix.items():
+            for slot, live in table.get(key[:length], ()):
+                if not live.backlog:
+                    self._on_backlog(slot)
+                live.backlog[key] = None
+
+    def _prefix_tables(self) -> _PrefixTables:
+        tables: _PrefixTables = {}
+        for slot in self.slots.values():
+            if (live := slot.live) is not None:
+                for prefix in live.prefixes:
+                    tables.setdefault(len(prefix), {}).setdefault(prefix, []).append((slot, live))
+        return tables
+
+
+class ViewKeeper(Views):
+    """factories: by extension and version. types: those of all extensions."""
+
+    def __init__(
+        self,
+        keyspace: Callable[[], Keyspace],
+        active: Callable[[], ActiveVersions],
+        factories: Mapping[tuple[str, int], ViewFactory],
+        types: Mapping[type, ValueType],
+    ) -> None:
+        super().__init__()
+        self._active = active
+        self.now_ms = 0
+        self._keyspace = keyspace
+        self._factories = factories
+        self._types = types
+        self._databases: dict[int, _DatabaseViews] = {}
+        self._busy: dict[ViewSlot, None] = {}
+        """Views with updates or maintenance to do. They take turns."""
+
+        self._loading: dict[ViewSlot, None] = {}
+        """Views to open and fill. They go one at a time, because each holds a list of all keys meanwhile."""
+
+        self._closing: deque[Iterator[None]] = deque()
+
+    # ---- which views exist
+
+    def on_tick(self, now_ms: int) -> None:
+        self.now_ms = now_ms
+        keyspace = self._keyspace()
+        for db in keyspace.databases:
+            if db.catalog.entries or db.number in keyspace.catalog_copies or db.number in self._databases:
+                self._follow_catalog(db)
+
+    def _follow_catalog(self, db: Database) -> None:
+        catalog = db.keyspace.catalog_copies.get(db.number, db.catalog)
+        wanted = {(each.extension, each.name): self.slot_of(db, each) for each in self._ids_in(catalog)}
+        if (views := self._databases.get(db.number)) is None:
+            return
+        expired_ms = self.now_ms - LINGER_MS
+        for slot in list(views.slots.values()):
+            if slot.live is not None:
+                slot.live.forget_queries(expired_ms)
+            is_replaced = wanted.get((slot.id.extension, slot.id.name), slot) is not slot
+            is_queried = slot.live is not None and bool(slot.live.queries)
+            if slot.wanted_ms < expired_ms or (is_replaced and not is_queried):
+                self._close(views.slots.pop(slot.id))
+        if not (views.slots and views.is_valid):
+            self._discard(views)
+
+    def _ids_in(self, catalog: Catalog) -> Iterator[ViewId]:
+        for extension, (version, _) in self._active().items():
+            if (extension, version) in self._factories:
+                yield from (ViewId(extension, version, *entry) for entry in catalog.of(extension).items())
+
+    def slot_of(self, db: Database, view_id: ViewId) -> ViewSlot:
+        """This view is wanted now."""
+        if db.number in self._databases and not self._databases[db.number].is_valid:
+            self._discard(self._databases[db.number])
+        if (views := self._databases.get(db.number)) is None:
+            views = self._databases[db.number] = _DatabaseViews(db, self._schedule)
+        if (slot := views.slots.get(view_id)) is None:
+            slot = views.slots[view_id] = ViewSlot(view_id, views, self.now_ms)
+        slot.wanted_ms = self.now_ms
+        if not slot.is_opened and slot.retry_ms <= self.now_ms:
+            self._loading[slot] = None
+            self.wake()
+        return slot
+
+    def _discard(self, views: _DatabaseViews) -> None:
+        del self._databases[views.db.number]
+        views.db.observe(None)
+        while views.slots:
+            self._close(views.slots.popitem()[1])
+
+    def _close(self, slot: ViewSlot) -> None:
+        self._busy.pop(slot, None)
+        self._loading.pop(slot, None)
+        if slot.live is not None:
+            self._closing.append(slot.live.closing())
+            self.wake()
+        slot.database.set_view(slot, None)
+        slot.is_opened = False
+
+    # ---- their work
+
+    def _schedule(self, slot: ViewSlot) -> None:
+        self._busy[slot] = None
+        self.wake()
+
+    def timer(self, duration_ns: int) -> HasTime:
+        clock = self._keyspace().meter.begin_long
+        end_ns = clock() + duration_ns
+        return lambda: clock() < end_ns
+
+    def work(self) -> bool:
+        has_time = self.timer(WORK_NS)
+        for views in [each for each in self._databases.values() if not each.is_valid]:
+            self._discard(views)
+        if self._closing:
+            self._free_some()
+        for slot in dict.fromkeys([*self._busy, *self._loading]):
+            self._busy.pop(slot, None)
+            self.advance(slot, has_time, maintains=True)
+            if not has_time():
+                return True
+        return bool(self._busy or self._closing)
+
+    def _free_some(self) -> None:
+        steps = self._closing.popleft()
+        with self._keyspace().meter.contained("closing a view"):
+            for _ in steps:
+                self._closing.appendleft(steps)
+                break
+
+    def advance(self, slot: ViewSlot, has_time: HasTime, *, maintains: bool = False) -> None:
+        """Open a view and update it, as far as there is time. If it raises an exception, it is rebuilt: at once the
+        first time, and then with exponential backoff."""
+        if slot.retry_ms > self.now_ms:
+            return
+        with self._keyspace().meter.contained(f"a view of the extension {slot.id.extension}"):
+            if not slot.is_opened:
+                self._open(slot)
+            if (live := slot.live) is not None:
+                live.catch_up(has_time)
+                if maintains:
+                    live.maintain(self.timer(WORK_NS))
+                if live.needs_maintenance or not live.is_current:
+                    self._schedule(slot)
+            if slot.is_opened and (live is None or live.is_filled):
+                self._loading.pop(slot, None)
+            return
+        self._close(slot)
+        slot.retry_ms = self.now_ms + min(1000 * (2**slot.failures - 1), RETRY_MS_MAX)
+        slot.failures += 1
+
+    def _open(self, slot: ViewSlot) -> None:
+        factory, db = self._factories[slot.id.extension, slot.id.version], slot.database.db
+        if not self.load_modules(factory.imports):
+            return
+        reader = KeyReader(db, self._types)
+        view = factory.open(reader, slot.id.name, slot.id.definition)
+        slot.is_opened = True
+        if view is not None:
+            if not all(type(prefix) is bytes for prefix in view.prefixes):
+                raise TypeError(f"{type(view).__name__}.prefixes must be a tuple of bytes")
+            slot.database.set_view(slot, LiveView(view, db, reader))
+
+    # ---- what the member asks
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self._busy or self._loading or self._closing)
+
+    @property
+    def is_behind(self) -> bool:
+        return sum(len(slot.live.backlog) for slot in self._busy if slot.live is not None) > BACKLOG_KEYS_MAX
+
+    def are_loaded(self) -> bool:
+        self.on_tick(self.now_ms)
+        return all(slot.failures for slot in self._loading)
+
+    def size_bytes(self) -> int:
+        slots = (slot for views in self._databases.values() for slot in views.slots.values())
+        with self._keyspace().meter.contained("the size of a view"):
+            return sum(slot.live.view.size_bytes() for slot in slots if slot.live is not None)
+        return 0

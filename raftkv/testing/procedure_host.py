@@ -1,0 +1,46 @@
+"""Runs the procedures of extensions for `Harness`, as a client with all permissions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+from raftkv.commands.command import Command
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Reply
+from raftkv.frontend.procedures import resume
+from raftkv.frontend.table import command_bytes_max
+from raftkv.machine.extensions import import_modules
+from raftkv.redis.extensions.client_handle import ProcedureMemory, Submit
+from raftkv.settings import Settings
+
+
+class HarnessHost:
+    """A `ProcedureHost`."""
+
+    client_id = "harness"
+    user = b"default"
+    database = 0
+    wants_resp3 = True
+    load_modules = staticmethod(import_modules)
+
+    def __init__(self, commands: Mapping[bytes, Command], now_ms: Callable[[], int]) -> None:
+        self.memory = ProcedureMemory()
+        self.commands = commands
+        self.command_bytes_max = command_bytes_max(Settings())
+        self.now_ms = now_ms
+
+    def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
+        pass
+
+    def run(self, spec: Command, argv: list[bytes], execute: Callable[[Submit], Reply]) -> Reply:
+        steps = spec.handler(self, argv)
+        reply: Reply = None
+        try:
+            while True:
+                wanted = resume(steps, reply)
+                reply = execute(wanted) if isinstance(wanted, Submit) else None
+        except StopIteration as end:
+            reply = end.value
+        except Refused as refused:
+            reply = refused.reply
+        return reply
