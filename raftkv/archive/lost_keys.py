@@ -22,6 +22,7 @@ from raftkv.archive.transactions import ABORT_LATER_MS_MAX, committed_between
 from raftkv.commands.shares import FULL_SHARE, Share
 from raftkv.errors import YourFault
 from raftkv.group.moments import US_PER_MS
+from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.locks import KeySet
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import keyspace_of, shard_state
@@ -42,6 +43,8 @@ class LostGroup(NamedTuple):
         keyspace = keyspace_of(replay.state.system_machine)
         for database in keyspace.databases:
             share = self.share_in(database.number)
+            if CATALOG_KEY not in share:
+                database.catalog = EMPTY_CATALOG
             others = [] if share == FULL_SHARE else [key for key in database.values if key not in share]
             for key in others:
                 if not (keyspace.locks and keyspace.is_locked(KeySet(database.number, [key]))):

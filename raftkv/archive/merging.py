@@ -28,11 +28,21 @@ from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.group.system.state import SystemState
+from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.values import later
 from raftkv.redis.engine.versions import ROUNDS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import BUILT_IN
-from raftkv.redis.snapshot import Record, ShortStrings, SnapshotEnd, SnapshotHead, ValuePieces, WatchedKeys, records_in
+from raftkv.redis.snapshot import (
+    Record,
+    ShortStrings,
+    SnapshotEnd,
+    SnapshotHead,
+    StoredCatalog,
+    ValuePieces,
+    WatchedKeys,
+    records_in,
+)
 from raftkv.redis.types.registry import Registry
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.extension import with_sharding
@@ -44,7 +54,7 @@ from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.wording import counted
 
-_NOT_SHARED: Final = (ShortStrings, ValuePieces, WatchedKeys, SnapshotEnd)
+_NOT_SHARED: Final = (ShortStrings, ValuePieces, StoredCatalog, WatchedKeys, SnapshotEnd)
 _HIDDEN: Final = -1
 
 
@@ -199,6 +209,8 @@ def merge_found(
                                 yield MACHINE, msgspec.msgpack.encode([each])
                             else:
                                 kept.append(each)
+                    elif isinstance(record, StoredCatalog) and (share := own.get(record.database)):
+                        kept += [replace(record, database=share.database)] if share.has(CATALOG_KEY) else []
                     elif snapshot is first and not isinstance(record, _NOT_SHARED):
                         kept.append(record)
                 if kept:

@@ -19,6 +19,7 @@ from raftkv.client.status import GroupList, MemberStatus
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, ranges_of, slots_in
+from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.codec import ChunkSize
 from raftkv.settings import FIRST_GROUP
@@ -78,7 +79,8 @@ def steps_of(
         alive = (name for name in names if restored.expires.get(name, time_ms) >= time_ms)
         for chunk in chunks_of(restored, alive, CHUNK_SIZE, now_ms):
             yield Refill((move_id, sender, next(counts)), chunk)
-        yield Claim((move_id, sender, next(counts)), portion)
+        has_catalog = CATALOG_KEY in share & Share.of({b"": (), prefix: portion})
+        yield Claim((move_id, sender, next(counts)), portion, restored.catalog.entries if has_catalog else {})
 
 
 def _portions(all_names: list[bytes], slots: SlotRanges) -> Iterator[tuple[SlotRanges, list[bytes]]]:

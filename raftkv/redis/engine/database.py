@@ -26,10 +26,10 @@ Rules for command handlers:
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
 (watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
-notifications (`Keyspace.notifier`), a move to another group (`changed`), reads across groups (`unchanged_since`), and
-look-ups while keys are overdue. The flag `has_observers` is true if there is any of these. So a command usually tests
-one flag only. While a snapshot lists the keys, an `Overlay` takes the place of the dict of values (overlay.py). A large
-database has tables (tables.py), and needs no index and no overlay.
+notifications (`Keyspace.notifier`), a move to another group (`changed`), reads across groups (`unchanged_since`), views
+(`on_change`), and look-ups while keys are overdue. The flag `has_observers` is true if there is any of these. So a
+command usually tests one flag only. While a snapshot lists the keys, an `Overlay` takes the place of the dict of values
+(overlay.py). A large database has tables (tables.py), and needs no index and no overlay.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.redis.engine import lazy_free, tables
+from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
@@ -115,6 +116,9 @@ class Keyspace:
     spread: database -> who has its slots, if it is spread. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
     stopped_clocks: prepared round or read -> its keys, and the running time when it locked them. The same holds.
+    prepared_writes: prepared transaction that writes -> its `KeySet.database`. The same holds.
+    catalog_copies: see `sharding/catalog_copies.py`.
+    query_view: executes QUERYVIEW. It belongs to the machine, and is None unless an extension has views.
     is_committing: whether the commands of a prepared round are being executed.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
@@ -138,6 +142,7 @@ class Keyspace:
         "_reading_random",
         "asked_ms",
         "budget",
+        "catalog_copies",
         "clock_ms",
         "configured_thresholds",
         "databases",
@@ -157,6 +162,8 @@ class Keyspace:
         "meter",
         "notifier",
         "on_stream_setting",
+        "prepared_writes",
+        "query_view",
         "read_index",
         "reading_budget",
         "ready",
@@ -194,6 +201,9 @@ class Keyspace:
         self.spread: Mapping[int, DatabaseOwner] = {}
         self.locks, self.write_locks = Locks(), Locks()
         self.stopped_clocks: dict[int, tuple[Locks, int]] = {}
+        self.prepared_writes: dict[int, int] = {}
+        self.catalog_copies: dict[int, Catalog] = {}
+        self.query_view: Handler | None = None
         self.is_committing = False
         self.read_index = self.asked_ms = 0
         self.on_stream_setting: Callable[[], None] = lambda: None
@@ -442,6 +452,7 @@ class Database:
 
     __slots__ = (
         "awaited",
+        "catalog",
         "changed",
         "deadline_sum_ms",
         "deadlines",
@@ -452,6 +463,7 @@ class Database:
         "keyspace",
         "number",
         "old_contents",
+        "on_change",
         "overdue",
         "unchanged_since",
         "unpacked_keys",
@@ -495,6 +507,8 @@ class Database:
         self.expires: MutableMapping[bytes, int] = {}
         self.deadlines, self.deadline_sum_ms = Order(), 0
         self.hashes = HashQueue()
+        self.catalog = EMPTY_CATALOG
+        self.on_change: Callable[[bytes], None] | None = None
         self.overdue = False
         self.index: KeyIndex | None = None
         self.old_contents: OldContents | None = None
@@ -524,9 +538,11 @@ class Database:
                 self.touch(key)
                 other.touch(key)
         self.exchange(other)
+        self.catalog, other.catalog = other.catalog, self.catalog
 
     def exchange(self, other: Database) -> None:
-        """Like `swap_with`, but no key counts as changed."""
+        """Like `swap_with`, but no key counts as changed, and the catalogs stay."""
+        self.on_change = other.on_change = None
         self.changed = other.changed = None
         self.unchanged_since, other.unchanged_since = {}, {}
         for slot in (
@@ -802,6 +818,11 @@ class Database:
         """Return all keys that the database has now, overdue ones too. Commands may change it meanwhile."""
         return iter(self.values.frozen_view() if type(self.values) is HashTable else list(self.values))
 
+    def observe(self, on_change: Callable[[bytes], None] | None) -> None:
+        """Call this function before a key may change, arrive or leave. It is dropped when all keys are replaced."""
+        self.on_change = on_change
+        self.update_has_observers()
+
     # Moves to another group
 
     def note_changes(self, changed: _Changed) -> _Changed:
@@ -975,6 +996,8 @@ class Database:
         """The key may change. Preserve its old contents for a running snapshot, if this is their first change."""
         if self.changed is not None and is_change:
             self.changed[key] = None
+        if self.on_change is not None:
+            self.on_change(key)
         if self.unchanged_since:
             self.unchanged_since.pop(key, None)
         old_contents = self.old_contents
@@ -996,6 +1019,7 @@ class Database:
             self.index is not None
             or self.old_contents is not None
             or self.changed is not None
+            or self.on_change is not None
             or self.overdue
             or self.keyspace.tracked is not None
             or self.keyspace.notifier is not None

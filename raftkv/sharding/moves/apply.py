@@ -15,6 +15,7 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.sessions import Sessions
 from raftkv.redis import sharing
+from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Keyspace
 from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
@@ -73,6 +74,7 @@ def at_target(
         raise Refused(NOT_NOW)
     if isinstance(change, Take):
         check_may_take(keyspace, table.move, change.owner)
+        keyspace.hidden.catalog = Catalog(change.catalog)
         hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)

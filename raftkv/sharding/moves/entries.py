@@ -22,6 +22,7 @@ import msgspec
 
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.sessions import SessionsPart
+from raftkv.redis.engine.catalog import CatalogEntries
 from raftkv.sharding.moves.chunks import MoveChunk
 from raftkv.sharding.table import Arrival, Attempt, Given, Natural
 
@@ -71,10 +72,13 @@ class Keep(msgspec.Struct, array_like=True, tag="keep"):
     sessions: SessionsPart | None = None
 
 
-class Take(msgspec.Struct, array_like=True, tag="take"):
+class Take(msgspec.Struct, array_like=True, omit_defaults=True, tag="take"):
+    """catalog: that of the database, if it moves with this portion."""
+
     attempt: Attempt
     owner: DatabaseOwner
     watch_version: Natural
+    catalog: CatalogEntries = {}
 
 
 MoveChange = Give | Done | End | Arrive | Fill | Keep | Take

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftkv.commands.shares import Share
+from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.database import Database, Keyspace
 
 
@@ -21,6 +22,8 @@ def give_up(keyspace: Keyspace, number: int, leaving: Share, names: Iterable[byt
     keyspace.watches.drop(database.watched, [key for key in database.watched if key in leaving])
     database.forget_unchanged()
     keyspace.hidden.clear()
+    if CATALOG_KEY in leaving:
+        keyspace.hidden.catalog, database.catalog = database.catalog, EMPTY_CATALOG
     if names is None:
         database.exchange(keyspace.hidden)
     else:
@@ -32,6 +35,8 @@ def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
     watch that begins here."""
     database, hidden = keyspace.databases[number], keyspace.hidden
     keyspace.watches.version = max(keyspace.watches.version, watch_version)
+    if hidden.catalog.entries:
+        database.catalog = hidden.catalog
     if database.values:
         _carry(list(hidden.values), hidden, database)
     else:
@@ -44,6 +49,8 @@ def drop(keyspace: Keyspace, number: int, gone: Share) -> None:
     database = keyspace.databases[number]
     keyspace.watches.drop(database.watched, [key for key in database.watched if key in gone])
     database.forget_unchanged()
+    if CATALOG_KEY in gone:
+        database.catalog = EMPTY_CATALOG
     for key in [key for key in database.values if key in gone]:
         database.take_out(key)
 

@@ -296,7 +296,8 @@ class Mover:
                 yield from self._send(Keep(self._attempt, chunk))
             yield from self._send_scripts()
             yield from self._send_sessions()
-            yield from self._send(Take(self._attempt, owner, self._keyspace.watches.version))
+            catalog = self._keyspace.hidden.catalog.entries
+            yield from self._send(Take(self._attempt, owner, self._keyspace.watches.version, catalog))
         except Refused as refused:
             if refused.reply != TAKEN:
                 raise

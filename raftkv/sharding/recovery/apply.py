@@ -11,6 +11,7 @@ from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import slots_in
 from raftkv.machine.interface import Context
+from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Keyspace
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.moves import chunks, hidden_keys
@@ -137,5 +138,6 @@ def _claim(table: GroupTable, keyspace: Keyspace, move: Move, change: Claim) -> 
         unclaimed.remove(slot)
     owner = before.after_move(move.keys_in(change.slots), table.number)
     check_may_take(keyspace, move, owner)
+    keyspace.hidden.catalog = Catalog(change.catalog)
     hidden_keys.take_over(keyspace, move.database, keyspace.watches.version + WATCH_VERSION_GAP)
     return replace(table, owners=table.owners | {move.database: owner}, has_had_keys=True)

@@ -16,6 +16,7 @@ from __future__ import annotations
 import msgspec
 
 from raftkv.commands.slots import DatabaseOwner, SlotRanges
+from raftkv.redis.engine.catalog import CatalogEntries
 from raftkv.sharding.moves.chunks import MoveChunk
 from raftkv.sharding.table import Attempt, Natural
 
@@ -41,8 +42,11 @@ class Refill(msgspec.Struct, array_like=True, tag="refill"):
 
 
 class Claim(msgspec.Struct, array_like=True, tag="claim"):
+    """catalog: as in `Take`."""
+
     step: Attempt
     slots: SlotRanges
+    catalog: CatalogEntries = {}
 
 
 class Abandon(msgspec.Struct, array_like=True, tag="abandon"):

@@ -188,7 +188,7 @@ class ViewKeeper(Views):
             self._busy.pop(slot, None)
             self.advance(slot, has_time, maintains=True)
             if not has_time():
-                return True
+                break
         return bool(self._busy or self._closing)
 
     def _free_some(self) -> None:
