@@ -22,7 +22,7 @@ from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.entries import Commit, DecideRound
+from raftkv.sharding.transactions.entries import Commit, DecideRound, Prepared, StoreEffects
 from raftkv.sharding.transactions.unbatched.entries import Decide
 from raftkv.wording import counted
 
@@ -69,8 +69,7 @@ def changes_of_keys(
     changes = changes_of(replay.machine)
     if changes.reports_changes:
         changes.report_changes(_Keys(fits))
-    for archived in entries:
-        context, writes = _apply(replay, archived)
+    for archived, context, writes in _applied(replay, entries):
         if not changes.reports_changes:
             named = (sent for sent in writes if any(map(fits, sent.argv[1:] or [b" "])))
             yield from (PastChange(sent.index, sent.moment_us, [], "", sent) for sent in named)
@@ -78,18 +77,29 @@ def changes_of_keys(
             yield from _explained(archived, context, list(writes), replay.machine)
 
 
-def _apply(replay: Replay, archived: ArchivedEntry) -> tuple[Context, Iterator[Sent]]:
-    """Apply an entry. Also return its writes, with those of the branches that it has executed."""
-    table, waiting, decided = shard_state(replay.state.system_machine).transactions, {}, {}
-    for position, change in changes_in(archived):
-        if isinstance(change, Commit | DecideRound) and change.id in table.prepared:
-            waiting[change.id] = position, branch_of(table.prepared[change.id].prepare, change.left_out)
-        elif isinstance(change, Decide):
-            decided[change.id] = position, change.branch
-    context = replay.apply(archived)
-    executed = [each for id_, each in waiting.items() if id_ not in table.prepared or id_ in table.executed]
-    executed += [each for id_, each in decided.items() if id_ in table.committed]
-    return context, writes_in(archived, replay.machine, dict(executed))
+def _applied(
+    replay: Replay, entries: Iterable[ArchivedEntry]
+) -> Iterator[tuple[ArchivedEntry, Context, Iterator[Sent]]]:
+    """Apply each entry. Also yield its writes, with those of the branches that it has executed."""
+    originals: dict[int, Prepared] = {}  # the rounds in which effects have replaced the commands
+    for archived in entries:
+        table, waiting, decided = shard_state(replay.state.system_machine).transactions, {}, {}
+        originals = {id_: each for id_, each in originals.items() if id_ in table.prepared}
+        for position, change in changes_in(archived):
+            if isinstance(change, StoreEffects) and change.id in table.prepared:
+                originals.setdefault(change.id, table.prepared[change.id])
+            elif isinstance(change, Commit | DecideRound) and change.id in table.prepared:
+                prepared = originals.get(change.id, table.prepared[change.id])
+                waiting[change.id] = position, branch_of(prepared.prepare, change.left_out)
+            elif isinstance(change, Decide):
+                decided[change.id] = position, change.branch
+        context = replay.apply(archived)
+        executed = [each for id_, each in waiting.items() if id_ not in table.prepared or id_ in table.executed]
+        executed += [each for id_, each in decided.items() if id_ in table.committed]
+        writes = writes_in(archived, replay.machine, dict(executed))
+        if rounds := {position: id_ for id_, (position, _) in waiting.items() if id_ in originals}:
+            writes = iter([msgspec.structs.replace(sent, round_id=rounds.get(sent.position, 0)) for sent in writes])
+        yield archived, context, writes
 
 
 def _explained(
@@ -120,8 +130,8 @@ def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMac
     machine.changes_part.report_changes(())  # it still tells when whole databases change
     event: _Removal | None = None
     keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
-    for archived in entries:
-        (context, writes), before, expired_before = _apply(replay, archived), keys, expired
+    for archived, context, writes in _applied(replay, entries):
+        before, expired_before = keys, expired
         keys, expired = sum(len(db.values) for db in databases), meter.expired_keys
         removed = before - keys - (expired - expired_before)
         if moves_keys(archived) and not context.changed:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from operator import itemgetter
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from raftkv.archive.archives import BEHIND_MS_MAX, ClusterArchives, check_has_entry
 from raftkv.archive.descriptions import ONLY_A_PART, extent_of, reached, shown_args, shown_command, title_of
@@ -32,8 +35,8 @@ class ChangeListing:
         self._reader, self._reporter = reader, reader.reporter
         self._fits, self._on_line = fits, on_line
         self.count, self.is_whole = 0, True
-        self._held: list[tuple[int, str]] = []
-        """With several groups: (timestamp, line). A key may move, and its changes belong in order."""
+        self._held: list[_Line] = []
+        """With several groups. A key may move, and its changes belong in order."""
 
         self.owners, self.present = {FIRST_GROUP}, [FIRST_GROUP]
         self._noted: GroupTable | None = None
@@ -47,8 +50,8 @@ class ChangeListing:
         read = archives.all_at(last.date_ms)
         for archive in read.values():
             self._list(archive, first, last)
-        for _, line in sorted(self._held, key=itemgetter(0)):
-            self._on_line(line)
+        for line in _in_order(self._held):
+            self._on_line(line.text)
         _check_groups(archives, read, self, first, last)
 
     def lacks(self, text: str) -> None:
@@ -78,9 +81,9 @@ class ChangeListing:
 
     def _add(self, group: int, change: PastChange) -> None:
         if group:
-            self._held.append((change.moment_us, _line(group, change)))
+            self._held.append(_line(group, change))
         else:
-            self._on_line(_line(group, change))
+            self._on_line(_line(group, change).text)
 
     def _entries(self, archive: Archive, replay: Replay, first: Moment, last: Moment) -> Iterator[ArchivedEntry]:
         """Yield the entries behind `replay`, up to `last` or to a gap."""
@@ -149,7 +152,38 @@ def _changes(
     return changes_of_keys(replay, entries, fits or (lambda _key: True))
 
 
-def _line(group: int, change: PastChange) -> str:
-    parts = shown_args(change.keys), change.what, shown_command(change.cause) if change.cause else ""
-    entry = entry_name(group, change.index)
-    return f"{shown_date(change.date_ms)}  entry {entry}  {': '.join(filter(None, parts))}"
+class _Line(NamedTuple):
+    """change: without its cause, which may have large values. round_id: see `Sent`."""
+
+    group: int
+    change: PastChange
+    command: str = ""
+    round_id: int = 0
+
+    @property
+    def text(self) -> str:
+        parts = shown_args(self.change.keys), self.change.what, self.command
+        entry = entry_name(self.group, self.change.index)
+        return f"{shown_date(self.change.date_ms)}  entry {entry}  {': '.join(filter(None, parts))}"
+
+
+def _line(group: int, change: PastChange) -> _Line:
+    if change.cause is None:
+        return _Line(group, change)
+    return _Line(group, replace(change, cause=None), shown_command(change.cause), change.cause.round_id)
+
+
+def _in_order(lines: list[_Line]) -> Iterable[_Line]:
+    """Sort by time. A command on copies stays only in its first group, with the keys of all."""
+    joined: dict[object, _Line] = {}
+    repeats = Counter[object]()
+    for place, line in enumerate(sorted(lines, key=lambda each: each.change.moment_us)):
+        if not line.round_id or not line.change.keys:
+            joined[place] = line
+            continue
+        command = line.round_id, line.command
+        repeats[line.group, command] += 1
+        first = joined.setdefault((command, repeats[line.group, command]), line)
+        if first is not line:
+            first.change.keys.extend(line.change.keys)
+    return joined.values()

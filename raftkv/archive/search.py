@@ -33,13 +33,17 @@ Matcher = Callable[[list[bytes]], bool]
 
 
 class Sent(msgspec.Struct, frozen=True):
-    """A command of a client. position: where it stands in its entry, or the transaction that has it."""
+    """A command of a client. position: where it stands in its entry, or the transaction that has it.
+
+    round_id: only in the history, if its round has executed commands on copies. Several groups have such a command.
+    """
 
     index: int
     moment_us: int
     position: int
     database: int
     argv: list[bytes]
+    round_id: int = 0
 
     @property
     def date_ms(self) -> int:

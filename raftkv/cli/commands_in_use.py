@@ -1,7 +1,8 @@
 """Before a database is spread: watch its clients, and find the commands that it would refuse.
 
 MONITOR shows only the clients of one member, and any member serves every database. So all members are watched, each by
-a thread. MONITOR does not show which keys a script touches, so every script outside whole prefixes is named.
+a thread. MONITOR does not show which keys a script touches, so every script is named, unless its keys and arguments
+stay in whole prefixes of one group.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from raftkv.cli.options import explained
 from raftkv.cli.prefix_advice import prefix_in
 from raftkv.client.admin import AdminClient
 from raftkv.commands.numbers import parse_integer
+from raftkv.commands.shares import longest_prefix
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
@@ -38,7 +40,7 @@ NUMBERED: Final = "keys in several slots, inside RAFT.ONCE"
 TWO_DATABASES: Final = "uses two databases"
 PATTERNS: Final = "a pattern reaches other slots"
 NOT_IN_TRANSACTION: Final = "asks all groups, inside MULTI"
-SCRIPT: Final = "may use undeclared keys only in the slot of its declared ones"
+SCRIPT: Final = "may use undeclared keys only in the slot or whole prefix of its declared ones"
 
 _SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"})
 _ARG: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
@@ -119,7 +121,7 @@ class MonitorReader:
             why = why or (NUMBERED if is_numbered and common_slot(self._owner, keys) is None else "")
         if why:
             self.findings.add(name.decode(errors="replace").upper(), why, argv)
-        elif name in _SCRIPTS and database == self._database and common_slot(self._owner, keys) != WHOLE_SLOT:
+        elif name in _SCRIPTS and database == self._database and self._may_leave_reach(keys, argv[3:]):
             self.findings.add(_name_of_script(name, argv), SCRIPT, argv)
             self.findings.script_prefixes.update(prefix_in(arg + b":") for arg in argv[3:])
         if transaction is None:
@@ -132,6 +134,15 @@ class MonitorReader:
             transaction.selected = parse_integer(argv[-1])
         elif (is_queued or name == b"watch") and keys and (database == self._database) not in transaction.examples:
             transaction.examples[database == self._database] = shown_args(argv)
+
+    def _may_leave_reach(self, keys: list[bytes], args: list[bytes]) -> bool:
+        """Scripts build key names from their arguments, often by adding a colon to a namespace."""
+        owner = self._owner
+        if common_slot(owner, keys) != WHOLE_SLOT:
+            return True
+        reach = Reach(owner, owner.group_of(keys[0] if keys else b""), keys)
+        names = (arg + b":" for arg in args)
+        return any(longest_prefix(name, owner.runs_by_prefix) and name not in reach for name in names)
 
     def _refusal(self, database: int, name: bytes, argv: list[bytes], *, is_queued: bool) -> str:
         """Why the command would be refused whatever its slots are, or empty."""

@@ -6,7 +6,7 @@ import msgspec
 from rich.text import Text
 
 from raftkv.cli.options import full_address
-from raftkv.cli.status import print_json, show_loads, show_verdict
+from raftkv.cli.status import database_cell, print_json, show_loads, show_verdict
 from raftkv.cli.survey import survey
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
@@ -36,7 +36,7 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
     if spread:
         print_line("")
         shares = [
-            (f"{db} {prefix!r}" if prefix else str(db), str(group), str(count_slots(own)), as_ranges(slots_in(own)))
+            (database_cell(db, prefix), str(group), str(count_slots(own)), as_ranges(slots_in(own)))
             for db, prefix, group, own in spread
         ]
         print_table(("database", "group", "slots", "ranges"), shares, right=("database", "group", "slots"))

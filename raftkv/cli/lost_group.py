@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import secrets
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
 from typing import Final
 
 from raftkv.archive.descriptions import shown_command
@@ -19,12 +19,14 @@ from raftkv.archive.refill import lost_shares, plan_refill, send_step, steps_of
 from raftkv.cli.move import stop_and_wait
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.recover import ask
+from raftkv.cli.status import database_cell
 from raftkv.cli.tables import print_line, print_table, warn
 from raftkv.client.admin import AdminClient
 from raftkv.client.resharding import check_groups, owner_in
 from raftkv.client.slot_plans import read_groups
 from raftkv.client.status import MemberStatus, statuses_in
-from raftkv.commands.shares import EMPTY_SHARE, Share
+from raftkv.commands.shares import EMPTY_SHARE, Share, longest_prefix
+from raftkv.commands.slots import count_slots
 from raftkv.errors import NotDone, RaftkvError, YourFault
 from raftkv.redis.engine.database import Database
 from raftkv.settings import FIRST_GROUP
@@ -88,9 +90,12 @@ def _preview(
     rows = []
     for database, own in slots.items():
         restored = _restored(keys, database)
-        plans = [plan_refill(status.groups, database, each, own.slots_of(each), targets) for each in own.prefixes]
-        count = 0 if restored is None else len(restored.values)
-        rows.append((str(database), f"{own.slot_count:,}", f"{count:,}", as_ranges(sorted({*chain(*plans)}))))
+        prefixes = sorted({*own.prefixes, *owner_in(status.groups, database).runs_by_prefix})
+        counts = Counter(longest_prefix(key, prefixes) for key in (() if restored is None else restored.values))
+        for prefix in filter(own.slots_of, prefixes):
+            name, ranges = database_cell(database, prefix.decode()), own.slots_of(prefix)
+            plan = plan_refill(status.groups, database, prefix, ranges, targets)
+            rows.append((name, f"{count_slots(ranges):,}", f"{counts[prefix]:,}", as_ranges(plan)))
     if rows:
         headings = ("database", "slots", "restored keys", "to groups")
         print_table(headings, rows, right=headings[:-1])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from typing import Final, NamedTuple
@@ -19,7 +19,7 @@ from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 from raftkv.cli.commands_in_use import Findings, watch
 from raftkv.cli.prefix_advice import largest_prefixes, sample_keys
 from raftkv.cli.status import describe_move, move_in
-from raftkv.cli.tables import escape, print_line, print_table, spinner, warn
+from raftkv.cli.tables import print_line, print_table, spinner, warn
 from raftkv.client.admin import RETRY_S, AdminClient, OnStatus
 from raftkv.client.protocol import reason_of
 from raftkv.client.resharding import (
@@ -46,6 +46,7 @@ from raftkv.commands.failures import Reason
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.settings import FIRST_GROUP
+from raftkv.wire.visible import visible
 from raftkv.wording import counted, placed
 
 LINE_S: Final = 5.0
@@ -76,9 +77,8 @@ def move(options: MoveFlags, target: int, slots: str | None) -> None:
     ranges = ALL_SLOTS if slots is None else read_slots(slots)
     groups = options.admin.groups()
     check_groups([target], groups)
-    if groups and slots is None and not options.prefixes:
-        options = options._replace(prefixes=list(owner_in(groups, options.database).runs_by_prefix))
-    _run(options, groups, lambda owners: plan_move(owners, ranges, target))
+    merges = slots is None and not options.prefixes
+    _run(options, groups, lambda owners: plan_move(owners, ranges, target), merges=merges)
 
 
 def spread(options: MoveFlags, over: str | None) -> None:
@@ -95,7 +95,8 @@ def stop(at: str, password: str) -> None:
     return print_line(f"the move has ended: {_stop(admin, moving.db)}")
 
 
-def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Plan]) -> None:
+def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Plan], *, merges: bool = False) -> None:
+    """`merges`: the plan is for all prefixes that the database has."""
     database = options.database
     admin = options.admin.for_group(groups.get(FIRST_GROUP))
     if not groups:  # the member only has to say whether there is such a database
@@ -105,7 +106,8 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
     with _stopping_at_ctrl_c(admin, options, has_sent=False):
         status = _when_no_move_is_left(admin, "waiting for an earlier move")
         before = owner_in(status.groups, database)
-        plans, after = plan_prefixes(before, options.prefixes or [b""], make_plan)
+        prefixes = before.runs_by_prefix if merges else options.prefixes or [b""]
+        plans, after = plan_prefixes(before, prefixes, make_plan)
         if plans:
             _ask_for_yes(options, before, after, plans)
     has_prefixes = bool(before.prefixes) or any(plans)  # members of release 0.4.0 do not know the option
@@ -115,6 +117,9 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
     if plans:
         for number, home in stream_databases(admin).items():
             print_line(f"the change stream of group {number} is in database {home}")
+    for prefix in options.prefixes:
+        if prefix not in after.runs_by_prefix:
+            warn(f"{placed(database, prefix.decode())} is placed like the keys around it, so it will move with them")
     return print_line(("" if plans else "nothing to move: ") + _where(database, after))
 
 
@@ -154,7 +159,14 @@ def _ask_for_yes(options: MoveFlags, before: DatabaseOwner, after: DatabaseOwner
     groups = options.admin.groups()
     doubts = risks_of(options.admin, groups, options.database, before, after)
     splits_prefix = any(before.is_whole(prefix) and not after.is_whole(prefix) for prefix in plans)
-    if options.watch_s and (splits_prefix or (after.is_spread and not before.is_spread)):
+    adds_prefix = bool(after.runs_by_prefix.keys() - before.runs_by_prefix.keys())
+    spread_prefixes = [prefix for prefix, _ in before.prefixes if not before.is_whole(prefix)]
+    if splits_prefix and spread_prefixes and not options.prefixes:
+        doubts.append(
+            "Without --prefix, this shards the keys that have stayed together so far. To rebalance the sharded"
+            f" prefixes instead, add {_as_flags(spread_prefixes)}"
+        )
+    if options.watch_s and (splits_prefix or adds_prefix):
         doubts += _about_commands(options, groups, after)
     if doubts or options.yes:
         doubts += risks_of_force(options.admin, groups, sorted({*chain(*plans.values())}))
@@ -179,18 +191,22 @@ def _about_commands(options: MoveFlags, groups: GroupList, after: DatabaseOwner)
         print_table(("count", "command", "problem", "example"), rows, right=("count",))
         yield "A spread database refuses the commands above. It refuses a script if that uses undeclared keys."
     if not options.prefixes:
-        _suggest_prefixes(options, findings)
+        _suggest_prefixes(options, findings, after)
     for gap in findings.gaps:
         yield f"Not all clients were watched: {gap}."
 
 
-def _suggest_prefixes(options: MoveFlags, findings: Findings) -> None:
+def _suggest_prefixes(options: MoveFlags, findings: Findings, after: DatabaseOwner) -> None:
     sample = sample_keys(options.admin, options.database)
-    if counts := largest_prefixes(sample, without=findings.script_prefixes):
+    if counts := largest_prefixes(sample, without={*findings.script_prefixes, *after.runs_by_prefix}):
         percent = 100 * sum(counts.values()) // len(sample)
-        flags = " ".join(f"--prefix={shlex.quote(prefix.decode())}" for prefix in counts)
+        groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
         print_line(f"about {percent}% of the keys have prefixes that no script has used. To shard only those:")
-        print_line(f"  raftkv spread --db {options.database} {flags}")
+        print_line(f"  raftkv spread --db {options.database} --groups {groups} {_as_flags(counts)} --at {options.at}")
+
+
+def _as_flags(prefixes: Iterable[bytes]) -> str:
+    return " ".join(f"--prefix={shlex.quote(prefix.decode())}" for prefix in prefixes)
 
 
 # ---- during the move
@@ -200,16 +216,16 @@ def _suggest_prefixes(options: MoveFlags, findings: Findings) -> None:
 def _progress(options: MoveFlags, prefix: bytes, plan: Plan) -> Iterator[OnStatus]:
     """Show how far a plan is, on the error output: a bar on a terminal, and otherwise a line now and then."""
     console, due_s = Console(stderr=True, soft_wrap=True, highlight=False), time.monotonic() + LINE_S
-    columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}"))
+    columns = (BarColumn(20), TaskProgressColumn(), TextColumn("{task.description}", markup=False))
 
     def tell(status: MemberStatus) -> None:
         nonlocal due_s
         groups, moving = status.groups, newest_move(status, options.admin)
         share = share_moved(groups, moving, options.database, prefix, plan)
-        text = escape(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
+        text = visible(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
         bar.update(task, completed=share, description=text)
         if not console.is_terminal and time.monotonic() >= due_s:
-            console.print(f"{int(100 * share)} %: {text}")
+            console.print(f"{int(100 * share)} %: {text}", markup=False, emoji=False)
             due_s = time.monotonic() + LINE_S
 
     with Progress(*columns, console=console, disable=not console.is_terminal, transient=True) as bar:

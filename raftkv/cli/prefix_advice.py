@@ -28,7 +28,7 @@ def prefix_in(key: bytes) -> bytes:
 
 def sample_keys(admin: AdminClient, database: int) -> list[bytes]:
     """SCAN goes by the hashes of keys, so its first page is a fair sample. Empty: the user may not scan."""
-    with suppress(RaftkvError), admin.connect() as connection:
+    with suppress(RaftkvError), admin.connect(as_text=False) as connection:
         connection.call("SELECT", str(database))
         return list(connection.call("SCAN", "0", "COUNT", str(SAMPLE_KEYS))[1])
     return []

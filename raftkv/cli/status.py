@@ -19,7 +19,16 @@ from raftkv.cli.options import explained, full_address
 from raftkv.cli.survey import survey
 from raftkv.cli.tables import Cell, print_line, print_table
 from raftkv.client.protocol import Unreachable
-from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, MoveStatus, leader_of, statuses_in
+from raftkv.client.status import (
+    Answers,
+    GroupList,
+    ListedGroup,
+    ListedSlots,
+    MemberStatus,
+    MoveStatus,
+    leader_of,
+    statuses_in,
+)
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import count_slots
 from raftkv.errors import RaftkvError
@@ -83,6 +92,10 @@ def _load_cells(load: Load | None) -> tuple[str, ...]:
     )
 
 
+def database_cell(database: int, prefix: str) -> str:
+    return f"{database} {prefix!r}" if prefix else str(database)
+
+
 def describe_move(moving: MoveStatus, groups: GroupList) -> str:
     facts = [f"{placed(moving.db, moving.prefix)} moves from group {moving.source} to group {moving.target}"]
     if moving.slots < SLOTS:
@@ -141,9 +154,15 @@ def _show_groups(answers: Answers, knowing: Sequence[MemberStatus]) -> None:
 def _what_it_has(group: ListedGroup) -> str:
     whole = group.databases
     parts = [f"database{'s' * (len(whole) > 1)} {as_ranges(whole)}"] if whole else []
-    shares = {placed(each.db, each.prefix): count_slots(each.ranges) for each in group.slots}
-    parts += [f"{counted(count, 'slot', grouped=True)} of {what}" for what, count in shares.items()]
+    parts += map(_describe_slots, group.slots)
     return "; ".join(parts) or "no database"
+
+
+def _describe_slots(slots: ListedSlots) -> str:
+    count, what = count_slots(slots.ranges), placed(slots.db, slots.prefix)
+    if count < SLOTS:
+        return f"{counted(count, 'slot', grouped=True)} of {what}"
+    return what if slots.prefix else f"the rest of {what}"
 
 
 def _show_group(answers: Answers) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
 from raftkv.commands.keys import SLOTS
-from raftkv.commands.slots import DatabaseOwner, SlotRanges, prefix_fault, ranges_of, slots_in
+from raftkv.commands.slots import PREFIXES_MAX, DatabaseOwner, SlotRanges, prefix_fault, ranges_of, slots_in
 from raftkv.errors import YourFault
 
 Owners = Sequence[int]
@@ -75,12 +75,17 @@ def plan_spread(owners: Owners, groups: Sequence[int]) -> Plan:
 def plan_prefixes(
     owner: DatabaseOwner, prefixes: Iterable[bytes], make_plan: Callable[[Owners], Plan]
 ) -> tuple[dict[bytes, Plan], DatabaseOwner]:
-    """Return the plan for each prefix that needs one, in the order to execute them, and the result."""
+    """Return the plan for each prefix that needs one, in the order of execution, and the result. Raises YourFault."""
     plans = {}
     for prefix in sorted(prefixes, reverse=True):
         if plan := make_plan(owner.by_slot(prefix)):
             plans[prefix] = plan
         for target, slots in plan.items():
+            if prefix not in owner.runs_by_prefix and len(owner.prefixes) >= PREFIXES_MAX:
+                raise YourFault(
+                    f"a database has at most {PREFIXES_MAX} prefixes. Nothing was moved. To drop one, place it like"
+                    " the keys around it"
+                )
             owner = owner.after_move(owner.keys_in(prefix, slots), target)
     return plans, owner
 

@@ -108,8 +108,11 @@ def undeclared_key(key: bytes) -> Error:
     return Error(f"CROSSSLOT The script uses the undeclared key {printable(key)!a}. Declare it, or {_KEEP_TOGETHER}")
 
 
+COPIES_TOO_MUCH: Final = "this would copy more than"
+
+
 def too_large_to_copy(key: bytes, bytes_max: int) -> Error:
     return Error(
-        f"ERR with the key {printable(key)!a}, this would copy more than {bytes_max} bytes between shards. It was not"
+        f"ERR with the key {printable(key)!a}, {COPIES_TOO_MUCH} {bytes_max} bytes between shards. It was not"
         f" carried out. Use smaller values, or {_KEEP_TOGETHER}"
     )

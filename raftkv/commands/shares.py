@@ -12,7 +12,7 @@ from raftkv.commands.keys import SLOTS, hash_slot
 Ranges = tuple[tuple[int, int], ...]
 
 _ALL: Final = (1 << SLOTS) - 1
-_runs_of_ones: Final = re.compile("1+").finditer
+_ones: Final = re.compile("1").finditer
 
 
 def longest_prefix(key: bytes, prefixes: Iterable[bytes]) -> bytes:
@@ -53,10 +53,14 @@ class Share:
         return sum(map(int.bit_count, self._masks.values()))
 
     def slots_of(self, prefix: bytes) -> Ranges:
-        bits = format(self._mask_of(prefix), "b")[::-1]
-        return tuple((run.start(), run.end() - 1) for run in _runs_of_ones(bits))
+        mask = self._mask_of(prefix)
+        changes = format(mask ^ (mask << 1), "b")[::-1]
+        edges = [one.start() for one in _ones(changes)]
+        return tuple((first, behind - 1) for first, behind in zip(edges[::2], edges[1::2], strict=True))
 
     def _mask_of(self, key: bytes) -> int:
+        if key in self._masks:
+            return self._masks[key]
         return self._masks[longest_prefix(key, self._masks) if len(self._masks) > 1 else b""]
 
     def _combined(self, other: Share, combine: Callable[[int, int], int]) -> Share:

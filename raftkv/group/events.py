@@ -166,6 +166,7 @@ class MoveChanged(msgspec.Struct, frozen=True, gc=False):
     slots: int
     has_ended: bool = False
     reason: str = ""
+    prefix: str = ""
 
 
 Event = (

@@ -16,14 +16,13 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
-from itertools import groupby
 from typing import Final
 
 import hiredis
 import msgspec
 
 from raftkv.client.protocol import Command
-from raftkv.commands.keys import hash_slot, keys_of
+from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
@@ -278,8 +277,9 @@ class ImportWriter:
 
     async def _wake_keys(self, database: int, keys: list[bytes]) -> None:
         deadlines = await ask_in(self._carrier, database, [("PEXPIRETIME", key) for key in keys])
-        slot_of = hash_slot if self._carrier.layout.firsts else bool  # a script in a spread database has one slot
-        runs = (list(run) for _, run in groupby(self._sleeping(keys, deadlines), slot_of))
+        sleeping = self._sleeping(keys, deadlines)
+        step = 1 if self._carrier.layout.firsts else _WAKE_KEYS  # a script across groups would copy the values
+        runs = (sleeping[start : start + step] for start in range(0, len(sleeping), step))
         await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(run), *run] for run in runs])
 
     async def _wake_fields(self, database: int, keys: list[bytes]) -> None:

@@ -263,16 +263,18 @@ class Carrier:
                     await self._add_home(number)
                 return await self._carry(batch)
         if len(batch) == 1:
-            return [await self._carry_alone(batch[0]) if is_out_of_reach(outcomes.whole) else outcomes.whole]
+            return [
+                await self._carry_alone(batch[0], outcomes.whole) if is_out_of_reach(outcomes.whole) else outcomes.whole
+            ]
         half = len(batch) // 2  # too much for one transaction, or one command is out of its reach
         return await self._carry(batch[:half]) + await self._carry(batch[half:])
 
-    async def _carry_alone(self, command: ImportCommand) -> Outcome:
+    async def _carry_alone(self, command: ImportCommand, refusal: CommandError | None = None) -> Outcome:
         """Execute a command that fits into no transaction, and then store its position."""
         database, args, name = command.database, command.args, command.args[0].upper().decode()
         if name not in ("FLUSHDB", "FUNCTION", "SCRIPT"):
             raise YourFault(
-                f"database {database} is spread, so it cannot take the source's {name} with keys of several slots."
+                f"database {database} is spread, so it cannot take the source's {name} ({refusal})."
                 " Everything before this command is imported, and nothing from it on. Make the database whole with"
                 f" `raftkv move --db {database} --to GROUP`, and repeat the import"
             )

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from raftkv.client.status import GroupList
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import ACROSS_GROUPS, IS_SPREAD
+from raftkv.commands.refusals import ACROSS_GROUPS, COPIES_TOO_MUCH, IS_SPREAD
 from raftkv.errors import CommandError
 from raftkv.settings import FIRST_GROUP
 
@@ -61,7 +61,7 @@ def is_out_of_reach(error: CommandError) -> bool:
     """Whether something was refused because its keys are in other groups or slots.
 
     This searches the text, because the refusal may be quoted in the error of a script or a transaction."""
-    return error.code == "CROSSSLOT" or ACROSS_GROUPS in str(error) or IS_SPREAD in str(error)
+    return error.code == "CROSSSLOT" or any(text in str(error) for text in (ACROSS_GROUPS, IS_SPREAD, COPIES_TOO_MUCH))
 
 
 def databases_named(database: int, args: list[bytes]) -> tuple[int, int]:

@@ -500,12 +500,13 @@ class Incarnation:
 
     def _log_move(self, move: MoveChanged) -> None:
         log, db, source, target = self._plan.log, move.database, move.source, move.target
+        prefix = {"prefix": move.prefix} if move.prefix else {}
         if not move.has_ended:
-            log.info("move_started", db=db, source=source, target=target, slots=move.slots)
+            log.info("move_started", db=db, **prefix, source=source, target=target, slots=move.slots)
         elif move.reason:
-            log.warning("move_stopped", db=db, source=source, target=target, reason=move.reason)
+            log.warning("move_stopped", db=db, **prefix, source=source, target=target, reason=move.reason)
         else:
-            log.info("move_finished", db=db, source=source, target=target, slots=move.slots)
+            log.info("move_finished", db=db, **prefix, source=source, target=target, slots=move.slots)
 
     def close(self, reason: str) -> None:
         """Finish the work with the disk, and close what this incarnation has opened. The machine gets the `reason`."""

@@ -192,18 +192,22 @@ def _several_groups(frontend: Frontend) -> Iterator[Lines]:
     whole = [({"db": f"db{db}"}, 1) for each in own for db in each.databases]
     yield _metric("database_owned", "gauge", "The databases that are whole in this member's group", whole)
     shares = [
-        ({"db": f"db{db}"} | ({"prefix": prefix.decode()} if prefix else {}), count_slots(slots))
-        for each in own
-        for (db, prefix), slots in each.slots.items()
+        (_prefix_labels(db, prefix), count_slots(slots)) for each in own for (db, prefix), slots in each.slots.items()
     ]
     yield _metric("database_slots", "gauge", "How many slots of a spread database this member's group has", shares)
-    labels = {"db": f"db{move[b'db']}", "from": move[b"from"], "to": move[b"to"]} if move else {}
+    labels: dict[str, object] = {}
+    if groups.table is not None and (moving := groups.table.move) is not None:
+        labels = {**_prefix_labels(moving.database, moving.prefix), "from": moving.source, "to": moving.target}
     yield _metric("database_moving", "gauge", "The database that moves to another group", [(labels, 1)] * bool(move))
     for field, about in _OF_A_MOVE.items():
         yield _metric(f"move_{field.decode()}", "gauge", about, [(labels, move[field])] if field in move else [])
     locks = groups.locks()
     oldest = [({"other_group": locks.decider}, locks.age_ms / 1000)] if locks.transactions else []
     yield _metric("lock_age_seconds", "gauge", "The age of the oldest lock, which waits for the other group", oldest)
+
+
+def _prefix_labels(database: int, prefix: bytes) -> dict[str, str]:
+    return {"db": f"db{database}"} | ({"prefix": prefix.decode()} if prefix else {})
 
 
 def _commands(frontend: Frontend) -> Iterator[Lines]:

@@ -366,7 +366,7 @@ function showMembers(state, groups) {
 function heading({ number, databases, slots, moving, leaderId }) {
   const owned = [
     databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
-    ...slots.map((each) => `${sum(each.ranges.map(([first, last]) => last + 1 - first))} of ${SLOTS} slots of ${placed(each)}`),
+    ...slots.map(describeSlots),
   ].filter(Boolean).join("; ") || "no database";
   return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
     leaderId ? element("span", { className: "soft" }, `member ${leaderId} leads`) : element("span", { className: "badge bad" }, "no leader"),
@@ -374,6 +374,12 @@ function heading({ number, databases, slots, moving, leaderId }) {
 }
 
 const placed = ({ db, prefix }) => (prefix ? `prefix "${prefix}" of database ${db}` : `database ${db}`);
+
+function describeSlots(slots) {
+  const count = sum(slots.ranges.map(([first, last]) => last + 1 - first));
+  if (count < SLOTS) return `${count} of ${SLOTS} slots of ${placed(slots)}`;
+  return slots.prefix ? placed(slots) : `the rest of ${placed(slots)}`;
+}
 
 // A whole database changes its group at once, so its keys count, and not its slots.
 const percentOf = (move) =>

@@ -31,9 +31,9 @@ def cluster():
         yield made
 
 
-def reader_of(cluster, *commands):
+def reader_of(cluster, *commands, owner=HALVES):
     """Each command is a line or a list of arguments. A line with "B " in front is that of a second client."""
-    monitor, reader = cluster.connect(), MonitorReader(0, HALVES)
+    monitor, reader = cluster.connect(), MonitorReader(0, owner)
     first, second = cluster.connect(), cluster.connect()
     monitor.ask("MONITOR")
     for command in commands:
@@ -132,3 +132,19 @@ def test_memory_is_bounded(monkeypatch):
     assert len(reader._transactions) == 10
     assert len(reader.findings.found) == SCRIPTS_MAX + 1
     assert reader.findings.found["other scripts", SCRIPT].count == 100 - SCRIPTS_MAX
+
+
+@pytest.mark.parametrize(
+    ("args", "is_named"),
+    [
+        ("0 x", False),
+        ("2 a b", False),
+        ("1 queue:a x", False),
+        ("1 cache:a", True),
+        ("0 cache:*", True),
+        ("1 queue", True),
+    ],
+)
+def test_a_script_is_named_if_it_may_leave_its_whole_prefix(cluster, args, is_named):
+    owner = DatabaseOwner(SPREAD, 1, ((16384, 1),), ((b"cache:", HALVES.runs), (b"queue:", ((16384, 2),))))
+    assert bool(reader_of(cluster, f"EVAL return {args}", owner=owner).findings.found) == is_named

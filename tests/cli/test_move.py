@@ -17,7 +17,6 @@ from raftkv.cli.commands import app
 from raftkv.client import admin, blocking
 from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
-from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
 from tests.cli.fake_member import GONE, HELLO, member, peer, status
@@ -37,6 +36,7 @@ class Cluster:
         self.owners = dict.fromkeys(range(3), DatabaseOwner(1, 0))
         self.voters, self.stream, self.moving = {1: 3, 2: 3, 3: 3}, "", None
         self.replies, self.asked, self.dead, self.locks = deque(), [], set(), {}
+        self.keys = []
         self.info = dict.fromkeys((1, 2, 3), "backup_enabled:0")
         self.addresses = {number: stack.enter_context(member(self._commands_of(number))) for number in GROUP_OF}
 
@@ -47,6 +47,8 @@ class Cluster:
             "RAFT.GROUP": self._change,
             "CONFIG": lambda _: {"notify-stream": self.stream},
             "INFO": lambda _: self.info[GROUP_OF[number]],
+            "SELECT": "OK",
+            "SCAN": lambda _: ["0", self.keys],
             "MONITOR": Exception("NOPERM no monitor"),
         }
 
@@ -64,9 +66,10 @@ class Cluster:
                 "leader": leader,
                 "databases": [db for db, owner in self.owners.items() if owner.group == group],
                 "slots": [
-                    {"db": db, "ranges": [*map(list, owner.slots_of(group, b""))]}
+                    {"db": db, "ranges": [*map(list, owner.slots_of(group, prefix))], "prefix": prefix}
                     for db, owner in self.owners.items()
-                    if owner.is_spread and group in owner.groups
+                    for prefix in owner.runs_by_prefix
+                    if owner.is_spread and owner.slots_of(group, prefix)
                 ],
                 "members": [
                     {"id": each, "client_address": self.addresses[each], "connected": 1}
@@ -89,7 +92,8 @@ class Cluster:
             return reply() if callable(reply) else reply
         database, target, *ends = (int(word) for word in command if word.isdigit())
         slots = tuple(zip(ends[::2], ends[1::2], strict=True)) or ALL_SLOTS
-        self.owners[database] = self.owners[database].after_move(Share.of({b"": slots}), target)
+        owner, prefix = self.owners[database], command[5].encode() if "PREFIX" in command else b""
+        self.owners[database] = owner.after_move(owner.keys_in(prefix, slots), target)
         return "OK"
 
     def run(self, line, *, watch_s=0):
@@ -133,6 +137,44 @@ def test_a_database_is_spread_shown_and_made_whole(cluster):
     ]
 
 
+def test_prefixes_are_placed_shown_and_merged(cluster):
+    cluster.run("spread --db 0 --prefix cache: --groups 1,2")
+    assert cluster.run("move --db 0 --prefix [b]:key: --to 3").splitlines() == [
+        "prefix '[b]:key:' of database 0 is in group 3",
+        "prefix 'cache:' of database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2",
+        "the rest of database 0 is in group 1",
+    ]
+    shown = cluster.run("status")
+    assert "group 1: databases 1-2; the rest of database 0; 8,192 slots of prefix 'cache:' of database 0\n" in shown
+    assert "group 3: prefix '[b]:key:' of database 0\n" in shown
+    assert "0 'cache:'      2   8192  8192-16383\n" in cluster.run("group list")
+    assert cluster.run("move --db 0 --to 2") == "database 0 is in group 2\n"
+    assert cluster.owners[0].group == 2
+
+
+def test_a_forgotten_prefix_does_not_shard_the_rest_of_the_database(cluster):
+    cluster.run("spread --db 0 --prefix cache: --groups 1,2")
+    assert "add --prefix=cache:\nNothing was moved" in cluster.run("spread --db 0")
+    assert "the rest of database 0 is spread" in cluster.run("spread --db 0 --prefix=")
+
+
+def test_a_prefix_that_is_not_recorded_gets_a_warning(cluster):
+    assert "so it will move with them" in cluster.run("move --db 0 --prefix queue: --to 1")
+
+
+def test_clients_are_watched_for_each_new_prefix(cluster):
+    lines = (f"move --db 0 --yes --prefix {each}" for each in ("a --to 2", "b --to 2", "b --to 3"))
+    assert ["watching" in cluster.run(line, watch_s=60) for line in lines] == [True, True, False]
+
+
+def test_spread_suggests_the_largest_prefixes_that_no_script_uses(cluster, monkeypatch):
+    cluster.keys = [b"cache:\xff"] * 40 + [b":1:page", b"a b:c", b"bull:1", b"\xff:", b"plain"] * 11 + [b"rare:1"]
+    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(script_prefixes={b"bull:"}))
+    said = cluster.run("spread --db 0 --groups 2,3", watch_s=1)
+    assert "about 64% of the keys" in said
+    assert "raftkv spread --db 0 --groups 2,3 --prefix=cache: --prefix=:1: --prefix='a b:' --at 127" in said
+
+
 def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):
     lock = {"prepared_transactions": 1, "lock_waits_for_group": 3, "lock_requests_waiting": 2}
     cluster.locks = {1: lock | {"lock_age_ms": 5000}, 2: lock | {"lock_age_ms": 9000, "role": "follower"}}
@@ -154,6 +196,9 @@ def test_bad_input_moves_nothing(cluster):
         "spread --db 0 --groups 2,4": "no group 4",
         "move --db 0 --to 2 --slots 9-1": "reversed",
         "move --db 0 --to 2 --slots 1 --slots 2": "exit 2",
+        "move --db 0 --to 2 --prefix cache:*": "not a pattern",
+        "move --db 0 --to 2 --slots 0" + "".join(f" --prefix {each}:" for each in range(65)): "at most 64 prefixes",
+        "move --stop --prefix a": "--stop takes no",
         "move --db 0": "--db 1 --to 2",
         "move --stop --db 0": "--stop takes no",
     }.items():

@@ -285,3 +285,16 @@ def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, 
     assert values(state(tmp_path, before="DEL", group=1)) == {"b": 1}
     shutil.rmtree(Path(recording.archives[7].directory).parent)
     assert values(state(tmp_path, before="MSET b", group=1)) == {}
+
+
+def test_a_command_on_copies_is_listed_once_and_restored_whole(client, recording, tmp_path, capsys):
+    assert pipeline(client, "MULTI", "RENAME b a", "RENAME a b", "RENAME b a", "EXEC")[-1] == [OK] * 3
+    assert ask(client, "RENAME c b") == OK
+    names = recording.finish()
+    listed = history(tmp_path, capsys, "*")
+    assert [text for _, text in listed] == ["b a: RENAME b a", "b a: RENAME a b", "b a: RENAME b a", "b c: RENAME c b"]
+    [(entry, text)] = history(tmp_path, capsys, "c")
+    assert text == "c: RENAME c b"
+    for before in (entry, "RENAME"):
+        assert values(state(tmp_path, before=before)).keys() == {"a", "c"}
+    assert {"".join(sorted(values(state(tmp_path, name)))) for name in names} == {"abc", "ac", "ab"}

@@ -244,17 +244,27 @@ def test_a_spread_database_takes_what_a_redis_sends(cluster, spread):
         assert (client("EVALSHA", sha1(b"return(5)").hexdigest(), 1, name), client("FCALL", "g", 1, name)) == (5, 7)
 
 
-def test_a_command_for_several_slots_stops_the_import_until_the_database_is_whole(cluster, spread):
+def test_a_command_that_copies_too_much_stops_the_import_until_the_database_is_whole(cluster, spread):
     spread(3)
-    lines = "SELECT 3", "INCR n", "SET a 1", "RENAME a b", "INCR n"
+    lines = "SELECT 3", "INCR n", "SETRANGE a 16999999 1", "RENAME a b", "INCR n"
     for _ in range(2):
-        with pytest.raises(YourFault, match=r"cannot take the source's RENAME .* `raftkv move --db 3"):
+        with pytest.raises(YourFault, match=r"cannot take the source's RENAME .*key 'a'.* `raftkv move --db 3"):
             trio.run(follow, cluster.at, *lines)
-        assert ask(cluster.client, 3, "MGET", "n", "a", "b") == [b"1", b"1", None]
+        assert ask(cluster.client, 3, "MGET", "n", "b") == [b"1", None]
     cluster.move(3, 1)
     assert trio.run(follow, cluster.at, *lines).is_complete
-    assert ask(cluster.client, 3, "MGET", "n", "a", "b") == [b"2", None, b"1"]
+    assert [ask(cluster.client, 3, "GET", "n"), cluster.client("STRLEN", "b")] == [b"2", 17_000_000]
     assert keys(cluster.client) == [[], [], [], [b"b", b"n"]]
+
+
+@pytest.mark.usefixtures("spread")
+def test_a_database_with_prefixes_takes_what_a_redis_sends(cluster):
+    """The two keys that remain have one slot, but two groups, and one is too large to copy."""
+    raftkv("move", "--db", 0, "--prefix", "q:", "--to", 2, "--watch-seconds", 0, "--at", cluster.at)
+    lines = ["SET q:old 1", "FLUSHDB", "SET a 1 EX 100000", "RENAME a q:{t}", "SETRANGE {t} 16999999 1"]
+    assert trio.run(follow, cluster.at, *lines, "EXPIRE {t} 100000").is_complete
+    assert keys(cluster.client)[0] == [b"q:{t}", b"{t}"]
+    assert all(0 < ask(cluster.client, 0, "TTL", name) < 101_000 for name in ("q:{t}", "{t}"))
 
 
 def test_the_state_of_an_earlier_release_counts_wherever_its_database_is(cluster, spread):

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from raftkv.commands.slots import count_slots
 from raftkv.group.events import MoveChanged
-from raftkv.sharding.table import GroupTable
+from raftkv.sharding.table import GroupTable, Move
 
 
 def move_events(before: GroupTable, after: GroupTable) -> Iterator[MoveChanged]:
@@ -14,7 +16,10 @@ def move_events(before: GroupTable, after: GroupTable) -> Iterator[MoveChanged]:
     if old is not None and new is not None and old.id == new.id:
         return
     if old is not None and ended is not None and ended.id == old.id:
-        slots = count_slots(old.slots)
-        yield MoveChanged(old.database, old.source, old.target, slots, has_ended=True, reason=ended.reason)
+        yield replace(_started(old), has_ended=True, reason=ended.reason)
     if new is not None:
-        yield MoveChanged(new.database, new.source, new.target, count_slots(new.slots))
+        yield _started(new)
+
+
+def _started(move: Move) -> MoveChanged:
+    return MoveChanged(move.database, move.source, move.target, count_slots(move.slots), prefix=move.prefix.decode())
