@@ -35,7 +35,8 @@ class CatalogCopies(Part):
 
     def outdated(self) -> list[int]:
         copies = keyspace_of(self._system).catalog_copies
-        return [each for each, digest in self._announced().items() if copies.get(each, EMPTY_CATALOG).digest != digest]
+        available = {each: digest for each, digest in self._announced().items() if not self._lacks_leader(each)}
+        return [each for each, digest in available.items() if copies.get(each, EMPTY_CATALOG).digest != digest]
 
     def on_tick(self, tick: Tick) -> None:
         copies = keyspace_of(self._system).catalog_copies

@@ -16,6 +16,11 @@ def test_the_first_block_is_the_example():
     assert (ROOT / "examples/stock.py").read_text().endswith(BLOCKS[0])
 
 
+def test_the_guide_to_indexes_shows_its_example():
+    [block] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/views.md").read_text(), re.DOTALL)
+    assert (ROOT / "examples/lookup.py").read_text().endswith(block)
+
+
 def test_the_blocks_run():
     page = {"__name__": __name__}
     exec("\n".join(BLOCKS).replace("from stock import stock", ""), page)

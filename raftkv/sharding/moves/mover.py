@@ -53,6 +53,9 @@ PATIENCE_MS: Final = 20_000
 ROUNDS_MAX: Final = 8
 """After so many rounds, the last one need not be short."""
 
+INDEXED_PORTION_KEYS: Final = 512
+"""In a database with views, writes in both groups wait until these have seen the keys of a portion."""
+
 _FORCE: Final = "With FORCE, the move goes on, and clients wait longer"
 
 
@@ -193,7 +196,10 @@ class Mover:
         yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt), self._unchecked_mb))
         self._unchecked_mb = 0
         yield from self._send_scripts()
-        names = portions.choose(self._limits.portion_keys, self._size.size_bytes)
+        keys_max = self._limits.portion_keys
+        if self._database.on_change is not None:
+            keys_max = min(keys_max, INDEXED_PORTION_KEYS)
+        names = portions.choose(keys_max, self._size.size_bytes)
         self._check_portion(portions)
         for rounds in count(1):
             for chunk in self._chunks_of(self._database, names):
