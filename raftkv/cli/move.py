@@ -201,7 +201,7 @@ def _suggest_prefixes(options: MoveFlags, findings: Findings, after: DatabaseOwn
     if counts := largest_prefixes(sample, without={*findings.script_prefixes, *after.runs_by_prefix}):
         percent = 100 * sum(counts.values()) // len(sample)
         groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
-        print_line(f"about {percent}% of the keys have prefixes that no script has used. To shard only those:")
+        print_line(f"about {percent}% of the keys have prefixes that no script was seen to use. To shard only those:")
         print_line(f"  raftkv spread --db {options.database} --groups {groups} {_as_flags(counts)} --at {options.at}")
 
 

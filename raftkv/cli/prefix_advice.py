@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +15,9 @@ from raftkv.errors import RaftkvError
 SAMPLE_KEYS: Final = 1000
 SUGGESTED_MAX: Final = 5
 SHARE_MIN: Final = 0.05
+
+NEED_UNDECLARED_KEYS: Final = (b"bull:", b"dramatiq:", b"asgi:")
+"""The default prefixes of BullMQ, dramatiq and channels_redis. They may be idle while the clients are watched."""
 
 _first_segment: Final = re.compile(rb":?[^:{]+:").match
 """Django's cache keys begin with a colon."""
@@ -34,7 +37,8 @@ def sample_keys(admin: AdminClient, database: int) -> list[bytes]:
     return []
 
 
-def largest_prefixes(sample: Sequence[bytes], without: Container[bytes]) -> dict[bytes, int]:
+def largest_prefixes(sample: Sequence[bytes], without: Iterable[bytes]) -> dict[bytes, int]:
     """Return prefix -> how many keys of the sample have it, the largest first."""
-    counts = Counter(prefix for prefix in map(prefix_in, sample) if prefix and prefix not in without)
+    excluded = {b"", *NEED_UNDECLARED_KEYS, *without}
+    counts = Counter(prefix for prefix in map(prefix_in, sample) if prefix not in excluded)
     return {prefix: keys for prefix, keys in counts.most_common(SUGGESTED_MAX) if keys >= SHARE_MIN * len(sample)}

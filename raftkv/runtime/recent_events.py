@@ -1,6 +1,7 @@
 """The events of a member's log that the dashboard shows, as sentences. RAFT.STATUS has them.
 
-Every user may ask for RAFT.STATUS. So a sentence takes only numbers from the log: no path, no address, no reason.
+Every user may ask for RAFT.STATUS. So a sentence takes only numbers and the prefixes of the shard map from the log:
+no path, no address, no reason.
 
 The page shows an event once if several members tell it in the same words. So a sentence about the whole cluster does
 not name the member that tells it.
@@ -62,6 +63,8 @@ class RecentEvents:
         """Take an event of the log. Most are left out."""
         if name in SENTENCES and self._is_news(name, fields):
             words = {key: ", ".join(map(str, each)) if isinstance(each, list) else each for key, each in fields.items()}
+            if "prefix" in fields:
+                words["db"] = f"{fields['db']} (prefix {fields['prefix']!r})"
             kept = self._kept[name]
             kept.append(RecentEvent(clock.now_ms(), name, SENTENCES[name].format_map(words)))
             if len(kept) > (1 if name in ROUTINE else KEPT_MAX):

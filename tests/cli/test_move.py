@@ -168,8 +168,8 @@ def test_clients_are_watched_for_each_new_prefix(cluster):
 
 
 def test_spread_suggests_the_largest_prefixes_that_no_script_uses(cluster, monkeypatch):
-    cluster.keys = [b"cache:\xff"] * 40 + [b":1:page", b"a b:c", b"bull:1", b"\xff:", b"plain"] * 11 + [b"rare:1"]
-    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(script_prefixes={b"bull:"}))
+    cluster.keys = [b"cache:\xff"] * 40 + [b":1:page", b"a b:c", b"bull:1", b"\xff:", b"jobs:1"] * 11 + [b"rare:1"]
+    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(script_prefixes={b"jobs:"}))
     said = cluster.run("spread --db 0 --groups 2,3", watch_s=1)
     assert "about 64% of the keys" in said
     assert "raftkv spread --db 0 --groups 2,3 --prefix=cache: --prefix=:1: --prefix='a b:' --at 127" in said

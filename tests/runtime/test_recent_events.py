@@ -47,3 +47,9 @@ def test_each_sentence_belongs_to_an_event_with_its_fields() -> None:
         assert calls, name
         for field in set(re.findall(r"{(\w+)}", sentence)) - {"member"}:
             assert all(f"{field}=" in call for call in calls), (name, field)
+
+
+def test_a_move_names_its_prefix() -> None:
+    log = library_log(1)
+    log.info("move_started", db=0, prefix="{q}:", source=1, target=2)
+    assert texts(log) == ["Database 0 (prefix '{q}:') starts to move from group 1 to group 2"]

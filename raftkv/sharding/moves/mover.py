@@ -282,7 +282,8 @@ class Mover:
         """`Give` and `Take` go through all keys of a portion, and a slot or a whole prefix cannot be divided."""
         if portions.names is not None and len(portions.names) > self._limits.slot_keys_max and not self._is_forced:
             slot = hash_slot(next(reversed(portions.names)))
-            what = f"the prefix {self.move.prefix.decode()!r}" if portions.slots == ALL_SLOTS else f"slot {slot}"
+            whole = f"the prefix {self.move.prefix.decode()!r}" if self.move.prefix else "the rest of the database"
+            what = whole if portions.slots == ALL_SLOTS else f"slot {slot}"
             raise _Stop(f"{what} has {len(portions.names)} keys, which move at once. {_FORCE}")
 
     @property
