@@ -104,13 +104,13 @@ test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today
 faults: programs env ## run workloads during kills, resharding or an upgrade: make faults ARGS="queues --faults kill,pause"
 	@"$(VENV)/bin/python" -m tests.faults --seed "$(SEED)" $(or $(ARGS),--help)
 
-fuzz: programs env ## run many more random cases of Lua, ACLs, blocking commands, notifications and caches
+fuzz: programs env ## run many more random cases of Lua, JSON, ACLs, blocking commands, notifications and caches
 	@$(RUN_EACH) "tests.lua.programs 2000" "tests.lua.library_programs 200" tests.redis_machine.long_scripts \
 		"tests.acl.compare_users 2000 $(SEED)" "tests.frontend.test_no_way_around_users 20000 $(SEED)" \
 		"tests.redis_machine.test_keys_of_commands 1000000 $(SEED)" "tests.redis_machine.changed_cases 2000 $(SEED)" \
 		"tests.redis_machine.long_waiting --first-seed $(SEED)"{," --streams"}{," --cluster 2"} \
 		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
-		"tests.frontend.test_caches 1000"
+		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)"
 
 test-monitoring: programs env ## check the dashboard in Chromium, and the Grafana queries in Prometheus
 	@type chromium prometheus >/dev/null || { echo "error: install chromium and prometheus" >&2; exit 1; }

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from raftkv.client.sync import SyncClient, connect_sync
     from raftkv.commands.command import Command, Kind
     from raftkv.commands.refusals import Refused
+    from raftkv.commands.replies import OK, ByProtocol
     from raftkv.machine.declared.decorators import dirty, effect, read, write
     from raftkv.machine.declared.machine import Machine
     from raftkv.machine.declared.signatures import DeclarationError
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 
 __all__ = [
+    "OK",
+    "ByProtocol",
     "Client",
     "ClientHandle",
     "Command",
@@ -67,6 +70,7 @@ _MODULES = {
     "raftkv.client.sync": ("SyncClient", "connect_sync"),
     "raftkv.commands.command": ("Command", "Kind"),
     "raftkv.commands.refusals": ("Refused",),
+    "raftkv.commands.replies": ("OK", "ByProtocol"),
     "raftkv.machine.declared.decorators": ("dirty", "effect", "read", "write"),
     "raftkv.machine.declared.machine": ("Machine",),
     "raftkv.machine.declared.signatures": ("DeclarationError",),

@@ -823,6 +823,11 @@ class RedisSettings:
         alias="extension",
         pattern=EXTENSIONS_PATTERN,
     )
+    default_extensions: bool = _setting(
+        True,
+        "Load the extensions that come with raftkv: JSON and search. Once they are active in a cluster, they cannot be"
+        " turned off.",
+    )
     memory_bytes_max: int = _setting(
         0,
         "Memory limit per member (maxmemory). Above it, keys are evicted according to eviction_policy, or commands"

@@ -27,6 +27,7 @@ LAYERS = {
     "settings": 0,
     "config": 0,
     "compiled": 0,
+    "extensions": 0,  # the list of defaults. The folders in it follow `extensions_apart`
     "wording": 0,
     "commands": 1,
     "lua": 1,
@@ -147,12 +148,35 @@ def layers(path: str, tree: ast.Module) -> Iterator[Finding]:
     part = part_of(path)
     for line, name in imports(tree):
         other = name.partition(".")[2].partition(".")[0]
-        if not name.startswith("raftkv.") or part in ("", other):
+        if not name.startswith("raftkv.") or part in ("", "extensions", other):
             continue
         if other not in LAYERS or part not in LAYERS:
             yield line, f"{part} imports {other}, and one of them has no layer: add it to LAYERS"
         elif LAYERS[other] >= LAYERS[part] > 0:
             yield line, f"{part}/ (layer {LAYERS[part]}) imports {name} (layer {LAYERS[other]})"
+
+
+def extensions_apart(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """A folder in extensions/ imports only the public names of raftkv and of other extensions, as a user's extension
+    does. No other code names it, except the list of defaults. If it needs more, improve the extension interface."""
+    if part_of(path) != "extensions":
+        texts = [(node.lineno, str(node.value)) for node in ast.walk(tree) if isinstance(node, ast.Constant)]
+        yield from (each for each in (*imports(tree), *texts) if re.match(r"raftkv\.extensions\.[a-z]", each[1]))
+        return
+    attributes = [(node.lineno, ast.unparse(node)) for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
+    for line, name in (*imports(tree), *attributes):
+        match name.split("."):
+            case ["raftkv", "extensions", folder, *_] if folder == path.split("/")[2]:
+                pass
+            case ["raftkv", "extensions", folder, inner] if inner in exported(f"raftkv/extensions/{folder}"):
+                pass
+            case ["raftkv", inner, *_] if inner not in exported("raftkv"):
+                yield line, name
+
+
+def exported(package: str) -> list[str]:
+    assignments = (node for node in parsed(ROOT / package / "__init__.py").body if isinstance(node, ast.Assign))
+    return next((ast.literal_eval(each.value) for each in assignments if ast.unparse(each.targets[0]) == "__all__"), [])
 
 
 def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
@@ -325,6 +349,7 @@ def told(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 PRODUCT_RULES: list[Rule] = [
     layers,
+    extensions_apart,
     one_interface,
     group_for_any_machine,
     no_machine_in_front,
@@ -340,6 +365,9 @@ PRODUCT_RULES: list[Rule] = [
     told,
 ]
 BREAKING = [
+    (extensions_apart, "raftkv/extensions/json/x.py", "from raftkv.commands.replies import OK"),
+    (extensions_apart, "raftkv/extensions/search/x.py", "from raftkv.extensions.json import text"),
+    (extensions_apart, "raftkv/redis/x.py", "from raftkv.extensions import json"),
     (layers, "raftkv/raft/x.py", "from raftkv.machine import interface"),
     (layers, "raftkv/raft/x.py", "from raftkv import machine"),
     (layers, "raftkv/commands/x.py", "import raftkv.raft.messages"),

@@ -35,9 +35,9 @@ from raftkv.migration.importing import import_append_only, import_rdb_files, loa
 from raftkv.migration.loading import Report
 from raftkv.migration.rdb_file import BESIDE, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
+from raftkv.migration.registry import REGISTRY
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
 from raftkv.redis.rdb.exporting import TargetServer
-from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.registry import Registry
 from raftkv.storage.files import Files
 from raftkv.wording import counted
@@ -50,7 +50,7 @@ GO_ON = "Repeat the same command to go on: keys that are there already stay as t
 BEGIN_ANEW = "Repeat the same command: it begins anew"
 
 
-def import_files(named: Sequence[Path], at: str, password: str, replace: bool, registry: Registry = BUILT_IN) -> Report:
+def import_files(named: Sequence[Path], at: str, password: str, replace: bool, registry: Registry = REGISTRY) -> Report:
     """Load the files of a Redis into the cluster, or the RDB files of several. Raises YourFault and NotDone."""
     sets = [files_at(path) for path in named]
     with progress_bar("checking", sum(os.path.getsize(path) for paths in sets for path in paths)) as on_bytes:

@@ -157,6 +157,17 @@ class BigNumber(msgspec.Struct, frozen=True, gc=False):
     text: bytes
 
 
+class ByProtocol(msgspec.Struct, frozen=True, gc=False):
+    """A reply with one shape for RESP2 clients and another for RESP3 clients."""
+
+    resp2: Any
+    resp3: Any
+
+    def chosen(self, resp3: bool) -> Any:
+        """Return the reply for a client or script with this protocol."""
+        return self.resp3 if resp3 else self.resp2
+
+
 class Push(msgspec.Struct, frozen=True, gc=False):
     """A RESP3 push message (RESP2: array)."""
 
@@ -192,6 +203,7 @@ Reply = (
     | Verbatim
     | SpelledDouble
     | BigNumber
+    | ByProtocol
     | Push
     | Encoded
 )

@@ -23,9 +23,13 @@ ActiveVersions = dict[str, ExtensionVersion]
 
 
 class LoadedVersion(NamedTuple):
+    """module: its name and version in MODULE LIST. settings: name -> highest value."""
+
     name: str
     version: ExtensionVersion
     commands: Mapping[bytes, Command]
+    module: tuple[str, int]
+    settings: Mapping[str, int]
 
 
 def newest_of(*choices: ActiveVersions) -> ActiveVersions:
@@ -73,8 +77,14 @@ class Views(ABC):
 
 class LoadedExtensions:
     def __init__(
-        self, versions: Iterable[LoadedVersion] = (), on_activated: Callable[[ActiveVersions], None] = lambda _: None
+        self,
+        versions: Iterable[LoadedVersion] = (),
+        on_activated: Callable[[ActiveVersions], None] = lambda _: None,
+        *,
+        is_offered: bool = True,
     ) -> None:
+        """Without `is_offered`, they only execute a log that has activated them."""
+        self._versions = tuple(versions)
         self.active: ActiveVersions = {}
         self.views: Views | None = None
         self.offered: dict[str, list[ExtensionVersion]] = {}
@@ -85,15 +95,21 @@ class LoadedExtensions:
 
         self._commands: dict[tuple[str, ExtensionVersion], Mapping[bytes, Command]] = {}
         self._on_activated = on_activated
-        for name, version, commands in versions:
-            self.offered.setdefault(name, []).append(version)
-            self.owners |= dict.fromkeys(commands, name)
+        for name, version, commands, *_ in self._versions:
             self._commands[name, version] = commands
+            if is_offered:
+                self.offered.setdefault(name, []).append(version)
+                self.owners |= dict.fromkeys(commands, name)
         self.newest: ActiveVersions = {name: max(each) for name, each in self.offered.items()}
 
     @property
     def has_pending(self) -> bool:
-        return self.active != self.newest
+        return self.active != self.newest and bool(self.offered)
+
+    @property
+    def in_force(self) -> list[LoadedVersion]:
+        """The active versions, sorted by name."""
+        return sorted(each for each in self._versions if self.active.get(each.name) == each.version)
 
     @property
     def procedures(self) -> dict[bytes, Command]:
@@ -129,7 +145,10 @@ class LoadedExtensions:
     def _advice(self, name: str, needed: int) -> str:
         numbers = [number for number, _ in self.offered.get(name, ())]
         if not numbers:
-            return "load it with --extension MODULE:NAME (setting redis.extensions)"
+            return (
+                "load it with --extension MODULE:NAME (setting redis.extensions)"
+                " or, if it comes with raftkv, turn redis.default_extensions on"
+            )
         if needed in numbers:
             return (
                 f"the loaded version {needed} has other commands, arguments or types. Undo this change, and make it in"

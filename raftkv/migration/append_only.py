@@ -24,8 +24,8 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.errors import YourFault
 from raftkv.migration.applying import ImportWriter
 from raftkv.migration.rdb_file import RdbFile
+from raftkv.migration.registry import REGISTRY
 from raftkv.migration.source_file import map_file
-from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.registry import Registry
 from raftkv.storage import text_files
 from raftkv.wire.inline import split_arguments
@@ -116,7 +116,7 @@ def _named_by(manifest: Path) -> list[Path]:
     return [path for _, _, path in sorted(found)]
 
 
-def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Registry = BUILT_IN) -> AppendOnlyFiles:
+def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Registry = REGISTRY) -> AppendOnlyFiles:
     """Check the files of `files_at`, or a single RDB file. Raises YourFault. `on_bytes` is called with the number of
     bytes that were read since the last call."""
     copy: RdbFile | None = None

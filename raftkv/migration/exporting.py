@@ -20,12 +20,12 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
 from raftkv.migration.carrier import STATE_KEY
 from raftkv.migration.own_keys import left_by_import
+from raftkv.migration.registry import REGISTRY
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, TargetServer
 from raftkv.redis.rdb.fields import FieldWriter, encoded_length, encoded_string
-from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.snapshot import (
     Record,
     Scripts,
@@ -63,7 +63,7 @@ def export(
     only_functions: bool = False,
     server: TargetServer = "redis",
     warn: Callable[[str], object] = lambda _: None,
-    registry: Registry = BUILT_IN,
+    registry: Registry = REGISTRY,
 ) -> int:
     """Write the backup with this path as an RDB file. Return how many keys the file has.
 

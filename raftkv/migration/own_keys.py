@@ -17,7 +17,7 @@ from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in, state_of
 from raftkv.migration.layout import databases_named
-from raftkv.redis.registry import COMMANDS
+from raftkv.migration.registry import REGISTRY
 
 _SCANNED_KEYS: Final = 2000
 _ARGS_FOR_EACH_KEY: Final = {b"DEL": 1, b"UNLINK": 1, b"MSET": 2, b"MSETNX": 2}
@@ -59,7 +59,7 @@ def spared(carrier: Carrier, database: int, args: list[bytes]) -> Spared:
     """Return what may be executed of a command for this database."""
     if STATE_KEY not in args and carrier.stream not in args:
         return Spared(args)
-    name, spec = args[0].upper(), COMMANDS.get(args[0].lower())
+    name, spec = args[0].upper(), REGISTRY.commands.get(args[0].lower())
     keys = (keys_of(spec.meant(args), args) if spec else None) or []
     own, own_of_target = own_keys(carrier, database), own_keys(carrier, databases_named(database, args)[1])
     named = [(key, own) for key, _ in keys]

@@ -25,13 +25,13 @@ from typing import Final, NamedTuple, Self, cast
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import YourFault
+from raftkv.migration.registry import REGISTRY
 from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
-from raftkv.redis.registry import BUILT_IN
-from raftkv.redis.types.module.rdb import MODULE_ID
+from raftkv.redis.types.module.rdb import module_name
 from raftkv.redis.types.registry import Registry
 
 _HEADER_BYTES: Final = 9
@@ -71,9 +71,6 @@ _MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
 
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
-
-
-_MODULE_NAME_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
 class Value(NamedTuple):
@@ -145,7 +142,7 @@ class RdbFile:
         are read. It is not 0 if the source is a replica itself: it passes on its master's commands as they are.
     """
 
-    def __init__(self, path: str, registry: Registry = BUILT_IN) -> None:
+    def __init__(self, path: str, registry: Registry = REGISTRY) -> None:
         self.path = path
         self.registry = registry
         self.stream_database = 0
@@ -301,8 +298,8 @@ class RdbFile:
     def _value(self, type_number: int, start: int) -> Value | None:
         """Find the end of the value at `start`. None: the type is not known."""
         walk, reason = ValueWalk(self.data, start), ""
-        if type_number == type_numbers.MODULE and length_at(self.data, start)[0] != MODULE_ID:
-            reason = f"value of the module type {_module_name(walk.length())}"
+        if type_number == type_numbers.MODULE and not self.registry.module_rdb.knows(length_at(self.data, start)[0]):
+            reason = f"value of the module type {module_name(walk.length())}"
             walk.skip_module_fields()
         elif (form := self.registry.rdb_forms.get(type_number)) is not None:
             form.skip(walk)
@@ -336,11 +333,6 @@ class RdbFile:
 
     def _damaged(self, problem: str) -> YourFault:
         return YourFault(f"{self.path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")
-
-
-def _module_name(number: int) -> str:
-    """Return the name of a module type. Its number has nine letters of six bits each, and a version of ten bits."""
-    return "".join(_MODULE_NAME_LETTERS[number >> 10 + 6 * place & 63] for place in range(8, -1, -1))
 
 
 def _skip_array(walk: ValueWalk) -> None:

@@ -36,6 +36,7 @@ from raftkv.redis import change_stream, last_change, lookups, transactions
 from raftkv.redis.copies.copying import copy_keys
 from raftkv.redis.copies.effects import apply_effects
 from raftkv.redis.engine.database import Database, Handler, Keyspace
+from raftkv.redis.engine.extension_settings import take_settings
 from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_COST_MAX, ENTRY_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
@@ -55,6 +56,7 @@ from raftkv.redis.engine.versions import (
 from raftkv.redis.eviction import KeyEvictor, evict
 from raftkv.redis.extensions import loading
 from raftkv.redis.extensions.catalog_commands import adds_to_catalog, change_catalog, read_catalog
+from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.redis.handlers import costs
@@ -70,6 +72,7 @@ from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.serving import Serving, first_ready_key, is_locked
 from raftkv.redis.snapshot import catalog_records, digests_of, keyspace_from, slices_of
 from raftkv.redis.speculation import READ_ONLY_FORMS, KeyspaceSpeculation
+from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.reading import later_reads
 from raftkv.redis.types.string.rope import String
@@ -118,6 +121,10 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.keyspace = Keyspace(databases, registry)
         self.evictor = KeyEvictor(self.keyspace)
         self._use(self.keyspace)
+        self.__base_registry = registry
+        if not registry.loaded:  # it can replay any data with the default extensions. A member also offers them
+            defaults = default_extensions()
+            self.inspection_part.extensions = loading.load(registry, defaults, self.__use_registry, is_offered=False)
 
     # With two underscores, because subclasses may have names of their own.
 
@@ -139,9 +146,12 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def _load_extensions(self, extensions: Sequence[Extension]) -> None:
         """Call this once, before `init`. The log activates them. Raises DeclarationError."""
-        loaded = loading.load(self.keyspace.registry, extensions, self.__use_registry)
+        loaded = loading.load(self.__base_registry, extensions, self.__use_registry)
         self.commands = {**self.commands, **self.keyspace.registry.loaded}
-        self.__make_inspection()
+        if isinstance(self.long_commands, set | frozenset):
+            vars(self)["long_commands"] = self.long_commands.union(self.keyspace.registry.loaded)
+        if type(self) is RedisMachine:  # a subclass may have its own
+            self.__make_inspection()
         self.inspection_part.extensions = loaded
         if (keeper := loading.view_keeper(extensions, loaded, lambda: self.keyspace)) is not None:
             loaded.views, self.evictor.view_bytes = keeper, keeper.size_bytes
@@ -267,6 +277,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max or STEPS_MAX,
             change_stream.TEXT.decode(): self.keyspace.stream_setting.text,
             change_stream.LENGTH_MAX.decode(): self.keyspace.stream_setting.length_max,
+            **{name: each.default for name, each in self.keyspace.registry.settings.items()},
+            **self.keyspace.extension_settings,
         }
 
     def deadline_ms(self) -> int | None:
@@ -278,6 +290,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         digest.update(msgspec.msgpack.encode((self.keyspace.configured_thresholds, watches.version, watches.entries())))
         if self.keyspace.stream_setting != StreamSetting():
             digest.update(msgspec.msgpack.encode(self.keyspace.stream_setting))
+        if self.keyspace.extension_settings:
+            digest.update(msgspec.msgpack.encode(self.keyspace.extension_settings))
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
         keyspace = self.keyspace
@@ -622,7 +636,7 @@ def _spend_ahead(
     specs = all_databases[0].keyspace.registry.commands
     for position, argv in enumerate(commands):
         spec = specs.get(argv[0]) if argv else None
-        if spec is None or spec.cost is None or spec.cost_use == "upper limit":
+        if spec is None or spec.cost is None or (spec.cost_use == "upper limit" and MODULE not in spec.flags):
             continue
         number = databases.get(position, 0)
         if spec.takes(len(argv)) and 0 <= number < len(all_databases):
@@ -648,10 +662,12 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
         stream_setting = change_stream.take_setting(keyspace.stream_setting, args)
     if keyspace.is_first_version:
         args = [b"unknown" if arg.startswith(b"stream_") else arg for arg in args]
+    of_extensions = take_settings(keyspace.registry.settings, args)
     thresholds = changed(keyspace.configured_thresholds, args)
     if thresholds is None or stream_setting is None or (steps_max or 0) < 0:
         return Error("ERR no such settings")
     keyspace.configure_thresholds(thresholds)
+    keyspace.extension_settings = keyspace.extension_settings | of_extensions
     # A member that begins with a snapshot of such a version takes this number for the default. So all members do.
     is_default = steps_max == FIRST_STEPS_MAX and keyspace.is_before(LONG_SCRIPTS_SINCE)
     keyspace.scripts.steps_max = None if is_default else steps_max

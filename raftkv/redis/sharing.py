@@ -24,6 +24,7 @@ class SharedMachineSettings(msgspec.Struct, array_like=True, frozen=True):
     stream_text: bytes
     stream_length_max: int
     scripts_generation: int = 0
+    extension_settings: dict[str, int] = {}
 
 
 Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
@@ -33,12 +34,15 @@ Libraries = tuple[dict[bytes, bytes], dict[bytes, bytes]]
 def settings_of(keyspace: Keyspace) -> SharedMachineSettings:
     thresholds, stream = keyspace.configured_thresholds, keyspace.stream_setting
     scripts = keyspace.scripts
-    return SharedMachineSettings(thresholds, scripts.steps_max, stream.text, stream.length_max, scripts.generation)
+    return SharedMachineSettings(
+        thresholds, scripts.steps_max, stream.text, stream.length_max, scripts.generation, keyspace.extension_settings
+    )
 
 
 def use_settings(keyspace: Keyspace, settings: SharedMachineSettings) -> None:
     keyspace.configure_thresholds(settings.thresholds)
     keyspace.scripts.steps_max = settings.steps_max
+    keyspace.extension_settings = settings.extension_settings
     keyspace.scripts.use_generation(settings.scripts_generation)
     change_stream.use_setting(keyspace, StreamSetting(settings.stream_text, settings.stream_length_max))
 

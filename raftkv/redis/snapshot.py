@@ -55,6 +55,7 @@ from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.extension_settings import ExtensionSettings
 from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, StoredScript
 from raftkv.redis.engine.tables import grown
@@ -147,7 +148,17 @@ class SnapshotEnd(msgspec.Struct, array_like=True, tag="end"):
     keys: int
 
 
-Record = SnapshotHead | StreamSetting | WatchedKeys | Scripts | StoredCatalog | ShortStrings | ValuePieces | SnapshotEnd
+Record = (
+    SnapshotHead
+    | StreamSetting
+    | ExtensionSettings
+    | WatchedKeys
+    | Scripts
+    | StoredCatalog
+    | ShortStrings
+    | ValuePieces
+    | SnapshotEnd
+)
 _encode: Final = msgspec.msgpack.Encoder().encode
 _NOTHING: Final = _encode([])
 _unpack_names: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -221,8 +232,11 @@ def _head(keyspace: Keyspace) -> SnapshotHead:
     )
 
 
-def _settings(keyspace: Keyspace) -> list[StreamSetting]:
-    return [] if keyspace.stream_setting == StreamSetting() else [keyspace.stream_setting]
+def _settings(keyspace: Keyspace) -> list[Record]:
+    records: list[Record] = [] if keyspace.stream_setting == StreamSetting() else [keyspace.stream_setting]
+    if keyspace.extension_settings:
+        records.append(ExtensionSettings(keyspace.extension_settings))
+    return records
 
 
 def catalog_records(keyspace: Keyspace) -> list[StoredCatalog]:
@@ -457,6 +471,8 @@ class _Reader:
             raise StorageCorrupt("the snapshot's slices are in the wrong order")
         elif isinstance(record, StreamSetting):
             self._space.stream_setting = record
+        elif isinstance(record, ExtensionSettings):
+            self._space.extension_settings = record.values
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Scripts):

@@ -72,7 +72,9 @@ class CommandKeys:
 
         reads = (name for name, spec in commands.items() if spec.kind is not WRITE)
         self.only_reading = frozenset({*reads, COPY_KEYS, READ_CATALOG})
-        splittable = {name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key"}
+        splittable = {
+            name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key" and spec.keys[1] == -1
+        }
         self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
 
     def spec_of(self, argv: list[bytes]) -> Command | None:
@@ -90,6 +92,12 @@ class CommandKeys:
             return int(self.scope_of(argv) == "each key")
         return spec.keys[2] if spec.scope == "each key" else 0
 
+    def cut_after_keys(self, argv: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+        """Return the part of a command that can be split, and the last arguments, which each piece needs."""
+        spec = self.spec_of(argv)
+        end = len(argv) if spec is None else max(1, len(argv) + 1 + spec.keys[1])
+        return argv[:end], argv[end:]
+
     def writes_all_keys(self, argv: list[bytes]) -> bool:
         spec = self.spec_of(argv)
         return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
@@ -105,6 +113,7 @@ class CommandKeys:
         if argv[0] == LATER_READS and len(argv) > 1:
             return self.named_keys(argv[1:])
         if step := self.split_step(argv):
+            argv, _ = self.cut_after_keys(argv)
             return argv[1::step] if (len(argv) - 1) % step == 0 else []
         spec = self.spec_of(argv)
         return _keys_by_spec(spec, argv) if spec is not None and spec.takes(len(argv)) else []

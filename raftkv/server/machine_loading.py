@@ -19,7 +19,9 @@ from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.strict import watch
+from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
+from raftkv.redis.extensions.loading import command_names
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import Settings
 
@@ -47,21 +49,29 @@ def make_machine(
 def ready(machine: StateMachine, settings: Settings, extensions: Sequence[Extension | str] = ()) -> StateMachine:
     """Return a state machine that is ready to be served: its names are checked, and with `machine.strict` its calls are
     checked as well. `extensions` are loaded in addition to those of the settings. Raises ConfigError."""
-    if wanted := [*settings.redis.extensions.replace(",", " ").split(), *extensions]:
-        _extend(machine, wanted)
+    wanted = [*settings.redis.extensions.replace(",", " ").split(), *extensions]
+    if wanted or isinstance(machine, RedisMachine):
+        _extend(machine, wanted, with_defaults=settings.redis.default_extensions)
     _check_names(settings.machine.class_, machine)
     machine = as_state_machine(machine)
     return watch(machine) if settings.machine.strict else machine
 
 
-def _extend(machine: StateMachine, wanted: Sequence[Extension | str]) -> None:
+def _extend(machine: StateMachine, wanted: Sequence[Extension | str], *, with_defaults: bool) -> None:
     wrong = partial(_wrong_extension, ",".join(map(str, wanted)))
     if not isinstance(machine, RedisMachine):
         raise wrong("extensions add to the Redis commands, so they need machine.class = redis")
+    defaults = _defaults_for(machine) if with_defaults else ()
     try:
-        machine._load_extensions(list(dict.fromkeys(map(load_extension, wanted))))
+        machine._load_extensions(list(dict.fromkeys([*defaults, *map(load_extension, wanted)])))
     except DeclarationError as error:
         raise wrong(str(error)) from error
+
+
+def _defaults_for(machine: RedisMachine) -> Sequence[Extension]:
+    """A subclass that has one of their commands keeps it, and gets none of them."""
+    own_commands = machine.commands.keys() - machine.keyspace.registry.loaded.keys()
+    return () if own_commands & command_names(default_extensions()) else default_extensions()
 
 
 def load_extension(name: Extension | str) -> Extension:

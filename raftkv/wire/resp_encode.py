@@ -26,6 +26,7 @@ from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import (
     OK,
     BigNumber,
+    ByProtocol,
     Encoded,
     Error,
     Excerpt,
@@ -391,6 +392,7 @@ _CONTAINERS: Final[dict[type, Callable[[Any, bool], _Parts]]] = {
     SetReply: lambda reply, resp3: _marked_parts(b"~%d\r\n", reply.items, resp3),
     Pairs: _pairs_parts,
     KeyedReplies: _keyed_parts,
+    ByProtocol: lambda reply, resp3: (b"", 1, [reply.chosen(resp3)]),
     Push: lambda reply, resp3: _marked_parts(b">%d\r\n", reply.items, resp3),
 }
 

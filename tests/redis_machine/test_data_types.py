@@ -1,6 +1,6 @@
 """The conformance test of data types: everything that raftkv derives from a `DataType` record.
 
-It runs for each built-in type, and for `Visits`, which exists only in this file.
+It runs for each built-in type, for JSON, and for `Visits`, which exists only in this file.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from raftkv.group.settings import MoveLimits
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.migration.values import PART_BYTES
 from raftkv.redis.engine.values import LISTED_MAX, Splittable, WithTimes
+from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb.forms import RdbCodec, RdbForm
 from raftkv.redis.rdb.importing import added_by
@@ -43,7 +44,7 @@ from tests.support.redis_server import RespConnection
 class Visits(Splittable, WithTimes):
     """Visitor -> the running time of the last visit."""
 
-    type_name = "Visit-Log"
+    type_name = "VisitLog"
     encoding = "raw"
     pieces_per_member = 2
 
@@ -155,6 +156,14 @@ class WithVisits(RedisMachine):
         super().__init__(_registry=REGISTRY)
 
 
+def new_machine():
+    machine = WithVisits()
+    machine._load_extensions(default_extensions())
+    extensions = machine.inspection_part.extensions
+    extensions.activate(extensions.newest)
+    return machine
+
+
 MACHINE = "tests.redis_machine.test_data_types:WithVisits"
 
 # ---- an example of each type
@@ -166,6 +175,7 @@ FILLING = b"""for number = 1, tonumber(ARGV[1]) do
     local args = {unpack(ARGV, 3)}
     for at, arg in ipairs(args) do
         if arg == '#' then args[at] = number .. ARGV[2] elseif arg == 'N' then args[at] = number end
+        if arg == '{"#":0}' then args[at] = '{"' .. number .. ARGV[2] .. '":0}' end
     end
     redis.call(unpack(args))
 end"""
@@ -181,6 +191,7 @@ class Example(NamedTuple):
     event: str
     prepare: tuple[str, ...] = ()
     times: str = ""
+    acl: str = ""
 
     @property
     def data_type(self):
@@ -192,6 +203,8 @@ class Example(NamedTuple):
     def fill(self, client):
         for key, size in SIZES.items():
             padding = b"x" * (PART_BYTES // LISTED_MAX if key == "large" else 1)
+            if self.type_name == "ReJSON-RL" and key == "large":  # each edit rewrites the whole document
+                size, padding = 5, b"x" * (PART_BYTES // 4)
             assert (
                 client.call(b"EVAL", FILLING, b"1", key.encode(), b"%d" % size, padding, *args(self.add, key)) is None
             )
@@ -229,7 +242,8 @@ EXAMPLES = {
         prepare=("XGROUP CREATE $ g 0", "XCLAIM $ g c 0 1 IDLE 900000 FORCE"),
         times="XPENDING $ g - + 1",
     ),
-    "visits": Example("Visit-Log", "VISIT.ADD $ # *", "VISIT.LIST $ 9999", "visit.add", times="VISIT.AGE $"),
+    "json": Example("ReJSON-RL", 'JSON.MERGE $ . {"#":0}', "JSON.GET $", "json.merge", acl="json"),
+    "visits": Example("VisitLog", "VISIT.ADD $ # *", "VISIT.LIST $ 9999", "visit.add", times="VISIT.AGE $"),
 }
 
 SKEW_MS = 7_000_000
@@ -258,7 +272,7 @@ def example(request):
 
 @pytest.fixture
 def filled(example):
-    client = MachineClient(WithVisits())
+    client = MachineClient(new_machine())
     example.fill(client)
     return client
 
@@ -294,7 +308,7 @@ def replay_of(state, path: Path):
 
 
 def test_each_type_has_an_example():
-    assert {each.data_type for each in EXAMPLES.values()} == set(REGISTRY.types)
+    assert {each.data_type for each in EXAMPLES.values()} == {*REGISTRY.types, REGISTRY.type_named("module")}
 
 
 def test_a_snapshot_has_the_value_as_it_was_at_the_start(example, filled):
@@ -302,14 +316,14 @@ def test_a_snapshot_has_the_value_as_it_was_at_the_start(example, filled):
     slices = filled.machine.snapshot()
     first = next(slices)
     example.add_one(filled, "large")
-    restored = MachineClient(WithVisits())
+    restored = MachineClient(new_machine())
     restored.machine.restore(chain([first], slices))
     assert example.observe(restored) == before
     assert sum(restored.machine.digests()) == digest != sum(filled.machine.digests())
 
 
 def test_dump_and_restore(example, filled):
-    other = MachineClient(WithVisits(), filled.time_ms + SKEW_MS)
+    other = MachineClient(new_machine(), filled.time_ms + SKEW_MS)
     other.date_ahead_ms = -SKEW_MS
     for key in SIZES:
         assert other.call(*args("RESTORE $ 100000000", key), ask(filled, "DUMP $", key)) == OK
@@ -325,7 +339,7 @@ def test_a_copy_is_independent(example, filled):
 
 
 def test_scan_finds_the_type(example):
-    client = MachineClient(WithVisits())
+    client = MachineClient(new_machine())
     for each in EXAMPLES.values():
         each.add_one(client, each.type_name)
     assert ask(client, f"SCAN 0 COUNT 100 TYPE {example.type_name}") == [b"0", [example.type_name.encode()]]
@@ -350,7 +364,7 @@ def test_writes_notify_and_reach_the_change_stream(example, cluster):
 
 
 def test_the_acl_category_grants_and_denies_its_commands(example, cluster):
-    admin, user, category = cluster.connect(), cluster.connect(), example.data_type.acl[0]
+    admin, user, category = cluster.connect(), cluster.connect(), example.acl or example.data_type.acl[0]
     script = [b"EVAL", FILLING, b"0", b"1", b"", *args(example.add, "scripted")]
     assert category.encode() in admin.ask("ACL CAT")
     assert args(example.add, "")[0].lower() in admin.ask(f"ACL CAT {category}")
@@ -433,12 +447,12 @@ def test_a_new_command_is_split_and_merged_as_its_spec_says(sharded):
 
 
 def test_other_machines_do_not_have_the_type(make_cluster):
-    own, other = MachineClient(WithVisits()), make_cluster(newest=True).connect()
+    own, other = MachineClient(new_machine()), make_cluster(newest=True).connect()
     assert ask(own, "VISIT.ADD k ann *") == 1
     assert "unknown command" in other.ask("VISIT.ADD k ann *").text
     assert "Unknown command or category" in other.ask("ACL SETUSER ann +@visit").text
     assert other.call(b"RESTORE", b"k", b"0", ask(own, "DUMP k")).text == "ERR Bad data format"
-    with pytest.raises(StorageCorrupt, match="Visit-Log"):
+    with pytest.raises(StorageCorrupt, match="VisitLog"):
         RedisMachine().restore(own.machine.snapshot())
 
 

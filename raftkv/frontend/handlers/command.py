@@ -74,8 +74,8 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
 def _filtered(frontend: Frontend, specs: list[Command], kind: bytes, value: bytes) -> list[Command]:
     """Raises Refused."""
     if kind == b"module":
-        owners = frontend.replica.machine_view.extensions.owners
-        return [spec for spec in specs if owners.get(spec.name.encode()) == value.decode("utf-8", "replace")]
+        named = [each for each in frontend.replica.machine_view.extensions.in_force if each.module[0].encode() == value]
+        return [spec for each in named for spec in specs if spec.name.encode() in each.commands]
     if kind == b"aclcat":
         category = "@" + value.decode("utf-8", "replace").lower()
         return [spec for spec in specs if category in spec.categories]

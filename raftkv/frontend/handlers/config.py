@@ -12,6 +12,7 @@ first, because they may fail. They are up to two commands, and if only one of th
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -25,7 +26,7 @@ from raftkv.errors import ConfigError
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState, Frontend
 from raftkv.frontend.handlers.acl import FOLLOW_MS_MAX
 from raftkv.frontend.handlers.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, NOTIFY_STREAM, ConfigName
-from raftkv.frontend.handlers.config_values import BadValue, buffer_limits
+from raftkv.frontend.handlers.config_values import BadValue, buffer_limits, whole_number
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
@@ -63,8 +64,18 @@ def _exists(frontend: Frontend, name: ConfigName) -> bool:
     return not name.replicated or name.replicated in frontend.replica.machine_view.settings()
 
 
+def _of_extensions(frontend: Frontend) -> dict[str, ConfigName]:
+    return {
+        name: ConfigName(name, lambda _: "", read=partial(whole_number, least=1, most=maximum), replicated=name)
+        for extension in frontend.replica.machine_view.extensions.in_force
+        for name, maximum in extension.settings.items()
+        if name not in NAMES
+    }
+
+
 def _find(frontend: Frontend, asked: bytes) -> ConfigName | None:
-    name = NAMES.get(_text(asked).lower())
+    text = _text(asked).lower()
+    name = NAMES.get(text) or _of_extensions(frontend).get(text)
     return name if name is not None and _exists(frontend, name) else None
 
 
@@ -83,8 +94,9 @@ def _matching(frontend: Frontend, pattern: bytes) -> list[tuple[bytes, ConfigNam
     written it."""
     if has_wildcard(pattern):
         fits = glob_matcher(pattern.lower())
+        names = {**NAMES, **_of_extensions(frontend)}
         return [
-            (name.encode(), each) for name, each in NAMES.items() if fits(name.encode()) and _exists(frontend, each)
+            (name.encode(), each) for name, each in names.items() if fits(name.encode()) and _exists(frontend, each)
         ]
     known = _find(frontend, pattern)
     return [(pattern, known)] if known is not None else []

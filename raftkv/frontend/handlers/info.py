@@ -70,10 +70,8 @@ def list_modules(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG0
 
 def modules(frontend: Frontend) -> Reply:
     """The active extensions, for MODULE LIST and HELLO."""
-    active = frontend.replica.machine_view.extensions.active
-    return [
-        {b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, (version, _) in active.items()
-    ]
+    active = [each.module for each in frontend.replica.machine_view.extensions.in_force]
+    return [{b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in active]
 
 
 def fields_of(frontend: Frontend, *sections: str) -> Fields:

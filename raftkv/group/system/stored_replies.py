@@ -17,6 +17,7 @@ from raftkv.commands.replies import (
     NULL_ARRAY,
     OK,
     BigNumber,
+    ByProtocol,
     Error,
     Excerpt,
     KeyedReplies,
@@ -36,6 +37,7 @@ from raftkv.commands.replies import (
 NO_REPLY: Final = Error("ERR the machine answered with what is no reply; what the command did stands")
 
 _SIMPLE, _ERROR, _NULL_ARRAY, _SET, _VERBATIM, _PUSH, _TEXT, _LARGE, _PAIRS, _DOUBLE, _BIG, _KEYED = range(1, 13)
+_BY_PROTOCOL: Final = 13
 _INT_MIN, _INT_MAX = -(1 << 63), (1 << 64) - 1
 
 
@@ -103,6 +105,7 @@ _WRITERS: Final[dict[type, Callable[[Any], Ext]]] = {
     Verbatim: lambda reply: Ext(_VERBATIM, reply.format.encode() + b"\0" + reply.text),
     SpelledDouble: lambda reply: Ext(_DOUBLE, reply.text),
     BigNumber: lambda reply: Ext(_BIG, reply.text),
+    ByProtocol: lambda reply: Ext(_BY_PROTOCOL, pack([reply.resp2, reply.resp3])),
     Push: lambda reply: Ext(_PUSH, pack(reply.items)),
     Pairs: lambda reply: Ext(_PAIRS, pack([item for pair in reply.items for item in pair])),
     KeyedReplies: lambda reply: Ext(_KEYED, pack([item for pair in reply.items for item in pair])),
@@ -130,6 +133,7 @@ _READERS: Final[dict[int, Callable[[bytes], Reply]]] = {
     _TEXT: _text,
     _PAIRS: lambda data: Pairs(_in_pairs(_decoder.decode(data))),
     _KEYED: lambda data: KeyedReplies(_in_pairs(_decoder.decode(data))),
+    _BY_PROTOCOL: lambda data: ByProtocol(*_decoder.decode(data)),
     _LARGE: int,
 }
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
-from raftkv.commands.replies import Error, NullArray, Reply, SetReply, Simple, Verbatim
+from raftkv.commands.replies import OK, ByProtocol, Error, NullArray, Reply, SetReply, Simple, Verbatim
 
 DEPTH_MAX: Final = 16
 """How deep lists may be nested. This is far from the end of Python's stack, and more than clients can read (hiredis:
@@ -32,7 +32,7 @@ _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
 def reply_of(result: Any, depth: int = 0) -> Reply:
     """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one."""
     kind = type(result)
-    if kind in _READY:
+    if kind in _READY or result is OK:
         return result  # type: ignore[no-any-return]
     if kind is int:
         if INT64_MIN <= result <= INT64_MAX:
@@ -47,6 +47,8 @@ def reply_of(result: Any, depth: int = 0) -> Reply:
         return [reply_of(item, depth + 1) for item in result]
     if isinstance(result, dict):
         return {_key(key): reply_of(value, depth + 1) for key, value in result.items()}
+    if kind is ByProtocol:
+        return ByProtocol(reply_of(result.resp2, depth + 1), reply_of(result.resp3, depth + 1))
     if kind is SetReply:
         return SetReply([reply_of(item, depth + 1) for item in result.items])
     if kind in (Simple, Error) and type(result.text) is str:

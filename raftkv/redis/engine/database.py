@@ -110,6 +110,7 @@ class Keyspace:
         part of the state.
     notifier: publishes what happens to keys, or None while nobody listens and no stream records it. Set it with
         `notify`. It is not a part of the state.
+    extension_settings: those that CONFIG SET has changed. Each change makes a new dict.
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
@@ -150,6 +151,7 @@ class Keyspace:
         "elsewhere",
         "entry",
         "entry_budget",
+        "extension_settings",
         "group",
         "has_field_deadlines",
         "host",
@@ -196,6 +198,7 @@ class Keyspace:
         self.tracked: Container[bytes] | None = None
         self.notifier: Notifier | None = None
         self.stream_setting = StreamSetting()
+        self.extension_settings: dict[str, int] = {}
         self.group, self.stream_database = 1, 0
         self.elsewhere: Mapping[int, int] = {}
         self.spread: Mapping[int, DatabaseOwner] = {}

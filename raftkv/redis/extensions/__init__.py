@@ -5,6 +5,7 @@ commands.py     turns a function into a spec and its handler
 database.py     `raftkv.DatabaseHandle`: what that function may do
 calls.py        the Redis commands that it may call, and their replies as plain values
 value_types.py  encodes instances of a class. `types/module/` stores the result
+defaults.py     imports the extensions that are on by default
 loading.py      the registry for each combination of active versions
 
 For commands about many keys (docs/guides/views.md):

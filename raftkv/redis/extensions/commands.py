@@ -16,20 +16,25 @@ from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import Budget
-from raftkv.redis.extensions.database import DatabaseHandle
-from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
+from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.types.module.value import MODULE
 
 _COMMAND_COST: Final = Cost(5)
 
 
-class ExtensionFailed(Exception):
-    """Replaces an exception that would stop all members at the same entry, again after each restart."""
-
-
 class DeclaredCommand:
-    def __init__(self, function: Callable[..., Any], name: str, flags: str, since: int) -> None:
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        name: str,
+        flags: str,
+        since: int,
+        keys: slice | None = None,
+        *,
+        split: bool = False,
+    ) -> None:
         """`flags`: as in Redis. `since`: the version of the extension. Raises DeclarationError."""
         where = function.__name__
         if inspect.iscoroutinefunction(function):
@@ -39,15 +44,21 @@ class DeclaredCommand:
         self._function, self._flags, self._since = function, flags, since
         self._signature = Signature.of(function, name, where)
         _check_annotations(function)
-        self._first_key, self._last_key = _key_positions(function)
+        self._first_key, self._last_key = _key_positions(function) if keys is None else _positions_in(keys, where)
+        self._key_step = 1 if keys is None else keys.step or 1
+        self._key_places = slice(self._first_key, self._last_key + 1 or None, self._key_step)
+        self._split = split
+        if split and (self._first_key != 1 or self._last_key > 0 or self._key_step != 1):
+            raise DeclarationError(f"{where}: split needs a command that begins with any number of adjacent keys")
         self.arity = self._signature.arity
         if self._last_key < 0:  # at least one key
-            self.arity = min(self.arity, -1 - self._first_key)
+            self.arity = min(self.arity, self._last_key - self._first_key)
 
     @property
-    def routing(self) -> tuple[bool, int, int]:
+    def routing(self) -> tuple[int, ...]:
         """What members with different versions have to agree on."""
-        return self.writes, self._first_key, self._last_key
+        layout = (self._key_step, self._split) if self._key_step > 1 or self._split else ()
+        return self.writes, self._first_key, self._last_key, *layout
 
     def spec(self, extension: str, types: Mapping[type, ValueType]) -> Spec:
         access = "RW access update" if self.writes else "RO access"
@@ -56,15 +67,20 @@ class DeclaredCommand:
             self.name,
             self.arity,
             f"{self._flags} module",
-            keys=f"{access} at {self._first_key} to {self._last_key}",
+            keys=f"{access} at {self._first_key} to {self._last_key} by {self._key_step}",
+            scope="each key" if self._split else "keys",
+            merge="by key" if self._split else "first",
             summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
             since=f"{self._since}.0.0",
             arguments=tuple(map(self._documented, self._signature.arguments)),
-            cost=lambda _db, _argv: _COMMAND_COST,
+            cost=self._cost,
             cost_use="upper limit",  # so each call is timed for SLOWLOG
         )
         add(self._handler(types))
         return command.specs[0]
+
+    def _cost(self, db: Database, argv: list[bytes]) -> Cost:
+        return Cost(_COMMAND_COST.units + expected_cost(db, argv, argv[self._key_places]))
 
     def _documented(self, argument: Mapping[str, Any]) -> Mapping[str, Any]:
         if argument["name"] == "keys" and self._signature.arity != self.arity:
@@ -73,7 +89,7 @@ class DeclaredCommand:
 
     def _handler(self, types: Mapping[type, ValueType]) -> Handler:
         function, signature, writes = self._function, self._signature, self.writes
-        key_places = slice(self._first_key, self._last_key + 1 or None)
+        key_places = self._key_places
         answers_ok = signature.returns in (None, type(None))
 
         def execute(db: Database, argv: list[bytes]) -> Reply:
@@ -112,6 +128,16 @@ def _check_annotations(function: Callable[..., Any]) -> None:
 
 def _is_key(parameter: str) -> bool:
     return parameter in ("key", "keys") or parameter.endswith("_key")
+
+
+def _positions_in(keys: slice, where: str) -> tuple[int, int]:
+    """Like `_key_positions`, for a slice of the arguments after the command's name."""
+    start, stop = keys.start or 0, keys.stop
+    if start < 0 or (keys.step is not None and keys.step < 1) or (stop is not None and 0 <= stop <= start):
+        raise DeclarationError(f"{where}: keys must be a slice such as slice(0, -1) or slice(0, None, 2), not {keys}")
+    if stop is None:
+        return start + 1, -1
+    return start + 1, stop if stop > 0 else stop - 1
 
 
 def _key_positions(function: Callable[..., Any]) -> tuple[int, int]:

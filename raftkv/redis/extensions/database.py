@@ -25,6 +25,17 @@ VALUE_BYTES_MAX: Final = 32 * 1024 * 1024
 _CALL_COST: Final = 3
 _CHUNKS_PER_UNIT: Final = 16
 _CHUNK_BYTES_PER_UNIT: Final = 64
+_EXPECTED_PASSES: Final = 3
+"""A command is expected to read, process and write its data."""
+
+
+def expected_cost(db: Database, argv: list[bytes], keys: list[bytes]) -> int:
+    """Estimate a command's cost by size, so that long pipelines are split and long transactions refused whole."""
+    size_bytes = sum(map(len, argv))
+    for key in keys:
+        if type(stored := db.values.get(key)) is ModuleValue and (chunks := stored.chunks):
+            size_bytes += len(chunks[-1])
+    return _EXPECTED_PASSES * size_bytes // _CHUNK_BYTES_PER_UNIT
 
 
 class DatabaseHandle:
@@ -100,8 +111,9 @@ class DatabaseHandle:
                 f"reads {kind.name} with the class of version {kind.version}, but version {stored.version} of the"
                 " extension has written this key: replace this command in a new version"
             )
-        self._charge(stored.chunks)
-        value: T = kind.from_chunks(list(stored.chunks), stored.version)
+        chunks = stored.chunks
+        self._charge(chunks)
+        value: T = kind.from_chunks(list(chunks), stored.version)
         return value
 
     def put(self, key: bytes | str, value: object, /) -> None:
@@ -122,6 +134,17 @@ class DatabaseHandle:
             db.put(name, ModuleValue(kind.name, kind.version, chunks))
 
         publishing_events(db.keyspace, self._argv, store)
+
+    def charge(self, units: int, /) -> None:
+        """Count work besides `call`, `get` and `put`. A unit is about a microsecond, computed from sizes and never
+        measured. It does not stop this command, but limits the rest of its log entry, transaction or script."""
+        if units > 0:
+            self._db.keyspace.budget.units += units
+
+    def setting(self, name: str, /) -> int:
+        """Return the value of a setting from `Extension.setting`."""
+        keyspace = self._db.keyspace
+        return keyspace.extension_settings.get(name) or keyspace.registry.settings[name].default
 
     @property
     def date_ms(self) -> int:
@@ -147,7 +170,7 @@ class DatabaseHandle:
         return self._types[cls]
 
     def _declared(self, key: bytes | str) -> bytes:
-        name = as_bytes(key)
+        name = key if type(key) is bytes else as_bytes(key)
         if name not in self._keys:
             raise self._undeclared(name)
         return name

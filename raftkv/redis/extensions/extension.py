@@ -14,10 +14,12 @@ import msgspec
 from raftkv.commands.specs import CATEGORIES, Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ExtensionVersion
+from raftkv.redis.engine.extension_settings import SettingRange
 from raftkv.redis.extensions.commands import DeclaredCommand
 from raftkv.redis.extensions.procedures import DeclaredProcedure
 from raftkv.redis.extensions.value_types import ValueType, value_type
 from raftkv.redis.extensions.views.interface import OpenView, ViewFactory
+from raftkv.redis.types.module.value import is_redis_name
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 Opener = TypeVar("Opener", bound=OpenView)
@@ -41,6 +43,8 @@ class Definition:
     specs: tuple[Spec, ...]
     procedures: Mapping[str, DeclaredProcedure]
     view: ViewFactory | None
+    module: tuple[str, int]
+    settings: Mapping[str, SettingRange]
 
     @property
     def all_specs(self) -> tuple[Spec, ...]:
@@ -55,9 +59,12 @@ class Extension:
     version: once a version has executed writes, its behavior must not change. Make changes in a higher version.
     previous: the version before this one, whose commands and types this one inherits. It executes the log entries from
         before the upgrade. Without it, a member refuses data of earlier versions.
+    module: another name and version for MODULE LIST, for clients that look for a Redis module.
     """
 
-    def __init__(self, name: str, *, version: int = 1, previous: Extension | None = None) -> None:
+    def __init__(
+        self, name: str, *, version: int = 1, previous: Extension | None = None, module: tuple[str, int] | None = None
+    ) -> None:
         if not _is_name(name):
             raise DeclarationError(f"{name!r} cannot name an extension: use a letter and up to 31 of a-z, 0-9, _ and -")
         if name in _RESERVED:
@@ -69,6 +76,10 @@ class Extension:
         self.name: Final = name
         self.version: Final = version
         self._previous = previous
+        self._module = module
+        self._settings: dict[str, SettingRange] = {}
+        if previous is not None:
+            self._module = module or previous._module
         self._commands: dict[str, DeclaredCommand] = {}
         self._types: dict[type, ValueType] = {}
         self._procedures: dict[str, DeclaredProcedure] = {}
@@ -83,37 +94,48 @@ class Extension:
 
     @overload
     def write(
-        self, /, *, name: str | None = None, memory: Literal["uses", "frees"] = "uses"
+        self, /, *, name: str | None = None, memory: Literal["uses", "frees"] = "uses", keys: slice | None = None
     ) -> Callable[[Function], Function]: ...
 
-    def write(self, function: Any = None, /, *, name: str | None = None, memory: str = "uses") -> Any:
+    def write(
+        self, function: Any = None, /, *, name: str | None = None, memory: str = "uses", keys: slice | None = None
+    ) -> Any:
         """Declare a write command, which every member executes from the log. The function takes a `DatabaseHandle`,
         and then the command's arguments.
 
         name: the command's name, which must contain a dot. The default is ``extension.function``.
         memory: "uses" if the command gets -OOM above `maxmemory`, "frees" if it still runs.
+        keys: which arguments are keys, if the parameter names cannot say it. ``slice(0, None, 2)`` is every other one.
         """
         if memory not in _WRITE_FLAGS:
             raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
-        return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory]))
+        return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory], keys))
 
     @overload
     def read(self, function: Function, /) -> Function: ...
 
     @overload
-    def read(self, /, *, name: str | None = None) -> Callable[[Function], Function]: ...
+    def read(
+        self, /, *, name: str | None = None, keys: slice | None = None, split: bool = False
+    ) -> Callable[[Function], Function]: ...
 
-    def read(self, function: Any = None, /, *, name: str | None = None) -> Any:
-        """Declare a linearizable read, which needs no log entry. `name` is as in `write`."""
-        return _decorate(function, lambda each: self._add_command(each, name, "readonly"))
+    def read(
+        self, function: Any = None, /, *, name: str | None = None, keys: slice | None = None, split: bool = False
+    ) -> Any:
+        """Declare a linearizable read, which needs no log entry. `name` and `keys` are as in `write`.
+
+        split: like MGET, it replies a list with a string, integer or null for each key. So each shard can execute it
+            for its own keys.
+        """
+        return _decorate(function, lambda each: self._add_command(each, name, "readonly", keys, split=split))
 
     @overload
     def type(self, cls: Class, /) -> Class: ...
 
     @overload
-    def type(self, /, *, name: str | None = None) -> Callable[[Class], Class]: ...
+    def type(self, /, *, name: str | None = None, redis_name: str | None = None) -> Callable[[Class], Class]: ...
 
-    def type(self, cls: Any = None, /, *, name: str | None = None) -> Any:
+    def type(self, cls: Any = None, /, *, name: str | None = None, redis_name: str | None = None) -> Any:
         """Declare a value type for `DatabaseHandle.get` and `DatabaseHandle.put`.
 
         A dataclass or `msgspec.Struct` is stored as MessagePack. To encode a class yourself, give it the method
@@ -121,8 +143,22 @@ class Extension:
         version of the extension that wrote the chunks.
 
         name: the reply of TYPE, which must contain a dot. The default is ``extension.class``, in lowercase.
+        redis_name: instead of `name`, the nine-character type name of a Redis module, whose RDB form DUMP and RESTORE
+            then use. The class needs ``to_rdb(self) -> (fields, encoding_version)`` and the class method
+            ``from_rdb(cls, fields, encoding_version)``, which may raise `Refused`. Fields are bytes or unsigned
+            integers. Imports prefer ``from_rdb_file``, if it exists, which need not be deterministic.
         """
-        return _decorate(cls, lambda each: self._add_type(each, name))
+        return _decorate(cls, lambda each: self._add_type(each, name, redis_name))
+
+    def setting(self, name: str, /, *, default: int, maximum: int) -> None:
+        """Declare an integer from 1 to `maximum` that CONFIG SET changes on all members, and that
+        `DatabaseHandle.setting` reads. Its name begins with that of the extension and a hyphen."""
+        self._check_not_loaded(name)
+        if not re.fullmatch(rf"{self.name}-[a-z0-9-]+", name) or name in self._settings:
+            raise DeclarationError(f"{name!r} must be a new name of the form {self.name}-name, with a-z, 0-9 and -")
+        if not 1 <= default <= maximum < 2**63:
+            raise DeclarationError(f"{name}: the default must be from 1 to the maximum, which must fit into 64 bits")
+        self._settings[name] = SettingRange(default, maximum)
 
     @overload
     def procedure(self, function: Function, /) -> Function: ...
@@ -168,19 +204,35 @@ class Extension:
 
         return _decorate(function, add)
 
-    def _add_command(self, function: Callable[..., Any], name: str | None, flags: str) -> None:
+    def _add_command(
+        self, function: Callable[..., Any], name: str | None, flags: str, keys: slice | None, *, split: bool = False
+    ) -> None:
         name = self._new_name(function, name, list(self._commands))
-        self._commands[name] = DeclaredCommand(function, name, flags, self.version)
+        self._commands[name] = DeclaredCommand(function, name, flags, self.version, keys, split=split)
 
-    def _add_type(self, cls: builtins.type, name: str | None) -> None:
-        name = self._new_name(cls, name, [each.name for each in self._types.values()])
+    def _add_type(self, cls: builtins.type, name: str | None, redis_name: str | None) -> None:
+        where, taken = cls.__name__, [each.name for each in self._types.values()]
+        self._check_not_loaded(where)
+        if redis_name is None:
+            name = self._new_name(cls, name, taken)
+        elif name is not None or not is_redis_name(redis_name) or redis_name in taken:
+            raise DeclarationError(
+                f"{where}: give either name, or a new redis_name of nine characters like 'MyType-01'"
+            )
+        elif not (hasattr(cls, "to_rdb") and hasattr(cls, "from_rdb")):
+            raise DeclarationError(f"{where} has a redis_name, so it needs to_rdb and from_rdb")
+        else:
+            name = redis_name
         self._types[cls] = value_type(cls, name, self.version)
+
+    def _check_not_loaded(self, where: str) -> None:
+        if self._definitions:
+            raise DeclarationError(f"{where}: {self!r} is already loaded. Declare everything when it is imported")
 
     def _new_name(self, declared: Callable[..., Any], given: str | None, taken: list[str]) -> str:
         where = declared.__name__
         name = (given or f"{self.name}.{where}").lower()
-        if self._definitions:
-            raise DeclarationError(f"{where}: {self!r} is already loaded. Declare everything when it is imported")
+        self._check_not_loaded(where)
         if not _is_dotted_name(name):
             raise DeclarationError(f"{where}: {name!r} must have the form prefix.name, with a-z, 0-9, _ and -")
         if name in taken:
@@ -231,7 +283,9 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
     specs = tuple(command.spec(extension.name, types) for command in commands.values())
     version = extension.version, _checksum(extension, commands)
-    return Definition(extension.name, version, commands, types, specs, procedures, view)
+    module = extension._module or (extension.name, extension.version)
+    settings = {**previous.settings, **extension._settings} if previous else extension._settings
+    return Definition(extension.name, version, commands, types, specs, procedures, view, module, settings)
 
 
 def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:
@@ -260,4 +314,5 @@ def _checksum(extension: Extension, commands: Mapping[str, DeclaredCommand]) -> 
     """Logs contain the result, so this must never change."""
     shapes = sorted((each.name, each.arity, *each.routing) for each in commands.values())
     own_types = sorted(each.name for each in extension._types.values())
-    return zlib.crc32(msgspec.msgpack.encode((shapes, sorted(extension._commands), own_types)))
+    settings = sorted(extension._settings.items())
+    return zlib.crc32(msgspec.msgpack.encode((shapes, sorted(extension._commands), own_types, *settings)))

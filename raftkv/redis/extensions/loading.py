@@ -14,11 +14,15 @@ from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ActiveVersions, LoadedExtensions, LoadedVersion
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.extensions.extension import Definition, Extension, definitions_of
+from raftkv.redis.extensions.value_types import redis_form
 from raftkv.redis.extensions.views.keeper import ViewKeeper
-from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.module.value import is_redis_name
+from raftkv.redis.types.registry import ActiveDeclarations, Registry
 
 
-def load(base: Registry, extensions: Sequence[Extension], use: Callable[[Registry], None]) -> LoadedExtensions:
+def load(
+    base: Registry, extensions: Sequence[Extension], use: Callable[[Registry], None], *, is_offered: bool = True
+) -> LoadedExtensions:
     """Call `use` with the registry to execute entries with: now, and at each activation. Raises DeclarationError."""
     definitions = [each for extension in extensions for each in definitions_of(extension)]
     newest = tuple(definitions_of(extension)[-1] for extension in extensions)
@@ -28,9 +32,26 @@ def load(base: Registry, extensions: Sequence[Extension], use: Callable[[Registr
         active = tuple(each for each in definitions if versions.get(each.name) == each.version)
         use(_registry(base, active, newest))
 
-    activate({})
-    versions = [LoadedVersion(each.name, each.version, command_table(each.all_specs)) for each in definitions]
-    return LoadedExtensions(versions, activate)
+    if is_offered:
+        activate({})
+    return LoadedExtensions(map(_loaded_version, definitions), activate, is_offered=is_offered)
+
+
+@cache
+def _loaded_version(definition: Definition) -> LoadedVersion:
+    commands = command_table(definition.all_specs)
+    maximums = {name: each.maximum for name, each in definition.settings.items()}
+    return LoadedVersion(definition.name, definition.version, commands, definition.module, maximums)
+
+
+def command_names(extensions: Sequence[Extension]) -> set[bytes]:
+    return {name for each in extensions for name in _loaded_version(definitions_of(each)[-1]).commands}
+
+
+def file_registry(base: Registry, extensions: Sequence[Extension]) -> Registry:
+    """Return a registry for RDB files, in which the newest versions are active. It must not execute entries."""
+    newest = tuple(definitions_of(extension)[-1] for extension in extensions)
+    return _registry(base, newest, newest, reads_files=True)
 
 
 def view_keeper(
@@ -55,9 +76,19 @@ def _check_names(definitions: Sequence[Definition]) -> None:
 
 
 @cache
-def _registry(base: Registry, active: tuple[Definition, ...], newest: tuple[Definition, ...]) -> Registry:
+def _registry(
+    base: Registry, active: tuple[Definition, ...], newest: tuple[Definition, ...], *, reads_files: bool = False
+) -> Registry:
+    if not newest:
+        return base
+    types = [(cls, kind) for each in active for cls, kind in each.types.items() if kind.version == each.version[0]]
+    declared = ActiveDeclarations(
+        {kind.name: kind.version for _, kind in types},
+        {kind.name: redis_form(cls, kind, reads_files=reads_files) for cls, kind in types if is_redis_name(kind.name)},
+        {name: setting for each in active for name, setting in each.settings.items()},
+    )
     return base.with_extensions(
         active=[spec for each in active for spec in each.specs],
         loaded=[spec for each in newest for spec in each.specs],
-        type_versions={kind.name: each.version[0] for each in active for kind in each.types.values()},
+        declared=declared,
     )

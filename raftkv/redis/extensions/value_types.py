@@ -9,9 +9,18 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import inspect
 
+from raftkv.commands.refusals import Refused
+from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.redis.rdb import Malformed
+from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
+from raftkv.redis.types.module.value import ModuleValue
 
 _encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class ExtensionFailed(Exception):
+    """Replaces an exception that would stop all members at the same entry, again after each restart."""
 
 
 class ValueType(NamedTuple):
@@ -40,6 +49,27 @@ def value_type(cls: Any, name: str, version: int) -> ValueType:
         return [encoded]
 
     return ValueType(name, version, to_chunks, lambda chunks, _version: decode(b"".join(chunks)))
+
+
+def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:
+    """For a class with `to_rdb` and `from_rdb`. `reads_files`: outside a member, where `from_rdb_file` may run."""
+    from_rdb = getattr(cls, "from_rdb_file", cls.from_rdb) if reads_files else cls.from_rdb
+
+    def write(stored: ModuleValue) -> Any:
+        try:
+            return kind.from_chunks(list(stored.chunks), stored.version).to_rdb()
+        except ONE_MEMBER_ALONE as error:
+            raise ExtensionFailed(type(error).__name__) from error
+
+    def read(fields: ModuleFields, version: int) -> ModuleValue:
+        try:
+            return ModuleValue(kind.name, kind.version, tuple(kind.to_chunks(from_rdb(fields, version))))
+        except Refused as refused:
+            raise Malformed(refused.reply.text.removeprefix("ERR ")) from refused
+        except ONE_MEMBER_ALONE as error:
+            raise ExtensionFailed(type(error).__name__) from error
+
+    return RedisForm(write, read)
 
 
 def _decoder(cls: Any) -> Callable[[bytes], Any]:

@@ -15,6 +15,7 @@ from typing import Any, Final
 from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import (
     BigNumber,
+    ByProtocol,
     Error,
     Excerpt,
     KeyedReplies,
@@ -158,6 +159,7 @@ _CONVERSIONS: Final[dict[type, Callable[[Any, bool, Runtime], Value]]] = {
     SetReply: _set,
     Pairs: _pairs,
     KeyedReplies: _keyed,
+    ByProtocol: lambda reply, resp3, runtime: lua_value(reply.chosen(resp3), resp3, runtime),
     tuple: lambda reply, resp3, runtime: _list([stream_id_text(reply[0]), reply[1]], 2, resp3, runtime),
     Push: lambda reply, resp3, runtime: _list(reply.items, len(reply.items), resp3, runtime),
     float: lambda reply, resp3, runtime: _double(_double_text(reply, runtime), resp3),

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from raftkv.commands.command import command_table
 from raftkv.commands.specs import Spec
 from raftkv.errors import StorageCorrupt
+from raftkv.redis.engine.extension_settings import SettingRange
 from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.types.data_type import DataType
-from raftkv.redis.types.module.record import MODULE_TYPE
+from raftkv.redis.types.module.rdb import ModuleRdb, RedisForm
+from raftkv.redis.types.module.record import module_type
 from raftkv.redis.types.module.value import MODULE, is_module_type
 from raftkv.redis.used_keys import CommandKeys
 
@@ -18,12 +20,22 @@ T = TypeVar("T")
 K = TypeVar("K")
 
 
+class ActiveDeclarations(NamedTuple):
+    """What the active extensions declare, besides commands. type_versions: type -> the version of its extension."""
+
+    type_versions: Mapping[str, int]
+    redis_forms: Mapping[str, RedisForm]
+    settings: Mapping[str, SettingRange]
+
+
+_NO_DECLARATIONS: Final = ActiveDeclarations({}, {}, {})
+
+
 class Registry:
     """It never changes, so machines may share one, and tables that are derived from it may be cached.
 
     general: the commands that belong to no data type. Raises TypeError if two types claim the same thing.
     loaded: the newest commands of all extensions, active or not. Clients' commands are routed by them.
-    type_versions: type of an active extension -> the version of that extension.
     """
 
     def __init__(
@@ -31,9 +43,11 @@ class Registry:
         general: Iterable[Spec],
         types: Iterable[DataType],
         loaded: Iterable[Spec] = (),
-        type_versions: Mapping[str, int] | None = None,
+        declared: ActiveDeclarations = _NO_DECLARATIONS,
     ) -> None:
-        self.type_versions = type_versions or {}
+        self.type_versions, self.settings = declared.type_versions, declared.settings
+        self.module_rdb = ModuleRdb(declared.redis_forms)
+        self._module_type = module_type(self.module_rdb)
         self._general = tuple(general)
         self.types = tuple(types)
         self._by_name = _unique("type name", ((each.name, each) for each in self.types))
@@ -48,21 +62,19 @@ class Registry:
         self.routing_keys = CommandKeys({**self.commands, **self.loaded}) if self.loaded else self.keys
         """It differs between members during a rolling restart, so entries must not use it."""
 
-        stored = (*self.types, MODULE_TYPE)
+        stored = (*self.types, self._module_type)
         self.rdb_types = _unique("RDB type", ((number, each) for each in stored for number in each.rdb.forms()))
         self.rdb_forms = {number: form for each in stored for number, form in each.rdb.forms().items()}
         of_types = [(spec.group, each.events) for each in self.types for spec in each.specs]
-        of_types.append((MODULE, MODULE_TYPE.events))
+        of_types.append((MODULE, self._module_type.events))
         self.event_classes = _unique("command group", [("generic", "g"), ("server", ""), ("scripting", ""), *of_types])
         """Group of commands -> the class of its keyspace notifications. Scripts, FLUSHALL and SWAPDB have none."""
 
     def with_types(self, *types: DataType) -> Registry:
         return Registry(self._general, (*self.types, *types))
 
-    def with_extensions(
-        self, active: Iterable[Spec], loaded: Iterable[Spec], type_versions: Mapping[str, int]
-    ) -> Registry:
-        return Registry((*self._general, *active), self.types, loaded, type_versions)
+    def with_extensions(self, active: Iterable[Spec], loaded: Iterable[Spec], declared: ActiveDeclarations) -> Registry:
+        return Registry((*self._general, *active), self.types, loaded, declared)
 
     def type_of(self, value: Stored) -> DataType:
         return self.type_named(type_name(value))
@@ -72,7 +84,7 @@ class Registry:
         if name in self._by_name:
             return self._by_name[name]
         if is_module_type(name):
-            return MODULE_TYPE
+            return self._module_type
         raise StorageCorrupt(f"the snapshot holds a {name!r}, which this version of raftkv does not know")
 
 

@@ -13,6 +13,6 @@ from raftkv.redis.types.module.value import MODULE, ModuleValue
 _CODEC: Final = CollectionCodec(ModuleValue)
 _CODEC.type_name = MODULE
 
-MODULE_TYPE: Final = DataType(
-    codec=_CODEC, rdb=ModuleRdb(), commands=(), docs=CommandDocs(""), acl=(), events="d", size_sample=None
-)
+
+def module_type(rdb: ModuleRdb) -> DataType:
+    return DataType(codec=_CODEC, rdb=rdb, commands=(), docs=CommandDocs(""), acl=(), events="d", size_sample=None)

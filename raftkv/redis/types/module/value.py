@@ -1,10 +1,11 @@
 """A value of an extension's type, as the keyspace stores it: encoded and immutable.
 
-So snapshots, digests, slot moves, DUMP, import and export need no code of the extension.
+So snapshots, digests and slot moves need no code of the extension.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 from typing import Final, Self
 
@@ -14,21 +15,29 @@ from raftkv.redis.engine.values import Collection
 MODULE: Final = "module"
 """Redis's name for the group and the flag of such commands. It also stands for all their types."""
 
+is_redis_name: Final = re.compile(r"(?![a-z]{9})[A-Za-z0-9_-]{9}").fullmatch
+"""Whether this can be the type of a Redis module. Lowercase words are kept for built-in types."""
+
 
 def is_module_type(name: str) -> bool:
-    return name == MODULE or "." in name
+    return name == MODULE or "." in name or bool(is_redis_name(name))
 
 
 class ModuleValue(Collection):
     """version: that of the extension that has encoded the chunks."""
 
-    __slots__ = ("chunks", "type_name", "version")
+    __slots__ = ("_content", "type_name", "version")
     encoding = "raw"
 
     def __init__(self, type_name: str, version: int, chunks: tuple[bytes, ...]) -> None:
         self.type_name = type_name  # type: ignore[misc]
         self.version = version
-        self.chunks = chunks
+        self._content = chunks[0] if len(chunks) == 1 else chunks  # saves a tuple for most values
+
+    @property
+    def chunks(self) -> tuple[bytes, ...]:
+        content = self._content
+        return (content,) if isinstance(content, bytes) else content
 
     def __len__(self) -> int:
         """The header counts, because a stored collection is never empty."""
@@ -49,4 +58,5 @@ class ModuleValue(Collection):
         return cls(sys.intern(name.decode()), int(version), tuple(chunks))
 
     def size_bytes(self, samples: int) -> int:  # noqa: ARG002
-        return block_bytes(self) + block_bytes(self.chunks) + sum(map(block_bytes, self.chunks))
+        tuple_bytes = 0 if isinstance(self._content, bytes) else block_bytes(self._content)
+        return block_bytes(self) + tuple_bytes + sum(map(block_bytes, self.chunks))

@@ -1,0 +1,58 @@
+"""The limits of JSON, and the cost of a command. A cost unit is about a microsecond."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from raftkv import Refused
+
+BYTES_SETTING, BYTES_DEFAULT, BYTES_MAX = "json-bytes-max", 16 << 20, 32 << 20
+VALUES_SETTING, VALUES_DEFAULT, VALUES_MAX = "json-values-max", 500_000, 2_000_000
+
+DEPTH_MAX: Final = 128
+PATH_BYTES_MAX: Final = 4096
+PATH_STEPS_MAX: Final = 200_000
+FILTER_DEPTH_MAX: Final = 16
+REPLY_BYTES_MAX: Final = 64 << 20
+COMMAND_COST_MAX: Final = 2_000_000
+"""It limits commands that repeat their work for many keys or paths. It grows with `values_max`."""
+
+BYTES_PER_UNIT: Final = 64
+CONTAINERS_PER_UNIT: Final = 4
+
+
+class Allowance:
+    """What one command may still use. Its methods raise Refused at a limit.
+
+    charge: reports cost units to the server.
+    """
+
+    __slots__ = ("_charge", "_cost_left", "_reply_bytes", "bytes_max", "values_max")
+
+    def __init__(
+        self, bytes_max: int = BYTES_MAX, values_max: int = VALUES_MAX, charge: Callable[[int], None] = lambda _: None
+    ) -> None:
+        self.bytes_max = bytes_max
+        self.values_max = values_max
+        self._charge = charge
+        self._cost_left = COMMAND_COST_MAX + values_max
+        self._reply_bytes = 0
+
+    def spend(self, units: int, already_charged: int = 0) -> None:
+        """`already_charged`: further units, which the server has counted in `get` or will count in `put`."""
+        self._charge(units)
+        self._cost_left -= units + already_charged
+        if self._cost_left < 0:
+            raise Refused("ERR the command is too much work, and was not executed: use fewer keys, paths or values")
+
+    def check_size(self, size_bytes: int, values: int = 0) -> None:
+        if size_bytes > self.bytes_max:
+            raise Refused(f"ERR a JSON document can have at most {self.bytes_max} bytes ({BYTES_SETTING})")
+        if values > self.values_max:
+            raise Refused(f"ERR a JSON document can have at most {self.values_max} values ({VALUES_SETTING})")
+
+    def add_to_reply(self, size_bytes: int) -> None:
+        self._reply_bytes += size_bytes
+        if self._reply_bytes > REPLY_BYTES_MAX:
+            raise Refused(f"ERR a JSON reply can have at most {REPLY_BYTES_MAX >> 20} MiB: ask for less at a time")

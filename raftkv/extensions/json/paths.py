@@ -1,0 +1,192 @@
+"""Finds the matches of a path in a decoded document, within a limit of steps."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from raftkv import Refused
+from raftkv.extensions.json.limits import PATH_STEPS_MAX, Allowance
+
+NUMBERS: Final = (int, float)
+CONTAINERS: Final = (dict, list)
+_ORDERINGS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_CHARACTERS_PER_STEP: Final = 512
+
+
+class PathMatch(msgspec.Struct, gc=False):
+    """A value and its place, which is ``parent.value[key]``. The root has no parent."""
+
+    value: Any
+    parent: PathMatch | None = None
+    key: Any = None
+
+    @property
+    def place(self) -> tuple[int, Any]:
+        """Equal for two matches of the same place."""
+        return (0, None) if self.parent is None else (id(self.parent.value), self.key)
+
+
+class Traversal:
+    """One evaluation of a path, including the paths in its filters."""
+
+    def __init__(self, root: Any) -> None:
+        self.root = root
+        self.steps = 0
+
+    def step(self, count: int) -> None:
+        self.steps += count
+        if self.steps > PATH_STEPS_MAX:
+            raise Refused(f"ERR a JSON path can take at most {PATH_STEPS_MAX} steps: use a more specific path")
+
+    def follow(self, selectors: Sequence[Selector], start: Any) -> list[PathMatch]:
+        matches = [PathMatch(start)]
+        for select in selectors:
+            self.step(1 + len(matches))
+            matches = [found for match in matches for found in select(self, match)]
+        return matches
+
+    def are_equal(self, left: Any, right: Any) -> bool:
+        """Unlike in Python, true is not 1."""
+        pairs = [(left, right)]
+        while pairs:
+            left, right = pairs.pop()
+            self.step(_steps_to_compare(left, right))
+            if type(left) is not type(right) and not (type(left) in NUMBERS and type(right) in NUMBERS):
+                return False
+            if type(left) not in CONTAINERS:
+                if left != right:
+                    return False
+            elif len(left) != len(right):
+                return False
+            elif type(left) is list:
+                self.step(len(left))
+                pairs += zip(left, right, strict=True)
+            else:
+                self.step(len(left) + sum(map(len, left)) // _CHARACTERS_PER_STEP)
+                pairs += [(item, right.get(name, ...)) for name, item in left.items()]
+        return True
+
+
+def _steps_to_compare(left: Any, right: Any) -> int:
+    if type(left) is str and type(right) is str:
+        return 1 + min(len(left), len(right)) // _CHARACTERS_PER_STEP
+    return 1
+
+
+Selector = Callable[[Traversal, PathMatch], Iterable[PathMatch]]
+Condition = Callable[[Traversal, Any], bool]
+Operand = Callable[[Traversal, Any], list[Any]]
+"""The last two get the value that ``@`` stands for."""
+
+
+class Path(msgspec.Struct, frozen=True):
+    """text: as errors show it.
+    is_legacy: whether it was written without ``$``.
+    keys: its names and indexes, if it has no other selectors. Such a path is *static*.
+    """
+
+    text: str
+    is_legacy: bool
+    selectors: tuple[Selector, ...]
+    keys: tuple[str | int, ...] | None
+
+    @property
+    def is_root(self) -> bool:
+        return not self.selectors
+
+    def matches(self, root: Any, allowance: Allowance | None = None) -> list[PathMatch]:
+        """Raises Refused after too many steps."""
+        traversal = Traversal(root)
+        try:
+            return traversal.follow(self.selectors, root)
+        finally:
+            if allowance is not None:
+                allowance.spend(traversal.steps)
+
+    def values(self, root: Any, allowance: Allowance | None = None) -> list[Any]:
+        if self.keys is None:
+            return [match.value for match in self.matches(root, allowance)]
+        return values_at(root, self.keys)
+
+
+def values_at(value: Any, keys: Iterable[str | int]) -> list[Any]:
+    for key in keys:
+        if not _has(value, key):
+            return []
+        value = value[key]
+    return [value]
+
+
+def _has(value: Any, key: str | int) -> bool:
+    if type(value) is dict:
+        return key in value
+    return type(value) is list and type(key) is int and -len(value) <= key < len(value)
+
+
+# Selectors
+
+
+class KeySelector(msgspec.Struct, frozen=True):
+    keys: tuple[str | int, ...]
+
+    def __call__(self, traversal: Traversal, match: PathMatch) -> Iterable[PathMatch]:
+        traversal.step(len(self.keys) - 1)
+        value = match.value
+        for key in self.keys:
+            if _has(value, key):
+                yield PathMatch(value[key], match, key % len(value) if isinstance(key, int) else key)
+
+
+def select_slice(part: slice, traversal: Traversal, match: PathMatch) -> list[PathMatch]:
+    if type(match.value) is not list:
+        return []
+    indexes = range(len(match.value))[part]
+    traversal.step(len(indexes))
+    return [PathMatch(match.value[index], match, index) for index in indexes]
+
+
+def select_children(traversal: Traversal, match: PathMatch) -> list[PathMatch]:
+    value = match.value
+    if type(value) not in CONTAINERS:
+        return []
+    traversal.step(len(value))
+    return [PathMatch(item, match, key) for key, item in (value.items() if type(value) is dict else enumerate(value))]
+
+
+def select_containers(traversal: Traversal, match: PathMatch) -> Iterable[PathMatch]:
+    """Yield a value and all containers in it, in document order. The selector after ``..`` is applied to each."""
+    pending = [match]
+    while pending:
+        match = pending.pop()
+        yield match
+        pending += [child for child in reversed(select_children(traversal, match)) if type(child.value) in CONTAINERS]
+
+
+def select_if(condition: Condition, traversal: Traversal, match: PathMatch) -> list[PathMatch]:
+    return [child for child in select_children(traversal, match) if condition(traversal, child.value)]
+
+
+# Filters
+
+
+def path_operand(selectors: Sequence[Selector], is_relative: bool, traversal: Traversal, current: Any) -> list[Any]:
+    traversal.step(1)
+    return [match.value for match in traversal.follow(selectors, current if is_relative else traversal.root)]
+
+
+def compare(first: Operand, sign: str, second: Operand, traversal: Traversal, current: Any) -> bool:
+    """An operand without exactly one value is neither equal to, less than nor greater than anything."""
+    lefts, rights = first(traversal, current), second(traversal, current)
+    if len(lefts) != 1 or len(rights) != 1:
+        return sign == "!="
+    left, right = lefts[0], rights[0]
+    if sign not in _ORDERINGS:
+        return traversal.are_equal(left, right) == (sign == "==")
+    traversal.step(_steps_to_compare(left, right))
+    are_numbers = type(left) in NUMBERS and type(right) in NUMBERS
+    are_ordered = are_numbers or (type(left) is type(right) and type(left) in (str, bool))
+    return are_ordered and bool(_ORDERINGS[sign](left, right))

@@ -1,0 +1,148 @@
+"""Parses, measures and writes JSON text. A decoded value consists of dict, list, str, int, float, bool and None."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import Any, Final
+
+import msgspec
+
+from raftkv import Refused
+from raftkv.extensions.json.limits import BYTES_PER_UNIT, CONTAINERS_PER_UNIT, DEPTH_MAX, Allowance
+
+INTEGERS: Final = range(-(2**63), 2**64)
+"""Other integers become doubles."""
+
+to_text: Final = msgspec.json.Encoder().encode
+pack: Final = msgspec.msgpack.Encoder().encode
+unpack: Final = msgspec.msgpack.Decoder().decode
+_decode: Final = msgspec.json.Decoder().decode
+
+_INVALID: Final = "ERR invalid JSON: expected one value in UTF-8, with finite numbers and no lone surrogates"
+_DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NOT_BRACKETS: Final = bytes(byte for byte in range(256) if byte not in b"[{]}")
+_SPLIT_BYTES: Final = 1 << 16
+
+
+def parse(text: bytes, allowance: Allowance) -> Any:
+    """Raises Refused."""
+    return unpack(text_to_packed(text, allowance))
+
+
+def text_to_packed(text: bytes, allowance: Allowance) -> bytes:
+    """Return the value as MessagePack. Raises Refused."""
+    check_limits(text, allowance)
+    try:
+        value = _decode(text)
+        try:
+            return pack(value)
+        except OverflowError:
+            allowance.spend(count_values(text))
+            return pack(_with_doubles(value))
+    except (msgspec.DecodeError, ValueError, OverflowError):
+        raise Refused(_INVALID) from None
+
+
+def _with_doubles(value: Any) -> Any:
+    holder = [value]
+    containers: list[Any] = [holder]
+    for container in containers:
+        for key, item in container.items() if type(container) is dict else enumerate(container):
+            if type(item) is int and item not in INTEGERS:
+                container[key] = float(item)
+            elif type(item) in (dict, list):
+                containers.append(item)
+    return holder[0]
+
+
+def check_limits(text: bytes, allowance: Allowance) -> None:
+    """Check size and depth without parsing, which could take 25 times the memory of the text. Raises Refused."""
+    allowance.check_size(len(text))
+    containers = text.count(b"[") + text.count(b"{")  # an upper bound, because strings are included
+    if containers <= DEPTH_MAX and len(text) <= 2 * allowance.values_max:
+        allowance.spend(len(text) // BYTES_PER_UNIT + containers // CONTAINERS_PER_UNIT)
+        return
+    allowance.spend(len(text) // BYTES_PER_UNIT)
+    structure = _structure(text)
+    values = _values_in(structure)
+    allowance.check_size(len(text), values)
+    depth_changes = structure.translate(_DEPTH_CHANGES, _NOT_BRACKETS)
+    if len(depth_changes) > 2 * values:
+        raise Refused(_INVALID)
+    allowance.spend(len(depth_changes) // CONTAINERS_PER_UNIT)
+    if max(accumulate(memoryview(depth_changes).cast("b"), initial=0)) > DEPTH_MAX:
+        raise Refused(f"ERR a JSON document can have at most {DEPTH_MAX} levels")
+
+
+def count_values(text: bytes) -> int:
+    return _values_in(_structure(text))
+
+
+def _structure(text: bytes) -> bytes:
+    """Return the text without whitespace, and with letters in place of its strings."""
+    unescaped = text.replace(b"\\\\", b"").replace(b'\\"', b"") if b"\\" in text else text
+    pieces, in_string = [], 0
+    for start in range(0, len(unescaped), _SPLIT_BYTES):
+        parts = unescaped[start : start + _SPLIT_BYTES].split(b'"')
+        pieces.append(b"s" * in_string + b"s".join(parts[in_string::2]))
+        in_string = (in_string + len(parts) - 1) % 2
+    return b"".join(pieces).translate(None, b" \t\r\n")
+
+
+def _values_in(structure: bytes) -> int:
+    """Each value but the root follows a comma, or is the first in its container."""
+    containers = structure.count(b"[") + structure.count(b"{")
+    empty = structure.count(b"[]") + structure.count(b"{}")
+    return 1 + structure.count(b",") + containers - empty
+
+
+@dataclass(frozen=True, slots=True)
+class Formatter:
+    """Writes values with the options INDENT, NEWLINE and SPACE of JSON.GET."""
+
+    allowance: Allowance
+    indent: bytes = b""
+    newline: bytes = b""
+    space: bytes = b""
+
+    def text(self, value: Any) -> bytes:
+        output = bytearray()
+        self._write(output, value, 0)
+        self.allowance.spend(len(output) // BYTES_PER_UNIT)
+        return bytes(output)
+
+    def _write(self, output: bytearray, value: Any, depth: int) -> None:
+        if type(value) not in (dict, list) or not value:
+            output += to_text(value)
+            return
+        is_object = type(value) is dict
+        line_bytes = len(self.newline) + len(self.indent) * (depth + 1) + len(self.space)
+        self.allowance.add_to_reply(line_bytes * (len(value) + 1))
+        self.allowance.spend(len(value) + 2)
+        line = self.newline + self.indent * (depth + 1)
+        separator = b"{" if is_object else b"["
+        for item in value:
+            output += separator + line
+            if is_object:
+                output += to_text(item) + b":" + self.space
+            self._write(output, value[item] if is_object else item, depth + 1)
+            separator = b","
+        output += self.newline + self.indent * depth + (b"}" if is_object else b"]")
+
+
+_SAMPLES: Final = {
+    b"[1e16,1e15,1e-7,1e-5,-0.0,-0,2.50,5e-324]": b"[1e16,1000000000000000.0,1e-7,0.00001,-0.0,0,2.5,5e-324]",
+    b"[18446744073709551615,18446744073709551616]": b"[18446744073709551615,1.8446744073709552e19]",
+    b'{"b":1,"a":2,"b":3}': b'{"b":3,"a":2}',
+    rb'"\u001F\u0008\/\u007f\u2028\ud83d\ude00"': '"\\u001f\\b/\x7f\u2028\U0001f600"'.encode(),
+}
+
+
+def check_library() -> None:
+    """Raise ImportError if this version of msgspec would make the member differ from others."""
+    for given, expected in _SAMPLES.items():
+        if (written := to_text(parse(given, Allowance()))) != expected:
+            raise ImportError(
+                f"msgspec {msgspec.__version__} writes {written!r} instead of {expected!r}: install msgspec 0.23"
+            )

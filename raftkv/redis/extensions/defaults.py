@@ -1,0 +1,14 @@
+"""Imports the extensions that are on by default."""
+
+from __future__ import annotations
+
+import pkgutil
+from functools import cache
+
+from raftkv.extensions import DEFAULTS
+from raftkv.redis.extensions.extension import Extension
+
+
+@cache
+def default_extensions() -> tuple[Extension, ...]:
+    return tuple(map(pkgutil.resolve_name, DEFAULTS))

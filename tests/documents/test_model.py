@@ -1,0 +1,24 @@
+"""A short run of the model and the fuzzer. `make fuzz` has a long one."""
+
+import pytest
+
+from raftkv.extensions.json import editing, text
+from tests.documents.model import run
+
+
+@pytest.mark.slow
+def test_random_commands_agree_with_the_model():
+    assert run(500) == "DIGEST", "log entries would replay differently: make a new version of the extension"
+
+
+def test_the_model_finds_a_bug(monkeypatch):
+    monkeypatch.setattr(editing, "_DELETED", None)  # deleting an element also deletes the nulls beside it
+    with pytest.raises(AssertionError, match="DEL"):
+        run(500)
+
+
+def test_a_library_that_writes_other_text_is_refused(monkeypatch):
+    real = text.to_text
+    monkeypatch.setattr(text, "to_text", lambda value: real(value).replace(b"e16", b"e+16"))
+    with pytest.raises(ImportError, match="msgspec"):
+        text.check_library()
