@@ -26,9 +26,9 @@ from raftkv.commands.shares import longest_prefix
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.errors import RaftkvError
 from raftkv.migration.layout import databases_named
+from raftkv.migration.registry import REGISTRY
 from raftkv.redis.engine.reach import Reach, common_slot
 from raftkv.redis.handlers.sort import reaches_patterns
-from raftkv.redis.registry import BUILT_IN
 
 SCRIPTS_MAX: Final = 20
 """Further scripts are counted together. Some programs make a new one for each call."""
@@ -114,7 +114,7 @@ class MonitorReader:
         is_queued = transaction is not None and transaction.is_queuing
         if transaction is not None and transaction.selected is not None:
             database = transaction.selected
-        keys = argv[1:] if name == b"watch" else BUILT_IN.keys.named_keys(argv)
+        keys = argv[1:] if name == b"watch" else REGISTRY.keys.named_keys(argv)
         why = self._refusal(database, name, argv, is_queued=is_queued)
         if keys and database == self._database:
             self.findings.commands += 1
@@ -151,12 +151,12 @@ class MonitorReader:
             return TWO_DATABASES
         is_own = database == self._database
         if is_queued and (
-            BUILT_IN.keys.scope_of(argv) == "all databases" or (is_own and BUILT_IN.keys.scope_of(argv) == "database")
+            REGISTRY.keys.scope_of(argv) == "all databases" or (is_own and REGISTRY.keys.scope_of(argv) == "database")
         ):
             return NOT_IN_TRANSACTION
         if not is_own or name not in (b"sort", b"sort_ro"):
             return ""
-        reach = Reach(self._owner, self._owner.group_of(argv[1]), BUILT_IN.keys.named_keys(argv))
+        reach = Reach(self._owner, self._owner.group_of(argv[1]), REGISTRY.keys.named_keys(argv))
         return "" if reaches_patterns(reach, _patterns_of_sort(argv)) else PATTERNS
 
     def _begin(self, client: bytes) -> _Transaction:

@@ -31,8 +31,8 @@ from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.own_keys import STATE, STREAM, find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
+from raftkv.migration.registry import REGISTRY
 from raftkv.migration.source import key_counts
-from raftkv.redis.registry import COMMANDS
 from raftkv.wire.arguments import NOTHING_YET
 from raftkv.wording import counted
 
@@ -318,7 +318,7 @@ def _cannot_go_on(problem: str) -> YourFault:
 
 def _keys(args: list[bytes], read_from: Container[bytes] | None = None) -> list[bytes]:
     """Return the keys of a command. With `read_from`: only if it reads one of these keys."""
-    spec = COMMANDS.get(args[0].lower())
+    spec = REGISTRY.commands.get(args[0].lower())
     if spec is None:
         return args[1:2]  # almost all commands begin with their key
     keys = keys_of(spec.meant(args), args) or []
