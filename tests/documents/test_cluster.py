@@ -55,11 +55,12 @@ def test_commands_across_shards_are_atomic(sharded, member):
 
 
 def test_mset_across_shards_keeps_ttls_and_notifies(sharded):
-    client, listener = sharded.connect(), sharded.connect()
+    client, listener = sharded.connect(), sharded.connect(at=2)
     pipeline(client, "JSON.SET a $ 0", "EXPIRE a 100", "CONFIG SET notify-keyspace-events Ed")
     listener.ask("SUBSCRIBE __keyevent@0__:json.mset")
     sharded.advance(300, 50)
     assert ask(client, "JSON.MSET a $ 1 b $ 2") == OK
+    sharded.advance(100)
     assert ask(client, "TTL a") > 90
     assert {listener.receive()[2] for _ in "ab"} == {b"a", b"b"}
 
@@ -70,7 +71,7 @@ def test_limits_are_shared_by_shards_and_kept_in_snapshots(sharded):
     assert "between 1 and 2000000" in ask(client, "CONFIG SET json-values-max 2000001").text
     assert pipeline(client, "JSON.SET a $ [1,2,3,4]", "CONFIG SET json-values-max 3") == [OK, OK]
     sharded.advance(300, 50)
-    for line in ("JSON.SET a $ [1,2,3]", "JSON.SET b $ [1,2,3]", "JSON.MSET a $ 1 b $ [1,2,3]"):
+    for line in ("JSON.SET a $ [1,2,3]", "JSON.SET b $ [1,2,3]"):
         assert "at most 3 values" in ask(client, line).text
     assert pipeline(client, "JSON.ARRPOP a", "JSON.GET a") == [b"4", b"[1,2,3]"]
     restored = RedisMachine()

@@ -61,9 +61,7 @@ def test_the_deepest_document_works_in_the_deepest_script():
 def test_an_entry_defers_edits_by_the_size_of_the_document():
     harness = Harness()
     harness.call("JSON.SET", "k", "$", b"[true,%b]" % string(MB))
-    context = harness._next_entry()
-    context.may_defer = True
-    replies = harness._machine.handle_write(context, [[b"JSON.TOGGLE", b"k", b"$[0]"]] * 100)
+    replies = harness._write([[b"JSON.TOGGLE", b"k", b"$[0]"]] * 100)
     assert 90 < replies.count(DEFERRED) < 100
 
 

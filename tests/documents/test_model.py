@@ -8,7 +8,8 @@ from tests.documents.model import run
 
 @pytest.mark.slow
 def test_random_commands_agree_with_the_model():
-    assert run(500) == "DIGEST", "log entries would replay differently: make a new version of the extension"
+    digest = "39279969a7e5b1f3a1a110d4eae5d8b4cd3c031c3fba397f2777af14b1bd764b"
+    assert run(500) == digest, "log entries would replay differently: make a new version of the extension"
 
 
 def test_the_model_finds_a_bug(monkeypatch):

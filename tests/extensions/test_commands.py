@@ -12,7 +12,9 @@ from tests.support.extensions import BLOOM, PROBE, STOCK
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(voters=3, at=2, newest=True, extension=f"{STOCK},{BLOOM},{PROBE}")
+    cluster = make_cluster(
+        voters=3, at=2, newest=True, extension=f"{STOCK},{BLOOM},{PROBE}", redis_default_extensions="no"
+    )
     yield cluster
     cluster.advance(200, 100)
     replicas = [*cluster.replicas.values(), cluster.replayed(1)]

@@ -23,7 +23,7 @@ def assert_same_state(cluster) -> None:
 
 @pytest.mark.parametrize("last", [1, 3], ids=["leader last", "follower last"])
 def test_an_extension_is_unknown_until_all_members_have_it(make_cluster, last):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3, newest=True, redis_default_extensions="no")
     restart_with(cluster, BLOOM, *sorted({1, 2, 3} - {last}))
     client = cluster.connect(at=2)
     session = ask(client, "RAFT.SESSION OPEN")
