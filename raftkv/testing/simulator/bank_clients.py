@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import Kind
 from raftkv.machine.internal_commands import WatchStamp, watch_command
-from raftkv.sharding.transactions.entries import Commit, DecideRound, PrepareRound, Resolve
+from raftkv.sharding.transactions.entries import Commit, DecideRound, PrepareRound, Resolve, StoreEffects
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
@@ -35,7 +35,15 @@ from raftkv.testing.simulator.member import Observer, SimulatedMember
 ACCOUNTS: Final = (b"A", b"B", b"C", b"D", b"E")
 FLAGS: Final = (b"f1", b"f2", b"f3")
 
-AIMED_SHARES: Final = {PrepareRound: 0.2, DecideRound: 0.2, Prepare: 0.2, Decide: 0.2, Commit: 0.2, Resolve: 2.0}
+AIMED_SHARES: Final = {
+    PrepareRound: 0.2,
+    StoreEffects: 0.2,
+    DecideRound: 0.2,
+    Prepare: 0.2,
+    Decide: 0.2,
+    Commit: 0.2,
+    Resolve: 2.0,
+}
 """Of `Scenario.aimed_faults`. Most of these steps are much more frequent than those of moves."""
 
 _Answers = list[tuple[Outcome, Any]]
@@ -208,7 +216,7 @@ class BankClients(SpecialClients, Observer):
         for change in (change for entry in write.entries for change in changes_in(entry)):
             if isinstance(change, PrepareRound | Prepare):
                 self._coordinators[change.id] = change.member
-            if isinstance(change, PrepareRound | DecideRound | Prepare | Decide | Commit | Resolve):
+            if isinstance(change, PrepareRound | StoreEffects | DecideRound | Prepare | Decide | Commit | Resolve):
                 victim = self.clients.members[self.random.choice((member.id, self._coordinators[change.id]))]
                 if self.random.random() < self.scenario.aimed_faults * AIMED_SHARES[type(change)]:
                     self.think(self._faults.strike, victim, between_us=(0, 2 * self.scenario.commit_us))

@@ -1,6 +1,6 @@
 """The operator of a simulated cluster with several groups. It asks any member, and does not wait for the answer.
 
-It moves whole databases and ranges of slots, while clients use them. Some faults are aimed at the steps of these moves.
+It moves databases, prefixes and ranges of slots while clients use them. Some faults are aimed at the steps of moves.
 
 The members of all groups run from the start. Those of a group that is not added yet, or was removed, have no links to
 other groups.
@@ -17,6 +17,7 @@ from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges
 from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import AddGroup, BeginMove, RemoveGroup, StopMove, groups_command
 from raftkv.sharding.table import GroupMembers
@@ -57,6 +58,7 @@ class GroupOperator(SpecialClients, Observer):
         self._between = between
         self._faults = faults
         self._wish: BeginMove | None = None
+        self._prefix_plan: list[BeginMove] = []
         self._started_us: int | None = None
 
     def _adding(self, group: int) -> AddGroup:
@@ -115,12 +117,33 @@ class GroupOperator(SpecialClients, Observer):
         """One move takes the slots of one source. So a wish is often repeated."""
         if self._between.tables[FIRST_GROUP].move is not None and self.random.random() < 0.9:
             return
+        if self._may_place_prefixes and self.random.random() < 0.7:
+            self._prefix_plan = list(filterfalse(self._is_met, self._prefix_plan)) or self._plan_prefix()
+            self._send([groups_command(self._prefix_plan[0])])
+            return
         if self._wish is None or self.random.random() < 0.7 or self._is_met(self._wish):
             database = self._any_database()
             owners = self._between.owners_of(database)
             target = self.random.choice([group for group in self._founders if [group] != owners])
             self._wish = BeginMove(database, target, self._any_slots(database), is_forced=self.random.random() < 0.5)
         self._send([groups_command(self._wish)])
+
+    @property
+    def _may_place_prefixes(self) -> bool:
+        return bool(self.scenario.prefixes) and self._between.tables[FIRST_GROUP].cluster_version >= CROSS_SLOT_SINCE
+
+    def _plan_prefix(self) -> list[BeginMove]:
+        """Return the moves that make a prefix whole in one group, spread it, or drop it."""
+        database, prefix = self.scenario.bank_database, self.random.choice(self.scenario.prefixes).encode()
+        owner = self._between.tables[FIRST_GROUP].owner_of(database)
+        target = self.random.choice([group for group in self._founders if owner.slots_of(group, prefix) != ALL_SLOTS])
+        whole, spread = {target: ALL_SLOTS}, {target: self._any_slots(database)}
+        like_parent = {group: owner.slots_of(group, prefix[:-1]) for group in owner.groups}
+        weights = (2 if owner.is_whole(prefix) else 6, 1, prefix in owner.runs_by_prefix)
+        [plan] = self.random.choices((whole, spread, like_parent), weights)
+        return [
+            BeginMove(database, group, slots, is_forced=True, prefix=prefix) for group, slots in plan.items() if slots
+        ]
 
     def _is_met(self, wish: BeginMove) -> bool:
         owner = self._between.tables[FIRST_GROUP].owner_of(wish.database)

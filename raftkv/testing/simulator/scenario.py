@@ -95,6 +95,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     workloads: tuple[str, ...] = ()
     """With two to four groups: the names of clients that check one feature each (workloads/)."""
 
+    prefixes: tuple[str, ...] = ()
+    """Those that the operator places in the database of the workloads."""
+
     expects_no_errors: bool = False
     """The faults are so mild that workloads may only be delayed."""
 
@@ -209,6 +212,9 @@ RELEASED_WORKLOADS = ("backups", "blocking", "contention", "eviction", "publishe
 
 ALL_WORKLOADS = (*RELEASED_WORKLOADS, "flushes", "functions", "scripts", "ttls")
 
+CROSS_SLOT_WORKLOADS = ("copies", "jobs", "prefixes", "renames")
+"""Each run has one of them, beside the others."""
+
 FAILOVERS = {"crash_leader": 3, "transfer_leader": 1}
 
 
@@ -299,8 +305,21 @@ def _draw_with_workloads(seed: int, groups: int) -> Scenario:
         operator_pause_us=(10_000, 500_000),
         client_timeout_ms=max(scenario.client_timeout_ms, 1500),
     )
+    scenario = _with_cross_slot_workload(scenario)
     is_mild = "upgrade" not in workloads and random.random() < 0.5
     return _with_mild_faults(scenario, random) if is_mild else scenario
+
+
+def _with_cross_slot_workload(scenario: Scenario) -> Scenario:
+    """The keys of a workload are its name, a colon and a number. So some prefixes are nested."""
+    random = Random(f"prefixes/{scenario.seed}")
+    name = CROSS_SLOT_WORKLOADS[scenario.seed % len(CROSS_SLOT_WORKLOADS)]
+    other = random.choice(scenario.workloads)
+    scenario = msgspec.structs.replace(scenario, workloads=(*scenario.workloads, name))
+    if name == "prefixes":
+        prefixes = random.choice((("prefixes:",), ("prefixes:", "prefixes:", "pre", f"{other}:")))
+        return msgspec.structs.replace(scenario, prefixes=prefixes, operator_pause_us=(10_000, 200_000))
+    return msgspec.structs.replace(scenario, prefixes=random.choice(((), (f"{name}:", f"{name}:1", f"{other}:1"))))
 
 
 def _draw_workloads(random: Random) -> tuple[str, ...]:

@@ -12,11 +12,15 @@ from raftkv.testing.simulator.workloads.backups import BackupWorkload
 from raftkv.testing.simulator.workloads.base import Workload
 from raftkv.testing.simulator.workloads.blocking import BlockingWorkload
 from raftkv.testing.simulator.workloads.contention import ContentionWorkload
+from raftkv.testing.simulator.workloads.copies import CopyWorkload
 from raftkv.testing.simulator.workloads.data_types import DataTypeWorkload
 from raftkv.testing.simulator.workloads.eviction import EvictionWorkload
 from raftkv.testing.simulator.workloads.flushes import FlushWorkload
 from raftkv.testing.simulator.workloads.functions import FunctionWorkload
+from raftkv.testing.simulator.workloads.jobs import JobWorkload
+from raftkv.testing.simulator.workloads.prefixes import PrefixWorkload
 from raftkv.testing.simulator.workloads.publishers import PublisherWorkload
+from raftkv.testing.simulator.workloads.renames import RenameWorkload
 from raftkv.testing.simulator.workloads.scripts import ScriptWorkload
 from raftkv.testing.simulator.workloads.tracking import TrackingWorkload
 from raftkv.testing.simulator.workloads.ttls import TtlWorkload
@@ -28,11 +32,15 @@ WORKLOADS: Final[Mapping[str, type[Workload]]] = {
         BackupWorkload,
         BlockingWorkload,
         ContentionWorkload,
+        CopyWorkload,
         DataTypeWorkload,
         EvictionWorkload,
         FlushWorkload,
         FunctionWorkload,
+        JobWorkload,
+        PrefixWorkload,
         PublisherWorkload,
+        RenameWorkload,
         RollingUpgrade,
         ScriptWorkload,
         TrackingWorkload,

@@ -6,16 +6,20 @@ complete backup     They count each transaction that was acknowledged before the
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from raftkv.archive.merging import GroupSnapshot, merge
 from raftkv.commands.command import WRITE
 from raftkv.group.snapshots.slices import MACHINE
+from raftkv.machine.interface import ReadContext
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import groups_in, transactions_in
+from raftkv.testing.simulator.history import parse_reply
 from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.workloads.base import Steps, Workload
+from raftkv.testing.simulator.workloads.base import Steps, Workload, parse_line
+from raftkv.wire.resp_encode import encode
 
 PATIENCE_MS: Final = 1000
 
@@ -39,42 +43,51 @@ class BackupWorkload(Workload):
         least = self._acknowledged
         self.spawn(self._increment())
         yield from self.sleep_about_a_commit()
-        snapshots = yield from self._take_snapshots()
-        if snapshots is None:
+        values = yield from read_from_backup(self, [f"GET {key}" for key in self._counters])
+        if values is None:
             return
-        _, slices = merge(snapshots[FIRST_GROUP], lambda group, _: snapshots[group])
-        restored = RedisMachine()
-        restored.restore(data for kind, data in slices if kind == MACHINE)
-        values = [restored.keyspace.databases[self.database].values.get(key.encode(), b"0") for key in self._counters]
         self.require_equal(values, "consistent backup")
-        assert isinstance(values[0], bytes)
-        self.require(int(values[0]) >= least, "complete backup", f"it has {values}, but {least} was acknowledged")
+        self.require(int(values[0] or 0) >= least, "complete backup", f"it has {values}, but {least} was acknowledged")
 
-    def _take_snapshots(self) -> Steps[dict[int, GroupSnapshot] | None]:
-        """Return a snapshot of each group, all of one moment. None: a fault has prevented that."""
-        members = [self.random.choice(self.members_of(group)) for group in self.testbed.groups]
-        replicas = {member: member.replica for member in members if member.replica is not None}
-        committed = {member: len(self.testbed.groups[member.group].committed) for member in members}
 
-        def are_current() -> bool:
-            return all(replica.applied >= committed[member] for member, replica in replicas.items())
+def read_from_backup(workload: Workload, lines: Sequence[str]) -> Steps[list[Any] | None]:
+    """Take a backup, restore it, and return its replies to these reads. None: a fault has prevented the backup."""
+    snapshots = yield from _take_snapshots(workload)
+    if snapshots is None:
+        return None
+    _, slices = merge(snapshots[FIRST_GROUP], lambda group, _: snapshots[group])
+    restored = RedisMachine()
+    restored.restore(data for kind, data in slices if kind == MACHINE)
+    context = ReadContext(restored.keyspace.log_time_ms, dict.fromkeys(range(len(lines)), workload.database))
+    replies = restored.handle_read(context, list(map(parse_line, lines)))
+    return [parse_reply(encode(reply, resp3=False)) for reply in replies]
 
-        if len(replicas) < len(members) or not (yield from self.wait_for(are_current, PATIENCE_MS)):
-            return None
-        takers = {member: replica.moment_snapshots for member, replica in replicas.items()}
-        moment_us = max(taker.now_us for taker in takers.values()) + self.random.randint(1, self.scenario.commit_us)
-        plans = {member: taker.plan(moment_us) for member, taker in takers.items()}
-        snapshots: dict[int, GroupSnapshot | None] = {}
 
-        def collect() -> bool:
-            for member, taker in takers.items():
-                if member.group not in snapshots and (outcome := taker.outcome_of(plans[member])) is not None:
-                    snapshots[member.group] = _copy(member, outcome) if isinstance(outcome, int) else None
-            return len(snapshots) == len(members)
+def _take_snapshots(workload: Workload) -> Steps[dict[int, GroupSnapshot] | None]:
+    """Return a snapshot of each group, all of one moment. None: a fault has prevented that."""
+    members = [workload.random.choice(workload.members_of(group)) for group in workload.testbed.groups]
+    replicas = {member: member.replica for member in members if member.replica is not None}
+    committed = {member: len(workload.testbed.groups[member.group].committed) for member in members}
 
-        yield from self.wait_for(collect, PATIENCE_MS)
-        copied = {group: snapshot for group, snapshot in snapshots.items() if snapshot is not None}
-        return copied if len(copied) == len(members) else None
+    def are_current() -> bool:
+        return all(replica.applied >= committed[member] for member, replica in replicas.items())
+
+    if len(replicas) < len(members) or not (yield from workload.wait_for(are_current, PATIENCE_MS)):
+        return None
+    takers = {member: replica.moment_snapshots for member, replica in replicas.items()}
+    moment_us = max(taker.now_us for taker in takers.values()) + workload.random.randint(1, workload.scenario.commit_us)
+    plans = {member: taker.plan(moment_us) for member, taker in takers.items()}
+    snapshots: dict[int, GroupSnapshot | None] = {}
+
+    def collect() -> bool:
+        for member, taker in takers.items():
+            if member.group not in snapshots and (outcome := taker.outcome_of(plans[member])) is not None:
+                snapshots[member.group] = _copy(member, outcome) if isinstance(outcome, int) else None
+        return len(snapshots) == len(members)
+
+    yield from workload.wait_for(collect, PATIENCE_MS)
+    copied = {group: snapshot for group, snapshot in snapshots.items() if snapshot is not None}
+    return copied if len(copied) == len(members) else None
 
 
 def _copy(member: SimulatedMember, index: int) -> GroupSnapshot | None:

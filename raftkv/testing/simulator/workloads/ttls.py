@@ -40,7 +40,7 @@ KINDS: Final = (
 )
 
 
-class _Term(NamedTuple):
+class Term(NamedTuple):
     """A TTL, and when its command was sent."""
 
     sent_ms: float
@@ -62,7 +62,7 @@ class TtlWorkload(Workload):
     def _use_leases(self) -> Steps[None]:
         leases = {key: self.random.choice(KINDS) for key in self.new_keys(4)}
         markers = self.new_keys(2)
-        term = _Term(self.now_ms, self._ttl_ms)
+        term = Term(self.now_ms, self._ttl_ms)
         lines = [line.format(key=key, ttl=term.ttl_ms) for key, kind in leases.items() for line in kind.create]
         if (yield from self.multi(WRITE, lines)).is_ok:
             ahead_ms = self.random.uniform(0, 0.7 * self._ttl_ms)
@@ -71,10 +71,10 @@ class TtlWorkload(Workload):
             yield from self._read_ttls(leases, terms)
         yield from self.call(WRITE, f"DEL {' '.join([*leases, *markers])}")
 
-    def _renew(self, leases: dict[str, _Commands], markers: list[str], old: _Term) -> Steps[dict[str, _Term]]:
+    def _renew(self, leases: dict[str, _Commands], markers: list[str], old: Term) -> Steps[dict[str, Term]]:
         """Return the terms that are certainly in force afterwards."""
         persists = self.random.random() < 0.3
-        new = _Term(self.now_ms, inf if persists else RENEWED_MS)
+        new = Term(self.now_ms, inf if persists else RENEWED_MS)
         lines = [
             (kind.persist if persists else kind.renew).format(key=key, ttl=RENEWED_MS) for key, kind in leases.items()
         ]
@@ -84,12 +84,12 @@ class TtlWorkload(Workload):
         if not answer.is_ok:
             return dict.fromkeys(leases, old) if answer.outcome is Outcome.NOT_DONE else {}
         renewed = [key for key, reply in zip(leases, answer.reply, strict=False) if _number(reply) == 1]
-        if (left_ms := self._least_left_ms(old, visible_ms)) > 0:
+        if (left_ms := least_left_ms(self, old, visible_ms)) > 0:
             what = f"{lines} took effect {left_ms:.0f} ms before the deadline, but replied {answer.reply}"
             self.require(len(renewed) == len(leases), "no expiry in a transaction", what)
         return dict.fromkeys(renewed, new)
 
-    def _read_ttls(self, leases: dict[str, _Commands], terms: dict[str, _Term]) -> Steps[None]:
+    def _read_ttls(self, leases: dict[str, _Commands], terms: dict[str, Term]) -> Steps[None]:
         if not terms:
             return
         yield from self.sleep(self.random.choice((0, 100)))
@@ -102,15 +102,8 @@ class TtlWorkload(Workload):
             what = (
                 f"{key} got a TTL of {term.ttl_ms} ms at most {self.now_ms - term.sent_ms:.0f} ms ago, and has {reply}"
             )
-            self.require(left_ms >= self._least_left_ms(term, self.now_ms), "no early expiry", what)
+            self.require(left_ms >= least_left_ms(self, term, self.now_ms), "no early expiry", what)
             self.require(reply != PERSISTENT or term.ttl_ms == inf, "no lost TTL", what)
-
-    def _least_left_ms(self, term: _Term, at_ms: float) -> float:
-        """After a restart, a shard may have to trust a wall clock that is wrong."""
-        if any(each.jumped_ms >= term.sent_ms for each in self.testbed.times):
-            return 0
-        fastest = 1 + self.scenario.drift_ppm_max / 1_000_000
-        return term.ttl_ms - (at_ms - term.sent_ms) * fastest - 2 * ROUNDING_MS
 
     def after_step(self, member: SimulatedMember) -> None:
         """Look for markers, as a stale read could. Then delay another shard, which may not have committed yet."""
@@ -123,6 +116,14 @@ class TtlWorkload(Workload):
             leaders = [each for each in self.clients.members.values() if each.leads and each.group != member.group]
             if leaders and self.random.random() < 0.15:
                 self.random.choice(leaders).compute(self._ttl_ms * 1000 // 2)
+
+
+def least_left_ms(workload: Workload, term: Term, at_ms: float) -> float:
+    """After a restart, a shard may have to trust a wall clock that is wrong."""
+    if any(each.jumped_ms >= term.sent_ms for each in workload.testbed.times):
+        return 0
+    fastest = 1 + workload.scenario.drift_ppm_max / 1_000_000
+    return term.ttl_ms - (at_ms - term.sent_ms) * fastest - 2 * ROUNDING_MS
 
 
 def _number(reply: int | list[int]) -> int:
