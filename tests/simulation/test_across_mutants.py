@@ -156,7 +156,7 @@ MUTANTS = {
     ),
     # ---- moves
     "Give does not wait for locks": (Mover._wait_for_locks, "while locking.is_locked(slots):", "while False:", GIVE),
-    "Take does not wait for locks": (move_changes.check_may_take, "database in keyspace.locks", "False", TAKE),
+    "Take does not wait for locks": (move_changes.check_may_take, "move.database in keyspace.locks", "False", TAKE),
     "new locks hold up a move": (
         Mover._wait_for_locks,
         "locking.reserve(slots)",

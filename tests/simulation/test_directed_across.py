@@ -48,8 +48,8 @@ def slot_of(key: str):
     return ((hash_slot(key.encode()),) * 2,)
 
 
-def spread(groups: int = 2, raft=PATIENT, ahead_ms: int = 0) -> Simulation:
-    simulation = grouped(raft, groups=groups, added=groups, ahead_ms=ahead_ms)
+def spread(groups: int = 2, raft=PATIENT, **options) -> Simulation:
+    simulation = grouped(raft, groups=groups, added=groups, **options)
     for group, key in list(enumerate(("two", "three"), 2))[: groups - 1]:
         move(simulation, 0, group, slot_of(key))
     simulation.wait_for_groups()

@@ -28,11 +28,12 @@ def grouped(
     moves: MoveLimits | None = None,
     ahead_ms: int = 0,
     spares: int = 0,
+    request_timeout_ms: int = 600,
 ) -> Simulation:
     """`ahead_ms`: how far the clocks of group 2 are ahead."""
     settings = GroupSettings(
         raft=raft,
-        request_timeout_ms=600,
+        request_timeout_ms=request_timeout_ms,
         no_leader_wait_ms=600,
         stall_ms_max=100,
         proposals_inflight_max=5,

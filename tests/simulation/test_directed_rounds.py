@@ -241,7 +241,8 @@ def test_other_keys_expire_on_time_and_locked_ones_at_the_commit():
 
 
 def load(simulation, version):
-    text = b"#!lua name=lib\nredis.register_function('f', function() return %d end)" % version
+    options = b"function_name='f', callback=function() return %d end, flags={'no-writes'}" % version
+    text = b"#!lua name=lib\nredis.register_function{%b}" % options
     return send(simulation, 1, 0, [b"FUNCTION", b"LOAD", b"REPLACE", text])
 
 

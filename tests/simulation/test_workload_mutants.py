@@ -13,9 +13,12 @@ from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.redis import eviction
+from raftkv.redis.copies import effects, needs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.reach import Reach
 from raftkv.sharding import gathering, pipelines
 from raftkv.sharding.announcements import Announcements
+from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
@@ -23,6 +26,7 @@ from raftkv.sharding.scripts import messages
 from raftkv.sharding.scripts.routing import ScriptRouting
 from raftkv.sharding.transactions import apply, sequencer, voting
 from raftkv.sharding.transactions.batches import Batches
+from raftkv.sharding.transactions.branches import Branches
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest
 from raftkv.testing.failure import SimulationFailed
@@ -123,6 +127,30 @@ BUGS = {
         "Planned(moment_us,",
         "Planned(moment_us + 20_000 * group.settings.group,",
     ),
+    "copies lack an earlier write": Bug(
+        "copies", "as in one shard", Branches._writes_on_copies, "if crosses or", "if crosses or False and"
+    ),
+    "a backup cuts a round with copies": Bug(
+        "copies",
+        "consistent backup",
+        MomentSnapshots.plan,
+        "Planned(moment_us,",
+        "Planned(moment_us + 50_000 * group.settings.group,",
+    ),
+    "effects delete no key": Bug("renames", "one winner", effects._write, "db.remove(write.name)", "pass"),
+    "effects set no TTL": Bug("renames", "no lost TTL", effects._write, "copy.ttl_ms is None", "True"),
+    "effects shorten a TTL": Bug("renames", "no early expiry", effects._write, "later(now_ms,", "later(now_ms - 40,"),
+    "a move does not pop": Bug("jobs", "no job twice", needs._lmove, "% len(moved)", "% 0"),
+    "a move does not push": Bug("jobs", "no lost job", needs._lmove, "(target, push), ", ""),
+    "a ready key causes no attempt": Bug(
+        "jobs", "no idle queue", CrossShardWaits._on_probe, "queue.probe = None", "return"
+    ),
+    "a whole prefix is not one slot": Bug(
+        "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
+    ),
+    "reads of a prefix ignore locks": Bug(
+        "prefixes", "all or nothing", apply.lock, "keyspace.write_locks.add(prepare.written)", "pass"
+    ),
     "the version never rises": Bug(
         "upgrade", "upgraded", MachineConfig.command, "if system.needs_record and all(", "if is_new and all("
     ),
@@ -143,6 +171,7 @@ def with_only(workload: str, seed: int) -> Scenario:
         groups=3 if workload == "outage" else 2,
         replica=replace(Scenario().replica, eviction=EvictionSettings(eviction_policy=policy)),
         workloads=("types" if workload == "outage" else workload,),
+        prefixes=("prefixes:",) if workload == "prefixes" else (),
         outage_ms=10_000 if workload == "outage" else 0,
         expects_no_errors=True,
         clients=0,

@@ -12,7 +12,6 @@ from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import KeyNeed, as_sent
-from raftkv.redis import sharing
 from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.copies.effects import GroupEffects, KeyWrite
 from raftkv.redis.copies.needs import as_partial
@@ -21,6 +20,7 @@ from raftkv.redis.engine.notifier import KeyEvent, Notifier
 from raftkv.redis.engine.values import Stored, later
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.host import sha_of
+from raftkv.redis.sharing import Libraries
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.value import Stream
 from raftkv.redis.types.string.rope import Rope
@@ -56,12 +56,14 @@ class Scratch:
         self._copied_ms: dict[bytes, int] = {}
         self._excerpts: set[bytes] = set()
 
-    def begin(self, model: Keyspace, database: int, copies: Iterable[KeyCopy], now: Context) -> None:
-        """model: has the settings and the function libraries. now: has the times, the version and a seed."""
+    def begin(
+        self, model: Keyspace, libraries: Libraries, database: int, copies: Iterable[KeyCopy], now: Context
+    ) -> None:
+        """model: has the settings. now: has the times, the version and a seed."""
         keyspace = self._keyspace
         keyspace.configure_thresholds(model.configured_thresholds)
         keyspace.scripts.steps_max = model.scripts.steps_max
-        keyspace.scripts.libraries, keyspace.scripts.functions = sharing.libraries_of(model)
+        keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0
         time_ms = keyspace.log_time_ms = now.time_ms
         for copy in copies:
@@ -115,10 +117,14 @@ class Scratch:
                 effects[groups[key]].commands.append(each)
             return reply, effects
         noticed = {key for key, _ in context.changed}
+        # A TTL that comes from another key counts from another moment, even if it has the same length.
+        targets = {key for _, name, _, key, _ in self._recorder.events if name in (b"rename_to", b"copy_to")}
         for key, group in groups.items():
-            if key in noticed or (key in fetched and self._may_have_changed(key, before[key][0])):
-                write = self._write_of(key, *before[key], copiers[group])
-                effects[group].writes.append(replace(write, is_noticed=key in noticed))
+            old, old_deadline_ms = before[key]
+            if key in noticed or (key in fetched and self._may_have_changed(key, old)):
+                write = self._write_of(key, old, copiers[group])
+                keeps_ttl = db.expires.get(key) == old_deadline_ms and key not in targets
+                effects[group].writes.append(replace(write, is_noticed=key in noticed, keeps_ttl=keeps_ttl))
         for event in self._recorder.events:
             if (key := event[3]) in groups:
                 copiers[groups[key]].count(key, [key, *event[4]])
@@ -136,12 +142,11 @@ class Scratch:
         is_changed = isinstance(value, Stream | Rope) or (isinstance(value, bytes) and value is not old)
         return is_changed and key not in self._excerpts
 
-    def _write_of(self, key: bytes, old: Stored | None, old_deadline_ms: int | None, copier: Copier) -> KeyWrite:
+    def _write_of(self, key: bytes, old: Stored | None, copier: Copier) -> KeyWrite:
         self._excerpts.discard(key)
         if self._db.values.get(key) is not old:
             self._copied_ms.pop(key, None)
         if self._db.peek_stored(key) is None:
             return KeyWrite(key)
-        keeps_ttl = self._db.expires.get(key) == old_deadline_ms
         copy = copier.copy(key, KeyNeed(is_whole=True))
-        return KeyWrite(key, copy, keeps_ttl=keeps_ttl, copied_ms=self._copied_ms.get(key))
+        return KeyWrite(key, copy, copied_ms=self._copied_ms.get(key))

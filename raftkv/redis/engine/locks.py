@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
+from raftkv.commands.slots import DatabaseOwner
 
 
 class KeySet(msgspec.Struct, array_like=True):
@@ -84,8 +84,10 @@ class Locks:
             if not own.keys and not own.slots:
                 del self._databases[locked.database]
 
-    def has_hash_slots(self, database: int) -> bool:
-        return database in self and bool(self._databases[database].slots - {WHOLE_SLOT})
+    def of(self, database: int) -> KeySet:
+        """Return what is locked in a database, in no fixed order."""
+        own = self._databases.get(database)
+        return KeySet(database) if own is None else KeySet(database, [*own.keys], [*own.slots])
 
     def overlap(self, used: KeySet, spread: Mapping[int, DatabaseOwner]) -> bool:
         """`spread`: see `Keyspace`."""

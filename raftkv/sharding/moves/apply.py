@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
-from raftkv.commands.slots import DatabaseOwner
+from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.group.system.sessions import Sessions
 from raftkv.redis import sharing
 from raftkv.redis.engine.catalog import Catalog
@@ -59,12 +59,21 @@ def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
 
 
 def check_may_take(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> None:
-    if owner.is_whole(move.prefix) and keyspace.locks.has_hash_slots(move.database):
+    if owner.is_spread and _may_extend_reach(keyspace, move, owner):
         raise Refused(NOT_NOW)  # a prepared script would reach more keys than it has locked
     if not owner.is_spread and move.database in keyspace.locks:
         raise Refused(NOT_NOW)  # commands in a whole database know no locks
     if keyspace.locks.has_everything:
         raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
+
+
+def _may_extend_reach(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> bool:
+    """Whether keys arrive in a locked slot, or locked keys become part of a whole prefix (`redis/engine/reach.py`)."""
+    locked, before = keyspace.locks.of(move.database), keyspace.spread.get(move.database, owner)
+    if owner.is_whole(move.prefix):
+        return WHOLE_SLOT in locked.slots or any(owner.is_whole(key) != before.is_whole(key) for key in locked.keys)
+    slots = {*locked.slots} - {WHOLE_SLOT}
+    return any(before.by_slot(move.prefix)[slot] != owner.by_slot(move.prefix)[slot] == move.target for slot in slots)
 
 
 def at_target(

@@ -104,7 +104,7 @@ class Branches:
             of_groups = split([COPY_KEYS, *used.keys], 1, groups)
             for group, (_, *keys) in of_groups.items():
                 self._append(group, [COPY_KEYS, b"%d" % self._executor.bytes_max, *keys], keys)
-            self._places.append(_Combined([*of_groups], partial(self._executor.read, command, self._database)))
+            self._places.append(_Combined([*of_groups], self._executor.reader(command, self._database)))
 
     def _writes_on_copies(self, commands: list[list[bytes]]) -> set[int]:
         """Return the positions of the writes that cannot be split, and of the earlier writes to their keys."""

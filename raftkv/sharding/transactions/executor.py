@@ -6,7 +6,7 @@ The transactions of a round are executed in its order on the same copies, so eac
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain
@@ -23,6 +23,7 @@ from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent, decode
 from raftkv.redis.copies.copying import PIECE_BYTES, Copier, KeyCopy, decode_copies
 from raftkv.redis.copies.scratch import Scratch
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.sharing import Libraries, libraries_of
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.state import keyspace_of
 from raftkv.sharding.transactions.entries import AGAIN, Refusals
@@ -51,7 +52,7 @@ class Executor:
         return copy_bytes_max(self._group)
 
     @contextmanager
-    def _loaded(self, database: int, copies: Iterable[KeyCopy]) -> Iterator[Scratch]:
+    def _loaded(self, database: int, copies: Iterable[KeyCopy], libraries: Libraries) -> Iterator[Scratch]:
         group, time = self._group, self._group.state.time
         keyspace = keyspace_of(group.state.system_machine)
         if self._scratch is None or self._scratch.registry is not keyspace.registry:
@@ -65,16 +66,20 @@ class Executor:
             version=group.state.system_machine.version,
         )
         try:
-            self._scratch.begin(keyspace, database, copies, now)
+            self._scratch.begin(keyspace, libraries, database, copies, now)
             yield self._scratch
         finally:
             self._scratch.end()
             for name, error in now.exceptions:
                 group.report(name, error)
 
-    def read(self, command: list[bytes], database: int, replies: list[Reply]) -> Reply:
-        """`replies`: those to COPYKEYS."""
-        with self._loaded(database, [copy for each in replies for copy in decode_copies(value_of(each))]) as scratch:
+    def reader(self, command: list[bytes], database: int) -> Callable[[list[Reply]], Reply]:
+        """Return a function that executes a read on the replies to COPYKEYS, with the libraries of this moment."""
+        return partial(self._read, command, database, libraries_of(keyspace_of(self._group.state.system_machine)))
+
+    def _read(self, command: list[bytes], database: int, libraries: Libraries, replies: list[Reply]) -> Reply:
+        copies = [copy for each in replies for copy in decode_copies(value_of(each))]
+        with self._loaded(database, copies, libraries) as scratch:
             return scratch.read(command)
 
     def write(self, transactions: Mapping[int, _Transaction], database: int, copies: list[KeyCopy]) -> ExecutedCopies:
@@ -82,7 +87,7 @@ class Executor:
         result = ExecutedCopies(refusals=dict.fromkeys(transactions, AGAIN))
         keyspace = keyspace_of(self._group.state.system_machine)
         outdated = _Outdated(keyspace.registry.keys)
-        with self._loaded(database, copies) as scratch:
+        with self._loaded(database, copies, libraries_of(keyspace)) as scratch:
             copiers = defaultdict[int, Copier](partial(scratch.copier, self.bytes_max))
             for id_, transaction in transactions.items():
                 commands = {group: prepared_in(argv)[0] for group, argv in transaction.items()}

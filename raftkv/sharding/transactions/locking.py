@@ -11,14 +11,14 @@ waits here like a write. The request of several clients waits as a whole, unless
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import LEADERSHIP_LOST, LOCK_TIMED_OUT, LOCKED
-from raftkv.commands.keys import SLOTS
 from raftkv.commands.replies import Error
-from raftkv.commands.slots import ALL_SLOTS, count_slots
+from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.receiver import is_sent_again
 from raftkv.group.forwarding.remote_replies import RemoteResponder
@@ -30,6 +30,7 @@ from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks
 from raftkv.sharding.entries import change_in
 from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.table import Move
 from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.sharding.transactions.limits import together_ms_max, waited_too_long_ms
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
@@ -68,6 +69,9 @@ class Locking(Part):
 
         self._coming, self._coming_writes = Locks(), Locks()
         """The keys of all of these, and those that they may write."""
+
+        self._gathering: tuple[Move | None, Mapping[int, DatabaseOwner]] = None, {}
+        """The cache of `_coming_owners`."""
 
         self._is_due = False
 
@@ -157,18 +161,19 @@ class Locking(Part):
     def _keys_of(self, request: Request, *, only_written: bool = False) -> list[KeySet]:
         keyspace = keyspace_of(self._state)
         keys = keyspace.registry.keys
-        used = keys.keys_used(request.commands, request.databases, keyspace.spread, only_written=only_written)
-        if any(each.slots and self._may_become_whole(each.database) for each in used):
+        used_in = partial(keys.keys_used, request.commands, request.databases, only_written=only_written)
+        if (coming := self._coming_owners()) and any(WHOLE_SLOT in each.slots for each in used_in(coming)):
             return [EVERYTHING]
-        return used
+        return used_in(keyspace.spread)
 
-    def _may_become_whole(self, database: int) -> bool:
-        """Whether a `Take` may be on its way after which scripts reach a whole prefix instead of their slot."""
+    def _coming_owners(self) -> Mapping[int, DatabaseOwner]:
+        """A `Take` may be on its way, after which scripts reach all keys of a prefix that is still spread."""
         table = self._state.groups
-        if table is None or (move := table.move) is None or (move.database, move.target) != (database, table.number):
-            return False
-        slots = count_slots(move.slots) + count_slots(move.before.slots_of(move.target, move.prefix))
-        return slots == SLOTS and move.slots != ALL_SLOTS
+        if table is None or table.move is None or table.move.target != table.number:
+            return {}
+        if self._gathering[0] is not table.move:
+            self._gathering = table.move, _owners_after_gathering(table.move)
+        return self._gathering[1]
 
     def hold_back_reads(self, requests: list[Request]) -> None:
         """Take out what must not be answered from the present state."""
@@ -242,6 +247,13 @@ class Locking(Part):
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
             _refuse(request, LOCK_TIMED_OUT.format(holder=what))
+
+
+def _owners_after_gathering(move: Move) -> Mapping[int, DatabaseOwner]:
+    """Return database -> its owner after the move, if this makes a spread prefix whole."""
+    after = move.before.after_move(move.keys_in(move.slots), move.target)
+    is_gathered = after.prefixes and after.is_whole(move.prefix) and not move.before.is_whole(move.prefix)
+    return {move.database: after} if is_gathered else {}
 
 
 def _is_of_one_client(request: Request) -> bool:

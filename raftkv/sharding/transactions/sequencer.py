@@ -29,7 +29,7 @@ from raftkv.redis.engine.locks import union
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_in, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, StepResponder, run_plan, step_of, system_request
-from raftkv.sharding.state import shard_state
+from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.transactions.entries import (
     AGAIN,
     NOT_PREPARED,
@@ -206,11 +206,16 @@ class Sequencer(Part):
     # ---- writes on copies
 
     def _execute(self, round_: _Round, copies: list[KeyCopy]) -> None:
+        digest = keyspace_of(self._state).scripts.libraries_digest
+        branches = (branch for work in round_.work.values() for branch in work.branches())
+        round_.refuse({branch.id: AGAIN for branch in branches if branch.libraries not in (b"", digest)})
         database, transactions = next(iter(round_.batches.values())).database, _accepted_in(round_)
         result = self._routes.executor.write(transactions, database, copies)
         round_.refuse(result.refusals)
         round_.executed, round_.unstored = transactions.keys() - result.refusals.keys(), set(result.commands)
-        round_.stored_by_ms = self.group.node.now_ms + vote_ms_max(self.group) + result.units // _UNITS_PER_MS
+        slowest_ms = max((self._vote_ms.get(number, 0) for number in round_.unstored), default=0)
+        wait_ms = vote_ms_max(self.group, slowest_ms) + result.units // _UNITS_PER_MS
+        round_.stored_by_ms = self.group.node.now_ms + wait_ms
         for number, commands in result.commands.items():
             self._routes.ask(number, StoreEffects(round_.id, commands), partial(self._on_stored, round_, number))
 

@@ -16,6 +16,7 @@ from raftkv.group.request import Request, names_of
 from raftkv.machine.internal_commands import EXEC, ON_BEHALF, WatchStamp, as_sent, decode_transaction, exec_command
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
+from raftkv.sharding.state import keyspace_of
 from raftkv.sharding.transactions.branches import Branches
 from raftkv.wire.resp_values import error_in, unavailability_in, value_of
 
@@ -50,6 +51,11 @@ class SplitRequest:
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self.database, self.has_watches = database, bool(watched)
         self.names = names_of([*map(as_sent, commands)] if one_by_one is None else commands)
+        self.libraries = b""
+        """See `RoundBranch.libraries`."""
+
+        if self.calls_functions:
+            self.libraries = keyspace_of(routes.group.state.system_machine).scripts.libraries_digest
         self.is_flush = one_by_one is None and self.placement.keys.writes_all_keys(argv)
         self._branches = Branches(database, self.placement, routes.executor, resp3=request.responder.resp3)
         if self.is_flush:

@@ -94,6 +94,8 @@ class _Voter:
         if owner is None or self._is_flush:
             return False
         used, work = _keys_of([branch], self._database, self._keyspace), self._prepare.work
+        if used.slots and self._prepare.copy_bytes_max:
+            return False  # its member may not know that a script can write a copied key
         written = _keys_of([branch], self._database, self._keyspace, only_written=True) if used.slots else used
         if {*used.slots}.difference(work.read.slots, work.written.slots) or {*written.slots} - {*work.written.slots}:
             return False  # a prefix has become whole or spread

@@ -15,7 +15,6 @@ from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, system_request
-from raftkv.sharding.state import keyspace_of
 from raftkv.sharding.transactions.entries import (
     AGAIN,
     WATCH_FAILED,
@@ -64,14 +63,9 @@ class WriteBatch:
         return not self._unanswered
 
     def _work_for(self, group: int, requests: dict[int, SplitRequest]) -> GroupWork:
-        first, routes, scripts = self._requests[0], self._routes, keyspace_of(self._system).scripts
+        first, routes = self._requests[0], self._routes
         branches = [
-            RoundBranch(
-                id_,
-                each.commands_for(group),
-                each.of_group[group].watched,
-                scripts.libraries_digest if each.calls_functions else b"",
-            )
+            RoundBranch(id_, each.commands_for(group), each.of_group[group].watched, each.libraries)
             for id_, each in requests.items()
         ]
         names = set[bytes]().union(*[each.names for each in requests.values()])

@@ -3,6 +3,7 @@ entry.
 
 all groups or none   A transaction is decided while all its other groups have it prepared. Then none of them aborts it.
                      No group commits it before, and its note goes only when all have.
+stored effects       When a transaction is decided, each group has the effects of its commands on copies.
 whole at any moment  The moments of these entries have the same order. So logs that are cut at one moment have each
                      transaction whole, or not at all (`group/moments.py`).
 locked keys          A locked key does not change. It may expire only in an unbatched transaction, if not watched.
@@ -18,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from raftkv.commands.keys import hash_slot
 from raftkv.group.state import commands_of
 from raftkv.machine.interface import ReadContext
-from raftkv.machine.internal_commands import GROUPS
+from raftkv.machine.internal_commands import GROUPS, ON_COPIES
 from raftkv.raft.messages import Entry
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import EVERYTHING
@@ -55,6 +56,9 @@ class AcrossGroups(Observer):
         self._branches: dict[tuple[int, int], set[int]] = {}
         """(the same, group) -> the transactions that the group has prepared."""
 
+        self._without_effects: dict[tuple[int, int], set[int]] = {}
+        """The same, for those that still have commands on copies."""
+
         self.aborted = 0
         """How many prepared branches were dropped."""
 
@@ -83,6 +87,7 @@ class AcrossGroups(Observer):
         self._locked[group] = {id_: _contents_of(replica, each.prepare) for id_, each in prepared.items()}
         for id_, contents in self._locked[group].items():
             _require_own(replica, group, prepared[id_].prepare)
+            self._without_effects[id_, group] = _with_copies(prepared[id_].prepare)
             if id_ not in before:
                 self._branches[id_, group] = _transactions_of(prepared[id_].prepare)
                 self._on_step(replica, "Prepare", id_, group)
@@ -113,6 +118,8 @@ class AcrossGroups(Observer):
                 raise RuleBroken("all groups or none", f"{id_} is decided, but not prepared in groups {lacking}")
             self.decided[id_] = group, entry.index, entry.term
             self.left_out[id_] = {*shard_state(replica.system_machine).transactions.left_out.get(id_, ())}
+            if lacking := [other for other in notes[id_] if self._without_effects[id_, other] - self.left_out[id_]]:
+                raise RuleBroken("stored effects", f"{id_} is decided, but groups {lacking} lack its effects")
             self._on_step(replica, "Decide", id_, group, "Prepare", notes[id_])
         for id_ in sorted(before.keys() - notes.keys()):
             self._on_step(replica, "Forget", id_, group, "Commit", before[id_])
@@ -138,6 +145,12 @@ class AcrossGroups(Observer):
 
 def _transactions_of(prepare: PrepareRound | Prepare) -> set[int]:
     return {prepare.id} if isinstance(prepare, Prepare) else {branch.id for branch in prepare.work.branches()}
+
+
+def _with_copies(prepare: PrepareRound | Prepare) -> set[int]:
+    if isinstance(prepare, Prepare) or not prepare.copy_bytes_max:
+        return set()
+    return {branch.id for branch in prepare.work.branches() if ON_COPIES in branch.commands[0][-1]}
 
 
 def _require_own(replica: ShardedReplica, group: int, prepare: PrepareRound | Prepare) -> None:
