@@ -76,6 +76,7 @@ def snapshot_failed(reason: str) -> Error:
     return failures.SNAPSHOT_FAILED.format(cause=reason)
 
 
+READ_ONLY_REPLICA: Final = Error("READONLY You can't write against a read only replica.")
 CROSS_SLOT: Final = Error("CROSSSLOT Keys in request don't hash to the same slot")
 IS_SPREAD: Final = "is spread over groups"
 

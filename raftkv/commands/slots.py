@@ -157,6 +157,13 @@ class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
         """Clients of Redis Cluster know only one slot map. They get that of the prefix with the most groups."""
         return max(self.runs_by_prefix, key=lambda prefix: len({group for _, group in self.runs_by_prefix[prefix]}))
 
+    def covered_by(self, group: int) -> list[int]:
+        """Return the groups for which `group` answers cluster clients. These do not ask a group that has keys but is
+        not in the slot map, so the owner of slot 0 covers it."""
+        mapped = [owner for _, owner in self.runs_by_prefix[self.cluster_prefix]]
+        unmapped = [each for each in self.groups if each not in mapped]
+        return [group, *unmapped] if group == mapped[0] else [group]
+
     # ---- groups
 
     def share_of(self, group: int) -> Share:

@@ -13,16 +13,19 @@ from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
 from raftkv.commands.failures import ADDRESS_UNKNOWN, MOVED, USERS_NOT_REPLICATED
 from raftkv.commands.glob import has_wildcard
 from raftkv.commands.keys import hash_slot, keys_of
-from raftkv.commands.replies import Error, printable, unknown_command, wrong_arity
+from raftkv.commands.refusals import READ_ONLY_REPLICA
+from raftkv.commands.replies import Error, Reply, printable, unknown_command, wrong_arity
 from raftkv.commands.unsupported import LEFT_OUT
+from raftkv.frontend.cluster_node import is_cluster_client, is_served_by_replica, replica_refusal
 from raftkv.frontend.cluster_view import host_and_port, is_cluster
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
 from raftkv.frontend.handlers.unused_names import value_of
 from raftkv.frontend.shards import DATABASE
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.settings import OWN_CLIENT_NAME, Settings, is_on_this_machine, split_address
+from raftkv.settings import Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
+from raftkv.wire.resp_values import error_in
 
 ARGS_MAX: Final = 1024
 """How many arguments one of the connection's own commands may have. CONFIG GET compares each setting with each pattern,
@@ -77,7 +80,9 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         return MONITOR_READS_NOTHING
     if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
         return DIRTY_READS_DISABLED
-    return _for_other_group(client, spec, argv) if redirects_to_groups(client.frontend) else None
+    if not is_cluster_client(client):
+        return None
+    return replica_refusal(client, spec, argv) or _for_other_group(client, spec, argv)
 
 
 CHANGED_SINCE: Final = (
@@ -172,6 +177,15 @@ def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
     return _moved(frontend, 0, leader_id)
 
 
+def moved_if_writing(frontend: Frontend, argv: list[bytes], reply: Reply) -> Reply:
+    """Redirect a script with keys that has tried to write at a follower. Libraries send READONLY to masters, too, so
+    this is how they learn that the leader has changed."""
+    error, leader_id = error_in(reply), frontend.replica.leader_id
+    if error is None or leader_id is None or not error.text.startswith(READ_ONLY_REPLICA.text):
+        return reply
+    return moved(frontend, argv, leader_id)
+
+
 def _moved(frontend: Frontend, slot: int, member_id: int) -> Error:
     host, port = host_and_port(frontend.client_address_of(member_id))
     # An IPv6 address has no brackets: clients of Redis split the address at its last colon.
@@ -204,8 +218,7 @@ def may_be_for_other_group(frontend: Frontend, commands: list[list[bytes]]) -> b
 
 def _for_other_group(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
     """Messages reach all members, so SPUBLISH and SSUBSCRIBE work at each."""
-    db = client.db if client.transaction is None else client.transaction.db
-    if db != DATABASE or client.name == OWN_CLIENT_NAME or (spec.kind is LOCAL and spec.name != "watch"):
+    if not redirects_to_groups(client.frontend) or (spec.kind is LOCAL and spec.name != "watch"):
         return None
     if (key := _first_key(spec, argv)) is None:
         return None
@@ -240,6 +253,8 @@ def redirection(client: ClientState, spec: Command, argv: list[bytes]) -> Error 
     if frontend.replica.leads or leader_id is None:
         return None
     if spec.kind is LOCAL or not spec.key_specs or (client.readonly and spec.kind is not WRITE):
+        return None
+    if is_served_by_replica(client, spec, argv):
         return None
     groups, db = frontend.replica.groups, client.db if client.transaction is None else client.transaction.db
     key = _first_key(spec, argv)

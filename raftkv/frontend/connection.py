@@ -31,6 +31,7 @@ from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import may_be_for_other_group, moved, redirects_to_groups
+from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
@@ -254,6 +255,7 @@ class ClientConnection(FastPathClient):
             # The user may certainly send them all.
             and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
             and (self.db or not may_be_for_other_group(frontend, commands))  # none gets -MOVED
+            and not may_be_for_node(frontend, commands)
             # Last, because this notes the keys as read.
             and (self.tracking is None or self.tracking.on_pipeline(commands, frontend.commands))
         ):
@@ -291,6 +293,7 @@ class ClientConnection(FastPathClient):
                 dispatcher.system,
                 dispatcher.cost,
                 dispatcher.added_bytes,
+                dispatcher.may_redirect,
             )
         else:
             self.show(dispatcher.slots, self.resp3)
@@ -303,6 +306,7 @@ class ClientConnection(FastPathClient):
         system: bool = False,
         cost: int = 0,
         added_bytes: int = 0,
+        may_redirect: bool = True,
     ) -> None:
         """`added_bytes`: the room that the commands need beyond that of the pipeline."""
         frontend = self.frontend
@@ -316,8 +320,9 @@ class ClientConnection(FastPathClient):
         self.busy = True
         if self.pipeline_bytes >= HEAVY_BYTES:
             self.weigh()
+        size_bytes = self.pipeline_bytes + added_bytes
         return frontend.replica.router.submit(
-            Request(kind, commands, databases, self.pipeline_bytes + added_bytes, self, [self], system, cost=cost)
+            Request(kind, commands, databases, size_bytes, self, [self], system, cost=cost, may_redirect=may_redirect)
         )
 
     # ---- replies back, from the Raft group (`Responder`)

@@ -20,7 +20,8 @@ Each command meets these checks, in this order. The first one that applies deals
     6. it is a read with MAXLAG       it is answered when this member's state is new enough
     7. it may wait for a key          see `first_try.py`
     8. it restores many libraries     see `function_restore.py`
-    9. otherwise                      it is collected for the machine
+    9. a follower has to serve it     it goes to the machine alone, and is not redirected (`cluster_node.py`)
+    10. otherwise                     it is collected for the machine
 """
 
 from __future__ import annotations
@@ -35,7 +36,14 @@ import msgspec
 from raftkv.commands.command import DIRTY, LOCAL, Command, Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
 from raftkv.frontend import first_try, function_restore
-from raftkv.frontend.access import is_quick, refusal
+from raftkv.frontend.access import is_quick, moved_if_writing, refusal
+from raftkv.frontend.cluster_node import (
+    is_cluster_client,
+    is_keyless_script,
+    is_served_by_replica,
+    replica_marks,
+    shard_marks,
+)
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
@@ -43,7 +51,7 @@ from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
 from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import as_sent
+from raftkv.machine.internal_commands import as_sent, with_marks
 from raftkv.settings import HttpSettings, join_address
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
@@ -114,7 +122,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     """Deals with one pipeline.
 
     slots: the replies that are known, and places for the machine's.
-    commands, kind, databases, system: the commands for the machine, as `Replica.submit` takes them.
+    commands, kind, databases, system, may_redirect: the commands for the machine, as `Replica.submit` takes them.
     cost: that of the commands so far (`KeyView.cost_of`).
     added_bytes: the room that the commands need in the log beyond that of the pipeline, in multiples of BYTES_PER_COST.
     own_commands, own_replies: what the connection has answered itself, for the `Meter`.
@@ -129,6 +137,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     kind: Kind = DIRTY
     databases: dict[int, int] = {}
     system: bool = False
+    may_redirect: bool = True
     cost: int = 0
     added_bytes: int = 0
     own_commands: list[list[bytes]] = []
@@ -170,6 +179,8 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self._execute(partial(first_try.execute, client, wait_ms), spec, argv, must_wait=self.position > 0)
             elif function_restore.is_long(spec, argv):
                 self._execute(partial(function_restore.execute, client), spec, argv, must_wait=self.position > 0)
+            elif is_cluster_client(client):
+                self._take_for_node(spec, argv)
             else:
                 self._take_for_machine(spec, argv)
         return len(commands) if client.closed or client.close_when_sent else self.position
@@ -272,7 +283,22 @@ class Dispatcher(msgspec.Struct, eq=False):
         if not client.closed and client.shows_next_reply():
             self.slots.append(reply)
 
-    def _take_for_machine(self, spec: Command, argv: list[bytes]) -> None:
+    def _take_for_node(self, spec: Command, argv: list[bytes]) -> None:
+        """Collect the command of a cluster client."""
+        client = self.client
+        marks = shard_marks(client, spec, argv)
+        if not is_served_by_replica(client, spec, argv):
+            self._take_for_machine(spec, argv, marks)
+            return
+        self.is_over = True
+        if self.position:  # a request is redirected as a whole
+            return
+        self.may_redirect = False
+        if spec.key_specs and not is_keyless_script(argv):
+            self.slots.translations[0] = partial(moved_if_writing, client.frontend, argv)
+        self._take_for_machine(spec, argv, marks + replica_marks(argv))
+
+    def _take_for_machine(self, spec: Command, argv: list[bytes], marks: list[bytes] | None = None) -> None:
         """Collect a command, unless the pipeline would take too long with it."""
         client, frontend = self.client, self.client.frontend
         noted = None if frontend.audit is None else self._audited(spec, argv)
@@ -289,6 +315,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         if noted is not None:
             self.slots.translations[len(self.commands)] = noted
         self._collect(spec.kind, argv, system=spec.is_system)
+        if marks:
+            self.commands[-1] = with_marks(self.commands[-1], marks)
         self.position += 1
 
     # ---- helpers

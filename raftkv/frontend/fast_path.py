@@ -29,6 +29,8 @@ from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.frontend.access import redirects_to_groups
+from raftkv.frontend.cluster_node import may_be_for_node
+from raftkv.frontend.cluster_view import is_cluster
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
@@ -163,6 +165,8 @@ class FastPath:
     def _submit(self, batches: dict[int, ClientBatch]) -> None:
         """Have the commands executed, those that write first."""
         frontend, by_kind = self._frontend, sorted(batches.items())
+        if is_cluster(frontend):
+            by_kind = [(kind, part) for kind, batch in by_kind for part in self._without_node_commands(kind, batch)]
         if (routing := frontend.replica.groups.routing) is not None:
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._by_group(kind, batch)]
         for kind, batch in by_kind:
@@ -211,12 +215,24 @@ class FastPath:
             parts = batch.divided(batch.group_of_each(routing.placement.groups_of(batch.commands, batch.databases)))
         for group, part in list(parts.items()) if redirects else ():
             if group != routing.number and len(part.databases) < len(part.commands):
-                del parts[group]
-                frontend.stats.reads += len(part.clients)
-                frontend.stats.traffic.received_bytes += part.size_bytes
-                for client, commands in zip(part.clients, part.shares(part.commands), strict=True):
-                    client.on_commands(list(commands))
+                self._hand_back(parts.pop(group))
         return list(parts.values())
+
+    def _without_node_commands(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
+        """Clients whose commands concern `cluster_node.py` are left out, and take the usual way."""
+        frontend = self._frontend
+        if kind == LOCAL or not may_be_for_node(frontend, batch.commands):
+            return [batch]
+        parts = batch.divided([may_be_for_node(frontend, list(own)) for own in batch.shares(batch.commands)])
+        self._hand_back(parts.pop(True))
+        return list(parts.values())
+
+    def _hand_back(self, batch: ClientBatch) -> None:
+        stats = self._frontend.stats
+        stats.reads += len(batch.clients)
+        stats.traffic.received_bytes += batch.size_bytes
+        for client, commands in zip(batch.clients, batch.shares(batch.commands), strict=True):
+            client.on_commands(list(commands))
 
 
 class ClientBatch(msgspec.Struct, eq=False):

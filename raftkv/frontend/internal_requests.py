@@ -25,6 +25,7 @@ class InternalRequest(ABC):
     slot, for a redirection."""
 
     remote = False
+    may_redirect = True
 
     def __init__(self, client: ClientState, argv: list[bytes]) -> None:
         self.client = client
@@ -36,8 +37,9 @@ class InternalRequest(ABC):
         """Send `argv` to the machine. Nothing else of this client is executed until it has its answer."""
         client = self.client
         databases = {0: client.db} if client.db else IN_DATABASE_0
+        commands = [client.signed(kind, argv)]
         client.frontend.replica.router.submit(
-            Request(kind, [client.signed(kind, argv)], databases, size_bytes, self, [self.client], cost=cost)
+            Request(kind, commands, databases, size_bytes, self, [client], cost=cost, may_redirect=self.may_redirect)
         )
         return client.answer_later()
 

@@ -44,6 +44,11 @@ class CommandTable(dict[bytes, Command]):
         self.short_kinds = {name: self.kinds[name] for name in self.kinds if name.lower() not in machine.long_commands}
         """The same without the commands that may take long. Nobody has to ask for the cost of these."""
 
+        self.without_fixed_keys = frozenset(
+            name for name, spec in commands.items() if not spec.key_specs or "no_mandatory_keys" in spec.flags
+        )
+        """The names of the commands that may come without a key."""
+
         self.checked_in_multi = frozenset(
             name
             for name, spec in commands.items()

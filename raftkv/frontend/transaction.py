@@ -22,11 +22,12 @@ from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
+from raftkv.frontend.cluster_node import is_cluster_client, is_served_by_replica, replica_marks, shard_marks
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, exec_command, keeping_watches
+from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, as_sent, exec_command, keeping_watches
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -170,9 +171,38 @@ def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[lis
 
 def must_go_alone(client: ClientState) -> bool:
     """Whether EXEC has to wait for the replies to the commands before it: because one of them is a WATCH, whose stamp
-    it needs, or because the transaction has commands of the connection itself."""
+    it needs, or because the transaction has commands of the connection itself, or must not be redirected."""
     transaction = client.transaction
-    return transaction is not None and (transaction.own_commands > 0 or None in client.watched.values())
+    if transaction is None:
+        return False
+    return transaction.own_commands > 0 or None in client.watched.values() or _is_for_replica(client, transaction)
+
+
+def _node_commands(client: ClientState, transaction: Transaction) -> list[tuple[Command, list[bytes]]]:
+    """Return the commands for the machine, if the rules of `cluster_node.py` apply to this transaction."""
+    if not is_cluster_client(client) or any(spec.name == "select" for spec, _ in transaction.queue):
+        return []
+    return [(spec, argv) for spec, argv in transaction.queue if spec.kind is not LOCAL]
+
+
+def _is_for_replica(client: ClientState, transaction: Transaction) -> bool:
+    """Whether a follower has to serve the transaction, because of its commands without keys."""
+    queued = _node_commands(client, transaction)
+    others = [spec for spec, argv in queued if not is_served_by_replica(client, spec, argv)]
+    return len(others) < len(queued) and all(spec.kind is not WRITE for spec in others)
+
+
+def _for_own_shard(
+    client: ClientState, transaction: Transaction, commands: list[list[bytes]], stamps: list[WatchStamp]
+) -> list[bytes] | None:
+    """Return an EXEC whose commands without keys cover this member's shard. None: it has none, or it needs other
+    shards."""
+    routing = client.frontend.replica.groups.routing
+    marks = [shard_marks(client, spec, argv) for spec, argv in _node_commands(client, transaction)]
+    if routing is None or not any(marks):
+        return None
+    argv = exec_command([own + command for own, command in zip(marks, commands, strict=True)], {}, stamps)
+    return argv if routing.placement.group_of(argv, client.db) == routing.number else None
 
 
 def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
@@ -190,13 +220,18 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return replies
     kept = watched if watched and frontend.ended_watches.should_release(kind, watched) else []
     stamps = keeping_watches(watched) if kept else watched
-    argv = exec_command(list(map(client.account.limited, commands)), databases, stamps)
+    limited = list(map(client.account.limited, commands))
+    if is_for_replica := _is_for_replica(client, transaction):
+        limited = [replica_marks(as_sent(command)) + command for command in limited]
+    argv = _for_own_shard(client, transaction, limited, stamps) or exec_command(limited, databases, stamps)
     if len(argv[1]) > frontend.commands.bytes_max:
         frontend.ended_watches.release(watched)
         client.end_transaction()
         return exec_abort(too_large(frontend.commands.bytes_max))
-    if transaction.own_commands:
-        return TransactionRequest(client, transaction, kept).submit(kind, argv, len(argv[1]))
+    if transaction.own_commands or is_for_replica:
+        request = TransactionRequest(client, transaction, kept)
+        request.may_redirect = not is_for_replica
+        return request.submit(kind, argv, len(argv[1]))
     client.end_transaction()
 
     def on_reply(reply: Reply) -> Reply:

@@ -199,6 +199,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     clients: how many clients wait. If there are several, the commands of each stand together.
     cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
     goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
+    may_redirect: False if a follower serves it even with `client.routing = "redirect"`.
     """
 
     kind: Kind
@@ -214,6 +215,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     refusals: dict[int, Error] | None = None
     goes_alone: bool = False
     route: Route | None = None
+    may_redirect: bool = True
 
     @property
     def share(self) -> bytes:

@@ -83,6 +83,11 @@ class MachineView:
 
     # ---- commands and settings
 
+    @property
+    def version(self) -> int:
+        """The version in force in this group."""
+        return self._system_machine.version
+
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
         return self._machine.commands_in(argv)
 

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Scope
+from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error
 
 EXEC: Final = b"EXEC"
@@ -137,7 +138,13 @@ decode_needs: Final = msgspec.msgpack.Decoder(CommandNeeds).decode
 AWAIT: Final = b"AWAIT"
 """Waits like the blocking command inside it, which has one key, but takes nothing. It replies the key's length."""
 
-WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, LIMITED, REWATCH, AWAIT)
+ON_SHARD: Final = b"ONSHARD"
+"""Marks a command without keys that covers the keys of one group. Its argument is the group's number."""
+
+AS_REPLICA: Final = b"ASREPLICA"
+"""Marks a script whose writes get -READONLY. Its argument is empty."""
+
+WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT)
 """Each has one argument, followed by a command. They nest in this order."""
 
 
@@ -146,6 +153,27 @@ def as_sent(argv: list[bytes]) -> list[bytes]:
     while len(argv) > 2 and argv[0] in WRAPPERS:
         argv = argv[2:]
     return argv
+
+
+def shard_mark(group: int) -> list[bytes]:
+    return [ON_SHARD, b"%d" % group]
+
+
+def marked_shard(command: list[bytes]) -> int | None:
+    """Return the group that a command's ONSHARD names, if it has one."""
+    while len(command) > 2 and command[0] in WRAPPERS:
+        if command[0] == ON_SHARD:
+            return parse_integer(command[1])
+        command = command[2:]
+    return None
+
+
+def with_marks(command: list[bytes], marks: list[bytes]) -> list[bytes]:
+    """Return a command with these instead of its own ONSHARD and ASREPLICA."""
+    start = stop = 2 if command[0] == ON_BEHALF else 0
+    while command[stop] in (ON_SHARD, AS_REPLICA):
+        stop += 2
+    return command[:start] + marks + command[stop:]
 
 
 def commands_in(argv: list[bytes]) -> list[list[bytes]]:

@@ -512,7 +512,7 @@ def _commands_for(registry: Registry, use: Use) -> _Handlers:
     """Return the table of what a transaction may have."""
     specs = {name: spec for name, spec in registry.commands.items() if use.is_entry or spec.kind is not Kind.WRITE}
     handlers = {name: (wrapped(registry, spec, use), spec.arity) for name, spec in specs.items()}
-    return _with_copies(_with_messages(_with_limits(handlers)))
+    return _with_copies(_with_messages(_with_shard(_with_replica(_with_limits(handlers)))))
 
 
 @cache
@@ -530,7 +530,7 @@ def _speculative_table(registry: Registry) -> _Handlers:
     for name, read_only in READ_ONLY_FORMS.items():
         handlers[name] = handlers[name.upper()] = handlers[read_only]
     handlers |= _internal(internal_commands.REWATCH, transactions.rewatch_as_read, -4)
-    return _with_messages(_with_limits(handlers))
+    return _with_messages(_with_shard(_with_replica(_with_limits(handlers))))
 
 
 def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
@@ -570,6 +570,34 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
             caller.rights = None
 
     return handlers | _internal(internal_commands.LIMITED, limited, -3)
+
+
+def _with_replica(handlers: _Handlers) -> _Handlers:
+    """Add the internal command ASREPLICA to a table. The script inside uses the same table."""
+
+    def as_replica(db: Database, argv: list[bytes]) -> Reply:
+        caller = db.keyspace.host.runner.caller
+        caller.is_at_replica = True
+        try:
+            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+        finally:
+            caller.is_at_replica = False
+
+    return handlers | _internal(internal_commands.AS_REPLICA, as_replica, -3)
+
+
+def _with_shard(handlers: _Handlers) -> _Handlers:
+    """Add the internal command ONSHARD to a table. The command inside uses the same table."""
+
+    def on_shard(db: Database, argv: list[bytes]) -> Reply:
+        caller = db.keyspace.host.runner.caller
+        caller.covers_shard = internal_commands.marked_shard(argv) == db.keyspace.group
+        try:
+            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+        finally:
+            caller.covers_shard = False
+
+    return handlers | _internal(internal_commands.ON_SHARD, on_shard, -3)
 
 
 def _with_messages(handlers: _Handlers) -> _Handlers:

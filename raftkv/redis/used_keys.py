@@ -27,6 +27,7 @@ from raftkv.machine.internal_commands import (
     as_sent,
     decode_needs,
     decode_transaction,
+    marked_shard,
 )
 from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.locks import KeySet
@@ -126,7 +127,9 @@ class CommandKeys:
         argv = unwrapped(command)
         keys = self.named_keys(argv)
         used.keys += keys
-        if argv[0].lower() in _REACHING and (slot := common_slot(owner, keys)) is not None:
+        if marked_shard(command) is not None:
+            used.slots = [*range(WHOLE_SLOT + 1)]
+        elif argv[0].lower() in _REACHING and (slot := common_slot(owner, keys)) is not None:
             used.slots.append(slot)
             used.keys += [] if keys else [b""]  # it stands for the empty prefix
 

@@ -17,9 +17,8 @@ from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import QUERY_VIEW
+from raftkv.machine.internal_commands import QUERY_VIEW, marked_shard, with_marks
 from raftkv.redis.used_keys import CommandKeys, unwrapped
-from raftkv.settings import OWN_CLIENT_NAME
 from raftkv.sharding.merging import merge
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import error_in, is_unknown
@@ -30,7 +29,7 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
     argv, keys = unwrapped(request.commands[0]), routes.placement.keys
     replies: dict[tuple[int, bytes], Reply] = {}  # by group and share
     while True:
-        shares = {group: routes.placement.share_of(group, request) for group in _groups_to_ask(routes, request)}
+        shares = {group: routes.placement.share_of(group, request) for group in routes.placement.owners_for(request)}
         missing = {group: share for group, share in shares.items() if (group, share) not in replies}
         down = [NO_LEADER.in_group(group) for group in missing if routes.is_down(group)]
         if down and not replies:
@@ -44,6 +43,7 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
             return give_replies(request.responder, [merge(keys.spec_of(argv), current, routes.group.random)])
         steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
         for step in steps.values():
+            step.commands = [with_marks(request.commands[0], [])]  # members of older releases do not know ONSHARD
             step.since_ms = request.since_ms  # one deadline for all rounds: slots may move again and again
         for group, [reply] in (yield steps).items():
             if reply is not OUTDATED:
@@ -52,22 +52,11 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
 
 def needs_round(routes: Routes, request: Request) -> bool:
     """Whether this is a flush that could cut a transaction across groups. It then has to be one itself."""
+    if marked_shard(request.commands[0]) is not None:  # a cluster client flushes one master after the other anyway
+        return False
     placement = routes.placement
     is_flush = placement.keys.writes_all_keys(unwrapped(request.commands[0]))
-    return is_flush and bool(placement.spread) and len(_groups_to_ask(routes, request)) > 1
-
-
-def _groups_to_ask(routes: Routes, request: Request) -> list[int]:
-    """With `client.routing = "redirect"`, database 0 is a Redis Cluster, whose clients ask each group themselves."""
-    is_own_client = any(sender.name == OWN_CLIENT_NAME for sender in request.senders)
-    is_cluster = not routes.group.settings.forwards and not request.databases.get(0)
-    if (
-        is_cluster
-        and not is_own_client
-        and routes.placement.keys.scope_of(unwrapped(request.commands[0])) == "database"
-    ):
-        return [routes.number]
-    return routes.placement.owners_for(request)
+    return is_flush and bool(placement.spread) and len(placement.owners_for(request)) > 1
 
 
 def _error_for(keys: CommandKeys, argv: list[bytes], replies: list[Reply]) -> Error:

@@ -23,7 +23,16 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, WHOLE_SLOT, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
-from raftkv.machine.internal_commands import EXEC, INTERNAL_SCOPES, LAST_CHANGE, ON_BEHALF, as_sent, decode_transaction
+from raftkv.machine.internal_commands import (
+    EXEC,
+    INTERNAL_SCOPES,
+    LAST_CHANGE,
+    ON_BEHALF,
+    ON_SHARD,
+    as_sent,
+    decode_transaction,
+    marked_shard,
+)
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.reach import common_slot
 from raftkv.redis.used_keys import CommandKeys, unwrapped
@@ -54,7 +63,7 @@ _FIXED_GROUPS: Final[Mapping[Scope, int]] = {
 
 def _special_names(commands: Mapping[bytes, Command]) -> Iterator[bytes]:
     """Yield the commands whose group may not be that of their client's database, even if the database is whole."""
-    yield from (EXEC, ON_BEHALF, b"raft.once")  # they contain other commands
+    yield from (EXEC, ON_BEHALF, ON_SHARD, b"raft.once")  # they contain other commands
     yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_GROUPS)
     for name, spec in chain(commands.items(), SYSTEM_COMMANDS.items()):
         if any(each.scope in (*_FIXED_GROUPS, "named database") for each in (spec, *spec.subcommands)):
@@ -133,6 +142,8 @@ class Placement:
         """Return the group of a command, one of the constants above, or the error if no group can execute it."""
         argv = unwrapped(command)
         scope = self._scope_of(argv)
+        if (marked := self._marked_group(command, database)) is not None:
+            return marked if scope == "keys" else ALL_OWNERS
         group = _FIXED_GROUPS.get(scope)
         if scope == "named database" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
             return self._group_of_keys(KeySet(first or 0))
@@ -150,6 +161,13 @@ class Placement:
             return _one_of(self.with_databases) if scope == "all databases" else needs_whole(database)
         return self.groups.get(database, FIRST_GROUP) if group is None else group
 
+    def _marked_group(self, command: list[bytes], database: int) -> int | None:
+        """Return the group of an ONSHARD. A script runs there only while that group has a part of its database."""
+        group = marked_shard(command)
+        if group is None or self._scope_of(as_sent(command)) != "keys":
+            return group
+        return group if group in self.holders.get(database, ()) else None
+
     def is_for(self, group: int, request: Request) -> bool:
         """Whether `group` may execute all commands of a request. A command for all groups has the flag `system` if its
         member sends it to each of them. A member that is behind in its log may not know of the others."""
@@ -164,6 +182,8 @@ class Placement:
     # ---- commands for ALL_OWNERS. Their request has only this command
 
     def owners_for(self, request: Request) -> list[int]:
+        if (marked := marked_shard(request.commands[0])) is not None:
+            return self._owners[0].covered_by(marked)
         database = self._database_of(request)
         return self.with_databases if database is None else self.holders.get(database, [FIRST_GROUP])
 
@@ -222,6 +242,9 @@ class Placement:
         groups: set[int] = set()
         for position, argv in enumerate(map(as_sent, transaction.commands)):
             database, fixed = transaction.databases.get(position, 0), self.fixed_group(argv) if argv else None
+            if (marked := self._marked_group(transaction.commands[position], database)) is not None:
+                groups.add(marked)
+                continue
             if fixed in (ALL_OWNERS, FIRST_GROUP):
                 groups.update(self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP])
                 continue

@@ -25,7 +25,7 @@ from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.internal_commands import GROUPS, WATCH
 from raftkv.redis.used_keys import unwrapped
-from raftkv.settings import FIRST_GROUP
+from raftkv.settings import FIRST_GROUP, OWN_CLIENT_NAME
 from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.entries import Change, groups_command
@@ -339,8 +339,13 @@ class Routing(Part):
         first, table = self.remote.get(FIRST_GROUP), self._table
         index = max(first.newest_shared_index if first else 0, table.shared_index if table else 0)
         due_ms = self._node.now_ms + self.group.settings.no_leader_wait_ms
-        self._unshared.append((index, due_ms, partial(give_replies, request.responder, replies[FIRST_GROUP])))
+        self._unshared.append((index, due_ms, partial(self._answer_shared, request, replies[FIRST_GROUP])))
         self.wake()
+
+    def _answer_shared(self, request: Request, replies: list[Reply]) -> None:
+        if not self.group.settings.forwards and any(sender.name != OWN_CLIENT_NAME for sender in request.senders):
+            replies = self.scripts.confirm_libraries(request, replies)
+        give_replies(request.responder, replies)
 
     def _is_shared(self, index: int) -> bool:
         links, known = self.group.links, self._users.shared_known

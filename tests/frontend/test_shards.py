@@ -203,7 +203,7 @@ def test_each_slot_has_a_tag() -> None:
     assert [hash_slot(tag_of(slot)) for slot in range(SLOTS)] == list(range(SLOTS))
 
 
-@pytest.mark.parametrize("where", ["1", "2", "2 SLOTS 2000 5000", "1 SLOTS 9000 12000"])
+@pytest.mark.parametrize("where", ["1", "2", "2 SLOTS 2000 5000", "1 SLOTS 9000 12000", "2 PREFIX key1"])
 @pytest.mark.parametrize("pages", [2, 15])
 def test_clusterscan_finds_the_keys_of_all_shards_during_a_move(groups, where, pages) -> None:
     clients = {b"7001": groups.connect(), b"7004": groups.connect(at=4)}
@@ -212,7 +212,7 @@ def test_clusterscan_finds_the_keys_of_all_shards_during_a_move(groups, where, p
         client.pipeline(*(f"SET {key.decode()} 1" for key in keys))
     cursor, found = b"0", set()
     while True:
-        reply = client.call(b"CLUSTERSCAN", cursor, b"COUNT", b"5")
+        reply = ask(client, f"CLUSTERSCAN {cursor.decode()} COUNT 5")
         if isinstance(reply, Error):
             assert reply.text.startswith(f"MOVED {hash_slot(cursor)} ")
             client = clients[reply.text[-4:].encode()]

@@ -635,7 +635,7 @@ def test_a_key_of_another_member_is_refused_while_it_is_queued(make_cluster: Mak
     assert client.pipeline("MULTI", "SET a 1", "PING", "EXEC") == [OK, moved, QUEUED, ABORTED]
     assert client.pipeline("MULTI", "GET a", "EXEC") == [OK, moved, ABORTED]
     assert client.pipeline("MULTI", "PING", "EXEC") == [OK, QUEUED, [Simple("PONG")]]
-    assert client.pipeline("MULTI", "DBSIZE", "EXEC") == [OK, QUEUED, Error("MOVED 0 127.0.0.1:7001")]
+    assert client.pipeline("MULTI", "DBSIZE", "EXEC") == [OK, QUEUED, [0]]
     assert client.ask("EXEC") == Error("ERR EXEC without MULTI")
     assert client.pipeline("READONLY", "MULTI", "GET a", "EXEC") == [OK, OK, QUEUED, [None]]
     assert client.pipeline("MULTI", "GET a", "SET a 1", "EXEC") == [OK, QUEUED, moved, ABORTED]

@@ -102,13 +102,14 @@ class GroupedCluster:
 
         wait_until(f"database {database} is in group {group}", has_moved, PATIENCE_S)
 
-    def move_slots(self, target: int, first: int, last: int) -> None:
+    def move_slots(self, target: int, first: int, last: int, prefix: str = "") -> None:
         """Give these slots of database 0 to a group. The command is repeated until it replies OK."""
+        part = ("PREFIX", prefix) if prefix else ()
 
         def has_moved() -> bool:
             try:
                 with self.members[1].client(PATIENCE_S) as client:
-                    return bool(client("RAFT.GROUP", "MOVE", 0, target, "SLOTS", first, last))
+                    return bool(client("RAFT.GROUP", "MOVE", 0, target, *part, "SLOTS", first, last))
             except ConnectionError:
                 return False
             except ReplyError as error:

@@ -142,6 +142,33 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
 
 
+@command("cluster|count-failure-reports", 3, "admin stale no_async_loading")
+def count_failure_reports(client: ClientState, argv: list[bytes]) -> Reply:
+    """Members do not report failures to each other."""
+    name = printable(argv[2])
+    is_known = any(shard.name_of(node.id) == name for shard in shards(client.frontend) for node in shard.nodes)
+    return 0 if is_known else Error(f"ERR Unknown node {name}")
+
+
+@command("cluster|links", 2, "stale")
+def links(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Two members share one connection, which is listed for both directions. Its age and buffers are not reported."""
+    frontend = client.frontend
+    unreported: dict[bytes, Reply] = {
+        b"create-time": 0,
+        b"events": b"r",
+        b"send-buffer-allocated": 0,
+        b"send-buffer-used": 0,
+    }
+    return [
+        {b"direction": direction, b"node": shard.name_of(node.id), **unreported}
+        for shard in shards(frontend)
+        for node in shard.nodes
+        if node.is_connected and node.id != frontend.settings.node.id
+        for direction in (b"to", b"from")
+    ]
+
+
 @command("cluster|myid", 2, "stale")
 def my_id(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return node_id(client.frontend.cluster_id, client.frontend.settings.node.id)
@@ -160,13 +187,11 @@ def key_slot(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("cluster|addslots", -3, "admin stale no_async_loading")
 @command("cluster|addslotsrange", -4, "admin stale no_async_loading")
 @command("cluster|bumpepoch", 2, "admin stale no_async_loading")
-@command("cluster|count-failure-reports", 3, "admin stale no_async_loading")
 @command("cluster|delslots", -3, "admin stale no_async_loading")
 @command("cluster|delslotsrange", -4, "admin stale no_async_loading")
 @command("cluster|failover", -2, "admin stale no_async_loading")
 @command("cluster|flushslots", 2, "admin stale no_async_loading")
 @command("cluster|forget", 3, "admin stale no_async_loading")
-@command("cluster|links", 2, "stale")
 @command("cluster|meet", -4, "admin stale no_async_loading")
 @command("cluster|replicate", 3, "admin stale no_async_loading")
 @command("cluster|reset", -2, "admin stale no_async_loading")

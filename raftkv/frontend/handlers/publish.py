@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final
 
 from raftkv.commands.glob import matching
 from raftkv.commands.refusals import wrong_words
 from raftkv.commands.replies import Reply, as_replies
+from raftkv.frontend.cluster_node import is_cluster_client
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, NoReply
-from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, NameKind
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL, Audience, NameKind
 from raftkv.frontend.specs import LocalSpecs
 
 command: Final = LocalSpecs("pubsub")
@@ -46,7 +48,7 @@ def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | 
 def channels(client: ClientState, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return wrong_words("PUBSUB", argv[1])
-    names = client.frontend.publishing.audiences.of[_kind_in(argv[1])]
+    names = _subscribed(client, _kind_in(argv[1]))
     return as_replies(matching(argv[2], names) if len(argv) == 3 else list(names))
 
 
@@ -54,7 +56,15 @@ def channels(client: ClientState, argv: list[bytes]) -> Reply:
 @command("pubsub|numsub", -2, "pubsub loading stale")
 def subscribers(client: ClientState, argv: list[bytes]) -> Reply:
     audiences = client.frontend.publishing.audiences.of[_kind_in(argv[1])]
-    return [item for name in argv[2:] for item in (name, len(audiences.get(name, ())))]
+    found = ((name, audiences.get(name) or Audience()) for name in argv[2:])
+    is_per_node = is_cluster_client(client)
+    return [item for name, each in found for item in (name, len(each.clients if is_per_node else each))]
+
+
+def _subscribed(client: ClientState, kind: NameKind) -> Collection[bytes]:
+    """Return the names that have subscribers. Cluster clients ask every node, and add up the replies."""
+    audiences = client.frontend.publishing.audiences.of[kind]
+    return [name for name, each in audiences.items() if each.clients] if is_cluster_client(client) else audiences
 
 
 def _kind_in(subcommand: bytes) -> NameKind:
@@ -63,7 +73,7 @@ def _kind_in(subcommand: bytes) -> NameKind:
 
 @command("pubsub|numpat", 2, "pubsub loading stale")
 def patterns(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return len(client.frontend.publishing.audiences.of[PATTERN])
+    return len(_subscribed(client, PATTERN))
 
 
 command.container("pubsub")

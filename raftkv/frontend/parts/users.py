@@ -28,7 +28,7 @@ from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.pubsub.subscriptions import PATTERN
 from raftkv.frontend.parts.tracking import TrackingClient
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in
+from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in, with_marks
 from raftkv.runtime import users_file
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
@@ -101,7 +101,8 @@ class Account(msgspec.Struct, eq=False):
         for position, prepared in enumerate(commands):
             is_numbered = prepared[0].lower() == b"raft.once"
             sent = [*prepared[:3], *as_sent(prepared[3:])] if is_numbered else as_sent(prepared)
-            if rights.denial(sent, databases.get(position, 0)) is not None or self.limited(sent) != prepared:
+            has_same_limits = self.limited(sent) == with_marks(prepared, [])
+            if rights.denial(sent, databases.get(position, 0)) is not None or not has_same_limits:
                 return False
         return True
 

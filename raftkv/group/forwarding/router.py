@@ -119,7 +119,7 @@ class Router(Part):
         read index go to the leader."""
         for request in self.group.pending.reads.take_all():
             is_ours = request.commands and not request.system
-            is_welcome = self.group.settings.forwards or request.responder.readonly  # others are told who leads
+            is_welcome = self.group.settings.forwards or request.responder.readonly or not request.may_redirect
             if is_ours and is_welcome:
                 self._follower_reads.take(request)
             else:
@@ -128,7 +128,7 @@ class Router(Part):
 
 def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
     """Tell clients who leads. Returns the requests that go to the leader all the same: reads of READONLY connections,
-    commands of operators, and the steps of a command for several groups (`Route`)."""
+    commands of operators, those without keys, and the steps of a command for several groups (`Route`)."""
     carried = []
     for request in requests:
         is_for_operators = request.kind is Kind.ADMIN or (
@@ -137,6 +137,7 @@ def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
         if (
             is_for_operators
             or request.route is not None
+            or not request.may_redirect
             or (request.responder.readonly and request.kind is not Kind.WRITE)
         ):
             carried.append(request)

@@ -45,8 +45,11 @@ class Reach:
     def has_slot(self) -> bool:
         return self._slot is not None
 
+    def is_in_group(self, key: bytes) -> bool:
+        return self._owner.group_of(key) == self._group
+
     def _is_in_slot(self, key: bytes) -> bool:
-        return self._owner.slot_of(key) == self._slot and self._owner.group_of(key) == self._group
+        return self._owner.slot_of(key) == self._slot and self.is_in_group(key)
 
     def has_all_from(self, start: bytes) -> bool:
         """Whether it has every key that begins with `start`."""

@@ -32,6 +32,9 @@ STEPS_MAX: Final = 5_000_000
 FIRST_STEPS_MAX: Final = 500_000
 """The same before LONG_SCRIPTS_SINCE. Snapshots of these versions do not tell whether this very number was set."""
 
+_UNCONFIRMED_SPARE: Final = 1000
+"""How many more names `ScriptStore.unconfirmed` may have than there are libraries."""
+
 _STORE_FULL: Final = Error(
     f"ERR the scripts have more than {SCRIPTS_BYTES_MAX} bytes together; SCRIPT FLUSH or FUNCTION DELETE frees room"
 )
@@ -52,6 +55,7 @@ class ScriptStore:
     functions: name of a function in lower case -> name of its library.
     steps_max: how many steps a script may take (raftkv/lua/values.py). None: the default of the version in force.
     generation: counts the flushes of a sharded cluster (`sharding/scripts/entries.py`).
+    unconfirmed: the names of recently changed libraries, for `sharding/scripts/libraries.py`. Not part of the state.
     """
 
     __slots__ = (
@@ -65,12 +69,14 @@ class ScriptStore:
         "libraries",
         "loaded",
         "steps_max",
+        "unconfirmed",
     )
 
     def __init__(self) -> None:
         self.steps_max: int | None = None
         self.libraries: dict[bytes, bytes] = {}
         self.functions: dict[bytes, bytes] = {}
+        self.unconfirmed: dict[bytes, None] = {}
         self._library_bytes = 0
         self._digested: tuple[dict[bytes, bytes] | None, bytes] = None, b""
         self.generation = 0
@@ -145,7 +151,16 @@ class ScriptStore:
         size_bytes = sum(map(len, libraries.values()))
         if size_bytes > max(SCRIPTS_BYTES_MAX, self._library_bytes):
             raise Refused(_STORE_FULL)
+        self._note_changes(libraries)
         self.libraries, self.functions, self._library_bytes = libraries, functions, size_bytes
+
+    def _note_changes(self, libraries: dict[bytes, bytes]) -> None:
+        for name, _ in self.libraries.items() ^ libraries.items():
+            self.unconfirmed.pop(name, None)
+            self.unconfirmed[name] = None
+        excess = len(self.unconfirmed) - len(libraries) - _UNCONFIRMED_SPARE
+        for name in list(islice(self.unconfirmed, max(0, excess))):
+            del self.unconfirmed[name]
 
     # Snapshots
 

@@ -93,6 +93,9 @@ SLOW_COMMANDS_SINCE: Final = 13
 LOST_GROUPS_SINCE: Final = 13
 """A group can be declared lost, and one that has missed a move drops the keys that it no longer owns."""
 
+NODE_MARKS_SINCE: Final = 13
+"""The internal commands ONSHARD and ASREPLICA exist."""
+
 EXTENSIONS_SINCE: Final = 13
 """RESTORE reads the values of extensions, and members of different groups exchange `MachineOffer`."""
 

@@ -30,6 +30,7 @@ UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")
 NOT_ALLOWED: Final = Error("ERR This Redis command is not allowed from script")
 READ_ONLY: Final = Error("ERR Write commands are not allowed from read-only scripts.")
+OTHER_SHARD: Final = Error("ERR Script attempted to access a non local key in a cluster node")
 OTHER_SLOT: Final = Error("CROSSSLOT In a spread database, a script may only use the slot of the keys that it declares")
 
 _NAMES_NOT_ALLOWED: Final = (

@@ -10,6 +10,7 @@ While a library is loaded, it has no globals but `redis` and `server`. `_loading
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from contextlib import suppress
 from math import inf
@@ -28,6 +29,7 @@ from raftkv.redis.scripting.shebang import BAD_NAME, FLAGS, NO_WRITES, is_name, 
 
 _REGISTER: Final = "redis.register_function"
 _CANNOT_COMPILE: Final = "ERR Error compiling function: "
+_LIBRARY_CONFLICT: Final = re.compile(r"ERR Library (not found|\S+ already exists)")
 NOT_FOUND: Final = Error("ERR Function not found")
 _SOURCE: Final = b"user_function"
 LIBRARIES_MAX: Final = 1000
@@ -229,6 +231,11 @@ def _flags(table: Value) -> tuple[str, ...]:
 
 
 # The libraries of the keyspace
+
+
+def is_library_conflict(error: Error) -> bool:
+    """Whether a valid command has failed only because a library exists already, or does not exist."""
+    return _LIBRARY_CONFLICT.fullmatch(error.text) is not None
 
 
 def add_libraries(store: ScriptStore, libraries: list[NewLibrary], *, replace: bool) -> None:

@@ -21,7 +21,14 @@ from typing import Any, Final
 from raftkv.acl.rights import Denial, Rights
 from raftkv.commands.command import fits
 from raftkv.commands.numbers import parse_integer, shortest_text
-from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NOT_AN_INTEGER, OUT_OF_MEMORY, needs_whole, undeclared_key
+from raftkv.commands.refusals import (
+    DATABASE_OUT_OF_RANGE,
+    NOT_AN_INTEGER,
+    OUT_OF_MEMORY,
+    READ_ONLY_REPLICA,
+    needs_whole,
+    undeclared_key,
+)
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import REDIS_VERSION
 from raftkv.compiled import has_compiled
@@ -35,6 +42,7 @@ from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
+    OTHER_SHARD,
     OTHER_SLOT,
     READ_ONLY,
     UNKNOWN,
@@ -85,6 +93,7 @@ class Caller:
     """Executes the commands of the script that runs now.
 
     database: the `Database` that the script has selected.
+    is_at_replica, covers_shard: whether the script runs inside ASREPLICA, and inside ONSHARD.
     is_read_only: whether the script may not write.
     is_speculative: whether a write ends the script with `SpeculativeWrite`, instead of getting an error.
     refuses_growth: whether commands that need memory get -OOM. The first write of the script ends this.
@@ -99,8 +108,10 @@ class Caller:
         "allowed",
         "commands",
         "commands_of",
+        "covers_shard",
         "database",
         "execute",
+        "is_at_replica",
         "is_read_only",
         "is_speculative",
         "keys",
@@ -118,6 +129,8 @@ class Caller:
         self.keys = CommandKeys(self.specs)
         self.runtime = runtime
         self.database: Any = None
+        self.is_at_replica = False
+        self.covers_shard = False
         self.is_read_only = False
         self.is_speculative = False
         self.refuses_growth = False
@@ -138,6 +151,8 @@ class Caller:
         _, arity, writes, _, _ = found
         if not fits(arity, len(argv)):
             raise _refused(WRONG_ARITY)
+        if writes and self.is_at_replica:
+            raise _refused(READ_ONLY_REPLICA)
         if writes and self.is_read_only:
             raise SpeculativeWrite if self.is_speculative else _refused(READ_ONLY)
         if self.rights is not None and not self.rights.passes(argv):
@@ -153,6 +168,10 @@ class Caller:
     def _check_reach(self, argv: list[bytes], reach: Reach) -> None:
         """Raise LuaError if the command uses other keys of a spread database. Hot."""
         if argv[0] in self.keys.with_one_key and len(argv) > 1 and argv[1] in reach:
+            return
+        if self.covers_shard:
+            if not all(map(reach.is_in_group, self.keys.named_keys(argv))):
+                raise _refused(OTHER_SHARD)
             return
         is_older = self.database.keyspace.is_before(CROSS_SLOT_SINCE)
         if self.keys.scope_of(argv) == "database" and (is_older or not reach.has_all_matches(argv)):

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from operator import length_hint
 from typing import Any, Final
 
-from raftkv.commands.refusals import OUT_OF_MEMORY, Refused
+from raftkv.commands.refusals import OUT_OF_MEMORY, READ_ONLY_REPLICA, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.lua.engine import Engine, Program
 from raftkv.lua.numbers import to_text
@@ -134,6 +134,8 @@ class Runner:
         if is_read and script.must_write and not is_speculative:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
+        if caller.is_at_replica and script.must_write:
+            return READ_ONLY_REPLICA
         reach = caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
         memory_is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
@@ -163,7 +165,7 @@ class Runner:
         keyspace.budget = budget
         if budget.units:
             budget.units = 0
-        may_write = script.may_write and not is_read
+        may_write = script.may_write and not is_read and not caller.is_at_replica
         caller.database = db
         caller.is_read_only = not may_write
         caller.is_speculative = is_speculative

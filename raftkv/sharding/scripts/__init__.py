@@ -11,5 +11,6 @@ so in a cross-shard transaction, because a shard could evict the script between 
     lookup.py      asks the shards for scripts
     rewrite.py     turns EVALSHA into EVAL
     messages.py    brings a script's messages to the client's member
+    libraries.py   lets each master confirm FUNCTION LOAD and DELETE to cluster clients
     entries.py     the log entries that find, copy and flush scripts
 """

@@ -12,9 +12,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftkv.commands.failures import RIGHTS_CHANGED
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, apart
+from raftkv.machine.internal_commands import as_sent
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
 from raftkv.settings import FIRST_GROUP
@@ -34,6 +35,7 @@ from raftkv.sharding.scripts.calls import (
     with_commands,
 )
 from raftkv.sharding.scripts.entries import FlushScripts, KeepScripts, shares_scripts
+from raftkv.sharding.scripts.libraries import confirmed
 from raftkv.sharding.scripts.lookup import Lookup
 from raftkv.sharding.scripts.messages import Publish, may_publish, returning_messages, take_messages
 from raftkv.sharding.scripts.rewrite import Rewrite
@@ -153,6 +155,11 @@ class ScriptRouting:
         return [call for call in unnumbered if may_publish(call, self._store, rewrite.texts.get(call))]
 
     # ---- after the request
+
+    def confirm_libraries(self, request: Request, replies: list[Reply]) -> list[Reply]:
+        """Return the replies for a cluster client, whose request has changed what all groups share."""
+        pairs = zip(request.commands, replies, strict=True)
+        return [confirmed(self._store, as_sent(command), reply) for command, reply in pairs]
 
     def _complete(
         self, request: Request, calls: list[ScriptCall], rewrite: Rewrite, publishers: list[ScriptCall]

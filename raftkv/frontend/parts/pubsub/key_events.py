@@ -8,10 +8,10 @@ writes cost nothing more. With several groups, each leader always makes them, fo
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind
+from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind, Publication
 from raftkv.runtime.member import Member
 
 _CHANNELS: Final = tuple(
@@ -19,6 +19,7 @@ _CHANNELS: Final = tuple(
 )
 """How the names of all these channels begin."""
 
+_OF_DATABASE_0: Final = tuple(start + b"0__:" for start in _CHANNELS)
 _FIRST_WILDCARD: Final = re.compile(rb"[*?\[\\]")
 
 Message = tuple[bytes, bytes, bool]
@@ -50,6 +51,19 @@ class KeyEvents:
         if wanted != self._reported:
             self._reported = wanted
             self._member.replica.machine_view.report_events(wanted, self._on_miss)
+
+    def for_other_groups(self, publications: list[Publication]) -> Iterator[tuple[list[int], list[Publication]]]:
+        """Yield members of other groups, and what they get. Cluster clients subscribe to the events of database 0 at
+        every master, so only the shard that answers them for this one gets these."""
+        groups = self._member.replica.groups
+        if self._member.settings.client.routing != "redirect":
+            yield list(groups.foreign), publications
+            return
+        others = [each for each in publications if not each.channel.startswith(_OF_DATABASE_0)]
+        for number in set(groups.foreign.values()):
+            is_covering = groups.number in groups.owner_of(0).covered_by(number)
+            if wanted := publications if is_covering else others:
+                yield [member for member, group in groups.foreign.items() if group == number], wanted
 
     def _on_miss(self, channel: bytes, message: bytes) -> None:
         """A read has not found its key. Reads are no part of an entry, so there is no event of the group."""

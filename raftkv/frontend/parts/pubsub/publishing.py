@@ -175,8 +175,8 @@ class Publishing(FrontendPart[Subscriber]):
         if not foreign and not self.audiences.has_clients:
             return
         publications = _publications(event.messages)
-        if foreign:
-            self.broadcast.send_to(foreign, publications)
+        for members, wanted in self.key_events.for_other_groups(publications) if foreign else ():
+            self.broadcast.send_to(members, wanted)
         self._deliver_or_drop(publications)
 
     def _on_script_messages(self, messages: list[tuple[bytes, bytes, bool]]) -> None:

@@ -1,0 +1,110 @@
+"""With `client.routing = "redirect"`, a member answers commands without keys as a node of Redis Cluster does.
+
+Cluster clients send such commands to every master or every node, and merge the replies themselves:
+
+- KEYS, FLUSHALL and the like, and scripts without keys, cover the member's own shard (the mark ONSHARD).
+- A follower refuses writes with -READONLY, and serves everything else, through its leader if necessary.
+- Scripts that a follower serves cannot write (the mark ASREPLICA). After READONLY, these include scripts with keys.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.command import READ, WRITE, Command
+from raftkv.commands.refusals import READ_ONLY_REPLICA
+from raftkv.commands.replies import Error
+from raftkv.frontend.cluster_view import is_cluster
+from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.shards import DATABASE
+from raftkv.group.request import names_of
+from raftkv.machine.internal_commands import AS_REPLICA, shard_mark
+from raftkv.redis.engine.versions import NODE_MARKS_SINCE
+from raftkv.settings import OWN_CLIENT_NAME
+
+_WRITING_SCRIPTS: Final = frozenset({b"eval", b"evalsha", b"fcall"})
+_SCRIPTS: Final = _WRITING_SCRIPTS | {b"eval_ro", b"evalsha_ro", b"fcall_ro"}
+
+
+def is_cluster_client(client: ClientState) -> bool:
+    """raftkv's own clients, and those of other databases, know no slots. They get answers for the whole cluster."""
+    db = client.db if client.transaction is None else client.transaction.db
+    return is_cluster(client.frontend) and db == DATABASE and client.name != OWN_CLIENT_NAME
+
+
+def may_be_for_node(frontend: Frontend, commands: list[list[bytes]]) -> bool:
+    """Whether these commands for the machine need the dispatcher, for the rules of this file. Hot."""
+    if not is_cluster(frontend):
+        return False
+    names = names_of(commands) & frontend.commands.without_fixed_keys
+    if not names:
+        return False
+    if not names <= _SCRIPTS or _is_replica(frontend):
+        return True
+    return any(map(is_keyless_script, commands))
+
+
+def is_keyless_script(argv: list[bytes]) -> bool:
+    return argv[2:3] == [b"0"] and argv[0].lower() in _SCRIPTS
+
+
+# ---- followers
+
+
+def _is_replica(frontend: Frontend) -> bool:
+    """The commands of a custom state machine often have no keys, so they are always redirected."""
+    replica = frontend.replica
+    return not replica.leads and replica.leader_id is not None and replica.machine_view.has_transactions
+
+
+def replica_refusal(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
+    """Return -READONLY for a write that cluster clients send to each master."""
+    if spec.key_specs or spec.is_system or not (_is_replica(client.frontend) and is_cluster_client(client)):
+        return None
+    meant = spec.meant(argv)
+    return READ_ONLY_REPLICA if "write" in meant.flags and meant.scope != "keys" else None
+
+
+def is_served_by_replica(client: ClientState, spec: Command, argv: list[bytes]) -> bool:
+    """Whether this is a follower that must not redirect the command, although it may need the leader."""
+    frontend = client.frontend
+    if not (is_cluster_client(client) and _is_replica(frontend)) or spec.is_system or spec.kind not in (READ, WRITE):
+        return False
+    if argv[0].lower() in _WRITING_SCRIPTS:
+        return _knows_marks(frontend) and (is_keyless_script(argv) or _is_read_from_replica(client, argv))
+    meant = spec.meant(argv)
+    return is_keyless_script(argv) or not (meant.key_specs or "write" in meant.flags)
+
+
+def _is_read_from_replica(client: ClientState, argv: list[bytes]) -> bool:
+    """A transaction could not be redirected any more if one of its scripts turned out to write."""
+    return client.readonly and client.transaction is None and client.frontend.replica.keys.are_here(argv, DATABASE)
+
+
+# ---- marks
+
+
+def _knows_marks(frontend: Frontend) -> bool:
+    replica, table = frontend.replica, frontend.replica.groups.table
+    if replica.groups.routing is None:
+        return replica.machine_view.version >= NODE_MARKS_SINCE
+    return table is not None and table.cluster_version >= NODE_MARKS_SINCE
+
+
+def replica_marks(argv: list[bytes]) -> list[bytes]:
+    """Return the marks of a command that `is_served_by_replica`."""
+    return [AS_REPLICA, b""] if argv[0].lower() in _WRITING_SCRIPTS else []
+
+
+def shard_marks(client: ClientState, spec: Command, argv: list[bytes]) -> list[bytes]:
+    """Return the mark that limits a command to this member's shard, if it needs one."""
+    groups = client.frontend.replica.groups
+    if groups.routing is None or not is_cluster_client(client):
+        return []
+    if is_keyless_script(argv):
+        is_limited = groups.owner_of(DATABASE).is_spread and _knows_marks(client.frontend)
+    elif spec.scope in ("database", "all databases") and any(tip.startswith("request_policy:") for tip in spec.tips):
+        is_limited = client.transaction is None or _knows_marks(client.frontend)  # `gathering.py` removes the mark
+    else:
+        is_limited = False
+    return shard_mark(groups.number) if is_limited else []
