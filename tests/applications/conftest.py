@@ -3,6 +3,7 @@
 With the option `--groups`, the data is in group 2, whose leader is killed, and applications use members of group 1.
 `--spread` is the same, but the database is spread over both groups. The tests with the mark `whole` then give way to
 those with the mark `spread`, which show how their libraries are refused.
+`--prefix` is like `--groups`, beside a spread prefix whose slots are moving when the leader is killed.
 """
 
 from __future__ import annotations
@@ -25,21 +26,25 @@ _OWN_SERVER_LIVES = {"failover": "follower", "own": 1, "dies": "another"}
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--groups", action="store_true", help="keep the data in group 2, and connect to group 1")
     parser.addoption("--spread", action="store_true", help="spread the data over two groups, and connect to group 1")
+    parser.addoption("--prefix", action="store_true", help="like --groups, beside a spread prefix whose slots move")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """With two groups, an application's own server is never the one that dies."""
-    unfit = "whole" if config.getoption("--spread", default=False) else "spread"
+    layout = _layout_of(config)
+    unfit = "whole" if layout == "spread" else "spread"
 
     def fits(item: pytest.Item) -> bool:
-        return not item.get_closest_marker(unfit) and (not _has_groups(config) or _own_server_lives(item))
+        fits_groups = _own_server_lives(item) and not item.get_closest_marker("own_cluster")
+        return not item.get_closest_marker(unfit) and (not layout or fits_groups)
 
     config.hook.pytest_deselected(items=[item for item in items if not fits(item)])
     items[:] = filter(fits, items)
 
 
-def _has_groups(config: pytest.Config) -> bool:
-    return any(config.getoption(name, default=False) for name in ("--groups", "--spread"))
+def _layout_of(config: pytest.Config) -> str:
+    """The name of the option that was given. Empty: there is one group."""
+    return next((name for name in ("groups", "spread", "prefix") if config.getoption(f"--{name}", default=False)), "")
 
 
 def _own_server_lives(item: pytest.Item) -> bool:
@@ -52,23 +57,24 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("filterwarnings", "ignore")
     config.addinivalue_line("markers", "whole: needs a whole database")
     config.addinivalue_line("markers", "spread: needs a spread database")
+    config.addinivalue_line("markers", "own_cluster: is the same with every option, so it runs only without one")
 
 
 @pytest.fixture(scope="session")
 def sizes(pytestconfig: pytest.Config) -> tuple[int, ...]:
     """How many members each group has."""
-    return (3, 3) if _has_groups(pytestconfig) else (3,)
+    return (3, 3) if _layout_of(pytestconfig) else (3,)
 
 
 @pytest.fixture(scope="session")
-def is_spread(pytestconfig: pytest.Config) -> bool:
-    return bool(pytestconfig.getoption("--spread"))
+def layout(pytestconfig: pytest.Config) -> str:
+    return _layout_of(pytestconfig)
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory, sizes: tuple[int, ...], is_spread: bool) -> Iterator[Members]:
+def running(tmp_path_factory: pytest.TempPathFactory, sizes: tuple[int, ...], layout: str) -> Iterator[Members]:
     with GroupedCluster(tmp_path_factory.mktemp("cluster"), sizes) as cluster:
-        yield Members(cluster, is_spread)
+        yield Members(cluster, layout)
 
 
 @pytest.fixture(scope="session")
@@ -91,7 +97,9 @@ def failover(request: pytest.FixtureRequest) -> Iterator[Failover]:
     else:
         members: Members = request.getfixturevalue("running")
         leader, follower, *_ = members.wait_ready()
-        made = Failover(leader, leader if request.param == "leader" else follower, members.wait_ready)
+        made = Failover(
+            leader, leader if request.param == "leader" else follower, members.wait_ready, members.resharding
+        )
     with Client(made.port) as client:
         client("FLUSHALL")
     yield made

@@ -7,10 +7,13 @@ import subprocess
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Event
 from typing import Protocol
 
+from tests.applications.moving_cache import moving_cache, spread_cache
 from tests.integration.cluster import Client, Member, ReplyError, free_ports
 from tests.integration.groups import GroupedCluster
 from tests.support.waiting import wait_until
@@ -18,8 +21,8 @@ from tests.support.waiting import wait_until
 PATIENCE_S = 120
 """A slow machine is no failure. Some libraries also look for lost tasks only after a while."""
 
-CROSS_SLOT = "don't hash to the same slot|may only use the slot of the keys that it declares"
-"""Finds the errors CROSSSLOT. redis-py takes this word off."""
+CROSS_SLOT = "The script uses the undeclared key"
+"""Finds the error CROSSSLOT. redis-py takes this word off."""
 
 
 class Server(Protocol):
@@ -59,14 +62,20 @@ class RedisServer:
 
 class Members:
     """The members that applications use, with database 0. With two groups, group 2 has this database or half of
-    its slots, and applications are connected to group 1."""
+    its slots, and applications are connected to group 1. `layout`: the option of `conftest.py`."""
 
-    def __init__(self, cluster: GroupedCluster, is_spread: bool) -> None:
+    def __init__(self, cluster: GroupedCluster, layout: str) -> None:
+        self._has_cache = layout == "prefix"
         self._cluster = cluster
         self._owner = cluster.groups[len(cluster.groups)]
         self.connected = list(cluster.groups[1])
         if len(cluster.groups) > 1:
-            cluster.move(0, 2, *(("SLOTS", 8192, 16383) if is_spread else ()))
+            cluster.move(0, 2, *(("SLOTS", 8192, 16383) if layout == "spread" else ()))
+        if self._has_cache:
+            spread_cache(cluster)
+
+    def resharding(self, killed: Event) -> AbstractContextManager[object]:
+        return moving_cache(self._cluster, killed) if self._has_cache else contextlib.nullcontext()
 
     def wait_ready(self) -> list[Member]:
         """Wait until all members are connected. Returns the leader that has the data, and other members for
@@ -78,9 +87,11 @@ class Members:
 
     def fail_over(self) -> None:
         leader = self._owner.wait_leader()
-        leader.kill()
-        leader.start()
-        self.wait_ready()
+        with self.resharding(killed := Event()):
+            leader.kill()
+            killed.set()
+            leader.start()
+            self.wait_ready()
 
 
 @dataclass
@@ -92,6 +103,9 @@ class Failover:
     member: Server
     wait_ready: Callable[[], object]
     """Waits until all servers answer and are connected."""
+
+    resharding: Callable[[Event], AbstractContextManager[object]] = contextlib.nullcontext
+    """May move slots during the job. The event tells it of the kill."""
 
     errors: list[str] = field(default_factory=list)
     """What the application got instead of replies."""
@@ -112,16 +126,17 @@ class Failover:
     def steps(self, count: int) -> Iterator[int]:
         """Yield the numbers of the steps. The server is killed after a third of them, while the job goes on. The last
         third comes when all are ready again."""
-        with ThreadPoolExecutor(1) as thread:
+        with self.resharding(killed := Event()), ThreadPoolExecutor(1) as thread:
             for number in range(count):
                 if number == count // 3:
-                    failover = thread.submit(self._happen)
+                    failover = thread.submit(self._happen, killed)
                 if number == 2 * count // 3:
                     failover.result()
                 yield number
 
-    def _happen(self) -> None:
+    def _happen(self, killed: Event) -> None:
         self.victim.kill()
+        killed.set()
         self.victim.start()
         self.wait_ready()
 

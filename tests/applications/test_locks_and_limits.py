@@ -17,7 +17,7 @@ from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter, S
 from redlock import Redlock
 from walrus import Database
 
-from tests.applications.failover import CROSS_SLOT, PATIENCE_S, Account, Failover
+from tests.applications.failover import PATIENCE_S, Account, Failover
 
 if not settings.configured:
     settings.configure()
@@ -71,7 +71,7 @@ class Guarded:
 
 @pytest.mark.parametrize(
     "make",
-    [lock_of_redis_py, lock_of_redlock, lock_of_django_redis, pytest.param(lock_of_walrus, marks=pytest.mark.whole)],
+    [lock_of_redis_py, lock_of_redlock, lock_of_django_redis, lock_of_walrus],
 )
 def test_one_client_has_the_lock(
     make: Callable[[Failover], Steps], failover: Failover, report: Callable[[object], None]
@@ -104,14 +104,6 @@ def test_one_client_has_the_lock(
         rival.join(PATIENCE_S)
     report(f"{account}, {len(guarded.entered)} times with the lock, {guarded.count} counted")
     assert guarded.count == len(guarded.entered)
-
-
-@pytest.mark.spread
-def test_the_lock_of_walrus_is_refused(failover: Failover) -> None:
-    take, release = lock_of_walrus(failover)
-    take()
-    with pytest.raises(redis.ResponseError, match=CROSS_SLOT):
-        release()
 
 
 @pytest.mark.parametrize("strategy", [FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter])

@@ -200,12 +200,6 @@ class ByChannelsPubSub(ByChannels):
 
 
 @pytest.mark.spread
-def test_kombu_is_refused(failover: Failover) -> None:
-    with pytest.raises(redis.ResponseError, match=CROSS_SLOT):
-        ByKombu(failover).receive()
-
-
-@pytest.mark.spread
 def test_the_channel_layer_is_refused(failover: Failover) -> None:
     async def receive() -> None:
         layer = RedisChannelLayer(hosts=[failover.url])
@@ -224,7 +218,8 @@ def test_the_channel_layer_is_refused(failover: Failover) -> None:
         ByWalrus,
         ByFaststream,
         ByChannelsPubSub,
-        *(pytest.param(each, marks=pytest.mark.whole) for each in (ByKombu, ByChannels)),
+        ByKombu,
+        pytest.param(ByChannels, marks=pytest.mark.whole),
     ],
 )
 def test_all_messages_arrive(kind: type[Post], failover: Failover, report: Callable[[object], None]) -> None:

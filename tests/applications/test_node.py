@@ -141,13 +141,13 @@ def test_messages_between_servers(
         assert not account["errors"]
 
 
-def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...], is_spread: bool) -> None:
+def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...], layout: str) -> None:
     """No client loses its connection when the members get other certificates, and no write in a failover."""
     ca = CertificateAuthority(tmp_path)
     flags = ca.flags("optional", tls_auth_clients="optional")
     argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     with GroupedCluster(tmp_path, sizes, *argv) as cluster:
-        running = Members(cluster, is_spread)
+        running = Members(cluster, layout)
 
         def exchange(name: str, tell: Callable[[Member], object]) -> None:
             ca.issue("member", name)

@@ -205,7 +205,7 @@ QUEUES: dict[str, type[Queue]] = {
     "arq": OfArq,
     "taskiq": OfTaskiq,
 }
-NEED_WHOLE = ("celery", "rq", "dramatiq")
+NEED_WHOLE = ("dramatiq",)
 
 
 def work(name: str, port: str, is_own: str) -> None:
