@@ -31,6 +31,7 @@ from raftkv.redis.snapshot import (
     Scripts,
     ShortStrings,
     SnapshotEnd,
+    StoredCatalog,
     ValuePieces,
     records_in,
 )
@@ -89,6 +90,8 @@ def export(
                         elif isinstance(record, SnapshotEnd):
                             writer.take(SnapshotEnd(keys=0))
             keys = writer.finish()
+    if writer.has_catalog:
+        warn("index definitions are left out: create the indexes again after loading the file")
     if writer.dated_fields and server == "older":
         warn(f"{counted(writer.dated_fields, 'field')} of hashes will never expire: the file cannot say when")
     elif server != "older":
@@ -129,6 +132,7 @@ class _RdbWriter:
         left_out: set[tuple[int, bytes]],
         registry: Registry,
     ) -> None:
+        self.has_catalog = False
         self.dated_fields = 0
         """How many fields had a deadline."""
 
@@ -162,6 +166,8 @@ class _RdbWriter:
             for script in record.scripts:
                 if script.origin == "function":
                     self._put(LIBRARY, encoded_string(script.text))
+        elif isinstance(record, StoredCatalog):
+            self.has_catalog = True
         elif isinstance(record, SnapshotEnd):
             self._keys_told = record.keys
 
