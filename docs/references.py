@@ -96,8 +96,10 @@ def python() -> Iterator[str]:
     for name in raftkv.__all__:  # automodule would miss them, because they are imported lazily
         if inspect.isclass(getattr(raftkv, name)):
             yield autodoc(f"autoclass:: raftkv.{name}", ":members:")
-        else:
+        elif callable(getattr(raftkv, name)):
             yield autodoc(f"autofunction:: raftkv.{name}")
+        else:
+            yield autodoc(f"py:data:: raftkv.{name}")
     yield "## raftkv.config"
     yield autodoc("autofunction:: raftkv.config.load")
     yield "## raftkv.testing"

@@ -14,7 +14,7 @@ import msgspec
 
 from raftkv.archive.merging import GroupSnapshot, snapshot_at
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
-from raftkv.errors import StorageCorrupt
+from raftkv.errors import StorageCorrupt, WrongMachine
 from raftkv.group.log_time import LogTime
 from raftkv.group.machine_start import record_of_snapshot, records_of, start_machine
 from raftkv.group.moments import US_PER_MS
@@ -48,8 +48,14 @@ def executable_snapshot(files: Files, path: str, machine_for: MachineFor | None)
     record = record_of_snapshot(snapshot.slices())
     if record is None or not record.extensions:
         return snapshot
-    machine = RedisMachine() if machine_for is None else machine_for(files, path)
-    machine.inspection_part.extensions.activate(record.extensions)
+    machine: StateMachine = RedisMachine()  # the default extensions need no code or settings from the user
+    try:
+        machine.inspection_part.extensions.activate(record.extensions)
+    except WrongMachine:
+        if machine_for is None:
+            raise
+        machine = machine_for(files, path)
+        machine.inspection_part.extensions.activate(record.extensions)
     assert isinstance(machine, RedisMachine)
     return snapshot._replace(registry=machine.keyspace.registry)
 

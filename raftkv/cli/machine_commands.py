@@ -19,6 +19,7 @@ from rich.text import Text
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.documentation import usage
 from raftkv.errors import YourFault
+from raftkv.extensions import DEFAULTS
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.extensions.extension import definitions_of
@@ -51,7 +52,7 @@ def _specs(machine: str) -> dict[str, Command]:
     kind: Any = load_class(machine)
     tables = [getattr(kind, "commands", None) or kind().commands]
     if machine == "redis":  # the commands of one's own machine would be lost among the others
-        tables += [LOCAL_COMMANDS, SYSTEM_COMMANDS]
+        tables += [LOCAL_COMMANDS, SYSTEM_COMMANDS, _extension_specs(DEFAULTS)]
     specs = [spec for table in tables for whole in table.values() for spec in whole.subcommands or (whole,)]
     return {spec.name.replace("|", " "): spec for spec in sorted(specs, key=lambda spec: spec.name.split("|"))}
 

@@ -95,3 +95,22 @@ def test_a_deployed_version_cannot_replace_a_further_command():
     deployed, edited = (with_extensions([each]).inspection_part.extensions for each in (bloom_2, replacing_more))
     with pytest.raises(WrongMachine, match="other commands"):
         edited.activate(deployed.active)
+
+
+def any_words(db: raftkv.DatabaseHandle, *words: bytes) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("declare", "problem"),
+    [
+        (lambda new: new.write(keys=slice(2, 1))(any_words), "keys must be a slice"),
+        (lambda new: new.read(keys=slice(1, None), split=True)(any_words), "split needs"),
+        (lambda new: new.type(redis_name="Short")(dict), "nine characters"),
+        (lambda new: new.type(redis_name="MyType-01")(dict), "needs to_rdb"),
+        (lambda new: new.setting("maxmemory", default=1, maximum=1), "form new-name"),
+        (lambda new: new.setting("new-size", default=2, maximum=1), "default must be"),
+    ],
+)
+def test_wrong_options_are_refused(declare, problem):
+    with pytest.raises(raftkv.DeclarationError, match=problem):
+        declare(raftkv.Extension("new"))

@@ -123,7 +123,7 @@ def test_hello_chooses_the_protocol_and_tells_about_the_server(client: Client) -
         b"id": client.connection.id,
         b"mode": b"standalone",
         b"role": b"master",
-        b"modules": [],
+        b"modules": client.ask("MODULE LIST"),
     }
     assert client.ask("client getname") == b"me"
     assert client.ask("hello 2")[:6] == [b"server", b"redis", b"version", b"7.4.0", b"proto", 2]

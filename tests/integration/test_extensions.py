@@ -12,6 +12,7 @@ KEYS = [f"seen:{number}" for number in range(12)]
 
 
 def roll_out(cluster: GroupedCluster, extension: str, version: int) -> None:
+    active = b"extension_bloom:loaded=%d,active=%d" % (version, version)
     for member in cluster:
         assert member.terminate() == 0
         member.env["RAFTKV_REDIS_EXTENSIONS"] = extension
@@ -19,7 +20,7 @@ def roll_out(cluster: GroupedCluster, extension: str, version: int) -> None:
         cluster.wait_whole()
     for member in cluster:
         with member.client() as client:
-            wait_until("it is active", lambda client=client: b"active=%d" % version in client("INFO", "modules"))
+            wait_until("it is active", lambda client=client: active in client("INFO", "modules"))
 
 
 def add(member, item: str) -> None:
