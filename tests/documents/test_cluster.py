@@ -71,7 +71,7 @@ def test_limits_are_shared_by_shards_and_kept_in_snapshots(sharded):
     assert "between 1 and 2000000" in ask(client, "CONFIG SET json-values-max 2000001").text
     assert pipeline(client, "JSON.SET a $ [1,2,3,4]", "CONFIG SET json-values-max 3") == [OK, OK]
     sharded.advance(300, 50)
-    for line in ("JSON.SET a $ [1,2,3]", "JSON.SET b $ [1,2,3]"):
+    for line in ("JSON.SET a $ [1,2,3]", "JSON.SET b $ [1,2,3]", "JSON.MSET a $ 1 b $ [1,2,3]"):
         assert "at most 3 values" in ask(client, line).text
     assert pipeline(client, "JSON.ARRPOP a", "JSON.GET a") == [b"4", b"[1,2,3]"]
     restored = RedisMachine()

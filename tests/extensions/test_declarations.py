@@ -97,7 +97,7 @@ def test_a_deployed_version_cannot_replace_a_further_command():
         edited.activate(deployed.active)
 
 
-def any_words(db: raftkv.DatabaseHandle, *words: bytes) -> None: ...
+def any_words(db: DatabaseHandle, *words: bytes) -> None: ...
 
 
 @pytest.mark.parametrize(
@@ -112,5 +112,5 @@ def any_words(db: raftkv.DatabaseHandle, *words: bytes) -> None: ...
     ],
 )
 def test_wrong_options_are_refused(declare, problem):
-    with pytest.raises(raftkv.DeclarationError, match=problem):
-        declare(raftkv.Extension("new"))
+    with pytest.raises(DeclarationError, match=problem):
+        declare(Extension("new"))

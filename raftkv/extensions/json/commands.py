@@ -202,7 +202,7 @@ def _reply_text(selected: Any, is_legacy: bool, allowance: Allowance) -> bytes:
     return text
 
 
-@json.read(keys=slice(0, -1))
+@json.read(keys=slice(0, -1), split=True)
 def mget(db: DatabaseHandle, key: bytes, *keys_and_path: bytes) -> list[bytes | None]:
     """Returns the JSON text at one path in several keys."""
     allowance = Allowance(charge=db.charge)

@@ -62,6 +62,7 @@ class Scratch:
         """model: has the settings. now: has the times, the version and a seed."""
         keyspace = self._keyspace
         keyspace.configure_thresholds(model.configured_thresholds)
+        keyspace.extension_settings = model.extension_settings
         keyspace.scripts.steps_max = model.scripts.steps_max
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0

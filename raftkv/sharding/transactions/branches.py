@@ -93,8 +93,9 @@ class Branches:
             self.of_group[groups[0]].used.slots += used.slots
             self._places.append(groups[0])
         elif step := self._keys.split_step(command):
-            for group, piece in split(command, step, groups).items():
-                self._append(group, piece, piece[1::step])
+            with_keys, rest = self._keys.cut_after_keys(command)
+            for group, piece in split(with_keys, step, groups).items():
+                self._append(group, piece + rest, piece[1::step])
             self._places.append((command, groups))
         elif reads := by_stream(command):
             for group, (key, piece) in zip(groups, reads, strict=True):
