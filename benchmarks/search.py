@@ -1,0 +1,204 @@
+"""Measures search in a real member, beside SQLite FTS5, tantivy and bare numpy in this process::
+
+    python -m benchmarks.search --documents 100000
+
+Times are CPU times per operation, with pipelines. The cost of an index is the difference to the same writes without
+it. A pause is the CPU time that the member's main thread spends while a PING waits, so it includes garbage collection.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from itertools import islice
+from pathlib import Path
+from statistics import median
+from typing import Annotated, Any, Final
+
+import hiredis
+import numpy as np
+import typer
+
+from benchmarks.extensions import start
+from benchmarks.resp import RespClient, pack
+
+DIMENSIONS: Final = 768
+VOCABULARY: Final = 30_000
+QUERIES: Final = 200
+PIPELINE: Final = 100
+PING_INTERVAL_S: Final = 0.01
+PATIENT: Final = ("TIMEOUT", 600_000)
+
+Command = tuple[str | bytes | int, ...]
+
+
+def show(name: str, figure: float, unit: str) -> None:
+    typer.echo(f"  {name:52}{figure:12,.1f} {unit}")
+
+
+def own_us(work: Callable[[], object], operations: int = 1) -> float:
+    began_s = time.process_time()
+    work()
+    return (time.process_time() - began_s) / operations * 1e6
+
+
+class Member:
+    def __init__(self, stack: ExitStack) -> None:
+        self._process = start(stack, "").process
+        port = int(self._process.argv[self._process.argv.index("--port") + 1])
+        self._client = stack.enter_context(RespClient(port, timeout_s=600))
+        self._pinger = stack.enter_context(RespClient(port, timeout_s=600))
+        # The first index loads the libraries.
+        self.cpu_us([("FT.CREATE", "first", "PREFIX", 1, "none", "SCHEMA", "t", "TEXT"), ("FT.SEARCH", "first", "x")])
+
+    def cpu_us(self, commands: Iterable[Command]) -> float:
+        """Return the CPU time of all commands together."""
+        began_s = self._process.cpu_seconds()
+        rest = iter(commands)
+        while batch := list(islice(rest, PIPELINE)):
+            self._client.send_packed(b"".join(pack(*command) for command in batch))
+            for _ in batch:
+                reply = self._client.reply()
+                assert not isinstance(reply, hiredis.ReplyError), reply
+        return (self._process.cpu_seconds() - began_s) * 1e6
+
+    @contextmanager
+    def pauses(self, name: str) -> Iterator[None]:
+        schedule = Path(f"/proc/{self._process.pid}/schedstat")
+        is_over = threading.Event()
+        pauses_ns = [0]
+
+        def ping() -> None:
+            while not is_over.wait(PING_INTERVAL_S):
+                began_ns = int(schedule.read_text().split()[0])
+                self._pinger.command("PING")
+                pauses_ns.append(int(schedule.read_text().split()[0]) - began_ns)
+
+        thread = threading.Thread(target=ping)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+        show(f"{name}: longest pause", max(pauses_ns) / 1e6, "ms")
+
+    def fill(self, schema: str, write: Callable[[int], Command], count: int) -> None:
+        """Build the index from most documents, as after a restart, and then write the last fifth."""
+        existing = count * 4 // 5
+        wait = ("FT.SEARCH", "index", "*", "LIMIT", 0, 0, *PATIENT)
+        empty_bytes = self._process.rss_bytes()
+        with self.pauses("write without the index"):
+            plain_us = self.cpu_us(map(write, range(existing))) / existing
+        plain_bytes = self._process.rss_bytes()
+        with self.pauses("build"):
+            show("build, per document", self.cpu_us([("FT.CREATE", "index", *schema.split()), wait]) / existing, "us")
+        show("memory of the index, per document", (self._process.rss_bytes() - plain_bytes) / existing, "bytes")
+        with self.pauses("write"):
+            indexed_us = (self.cpu_us(map(write, range(existing, count))) + self.cpu_us([wait])) / (count - existing)
+        show("write without the index", plain_us, "us")
+        show("write, additional cost of the index", indexed_us - plain_us, "us")
+        show("memory of data and index, per document", (self._process.rss_bytes() - empty_bytes) / count, "bytes")
+        assert self._client.command(*wait) == [count]
+
+    def search(self, name: str, queries: list[Command]) -> None:
+        commands = [("FT.SEARCH", "index", *query, *PATIENT) for query in queries]
+        with self.pauses(name):
+            show(name, median(self.cpu_us(commands) for _ in range(3)) / len(queries), "us")
+
+    def drop(self, watch_s: float) -> None:
+        with self.pauses("drop"):
+            self.cpu_us([("FT.DROPINDEX", "index")])
+            time.sleep(watch_s)
+
+
+def tags(member: Member, count: int) -> None:
+    def write(number: int) -> Command:
+        document = f'{{"thread":"t{number % (count // 20)}","step":{number},"state":"{"x" * 960}"}}'
+        return "JSON.SET", f"doc:{number}", "$", document
+
+    member.fill("ON JSON SCHEMA $.thread AS thread TAG $.step AS step NUMERIC", write, count)
+    newest = ("SORTBY", "step", "DESC", "LIMIT", 0, 1)
+    member.search("newest of a tag's 20 documents", [(f"@thread:{{t{n}}}", *newest) for n in range(QUERIES)])
+    member.search("newest of all documents", [("*", *newest)] * 5)
+
+
+def texts(member: Member, count: int) -> None:
+    import tantivy
+
+    random = np.random.default_rng(1)
+    letters = list("abcdefghijklmnopqrstuvwxyz")
+    words = np.array(["".join(random.choice(letters, 7)) for _ in range(VOCABULARY)], object)
+    zipf = 1 / np.arange(1, VOCABULARY + 1)
+    bodies = [" ".join(row) for row in random.choice(words, (count, 50), p=zipf / zipf.sum())]
+    queries = random.choice(words, (QUERIES // 10, 3), p=zipf / zipf.sum()).tolist()
+
+    member.fill("SCHEMA body TEXT", lambda number: ("HSET", f"doc:{number}", "body", bodies[number]), count)
+    member.search("BM25 of three words", [("|".join(query), "SCORER", "BM25STD", "NOCONTENT") for query in queries])
+    member.search("phrase", [(f'"{query[0]} {query[1]}"',) for query in queries[:5]])
+    member.search("prefix and fuzzy term", [(f"{query[0][:3]}* | %{query[1]}%",) for query in queries[:5]])
+
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as sqlite:
+        sqlite.execute("CREATE VIRTUAL TABLE docs USING fts5(body, tokenize=porter)")
+        insert = "INSERT INTO docs VALUES (?)"
+        show("SQLite FTS5: write", own_us(lambda: sqlite.executemany(insert, zip(bodies)), count), "us")
+        select = "SELECT rowid FROM docs WHERE docs MATCH ? ORDER BY rank LIMIT 10"
+        spent_us = own_us(lambda: [sqlite.execute(select, [" OR ".join(query)]).fetchall() for query in queries])
+        show("SQLite FTS5: BM25 of three words", spent_us / len(queries), "us")
+
+    index = tantivy.Index(tantivy.SchemaBuilder().add_text_field("body", tokenizer_name="en_stem").build())
+
+    def fill_tantivy() -> None:
+        writer = index.writer(num_threads=1)
+        for body in bodies:
+            writer.add_document(tantivy.Document(body=body))
+        writer.commit()
+        writer.wait_merging_threads()
+        index.reload()
+
+    show("tantivy: write, with one commit for all", own_us(fill_tantivy, count), "us")
+    spent_us = own_us(lambda: [index.searcher().search(index.parse_query(" ".join(query))) for query in queries])
+    show("tantivy: BM25 of three words", spent_us / len(queries), "us")
+
+
+def vectors(member: Member, count: int) -> None:
+    matrix = np.random.default_rng(1).random((count, DIMENSIONS), np.float32)
+
+    def write(number: int) -> Command:
+        return "HSET", f"doc:{number}", "v", matrix[number].tobytes(), "g", number % 100
+
+    def bare() -> Any:
+        return np.argpartition(1 - np.einsum("ij,j->i", matrix, matrix[0]), 10)[:10]
+
+    member.fill(f"SCHEMA g TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE", write, count)
+    show("raw vector", matrix[0].nbytes, "bytes")
+    options = ("PARAMS", 2, "q", matrix[0].tobytes(), "NOCONTENT", "DIALECT", 2)
+    member.search("nearest 10 of 1%", [("@g:{7}=>[KNN 10 @v $q]", *options)] * 5)
+    member.search("nearest 10", [("*=>[KNN 10 @v $q]", *options)])
+    show("bare numpy: nearest 10", median(own_us(bare) for _ in range(5)), "us")
+
+
+WORKLOADS: Final = {"tags": tags, "texts": texts, "vectors": vectors}
+
+
+def main(
+    documents: Annotated[int, typer.Option(min=100)] = 100_000,
+    only: Annotated[str, typer.Option(help="Workloads, separated by commas.")] = ",".join(WORKLOADS),
+    drop_seconds: Annotated[float, typer.Option(help="How long to watch a drop, which frees memory later.")] = 15,
+) -> None:
+    """Print CPU time, memory and pauses. The workload `texts` needs tantivy, from the extra `bench`."""
+    if not WORKLOADS.keys() >= set(only.split(",")):
+        raise typer.BadParameter(f"the workloads are {', '.join(WORKLOADS)}")
+    for name in only.split(","):
+        typer.echo(f"{name}, {documents:,} documents")
+        with ExitStack() as stack:
+            member = Member(stack)
+            WORKLOADS[name](member, documents)
+            member.drop(drop_seconds)
+
+
+if __name__ == "__main__":
+    typer.run(main)

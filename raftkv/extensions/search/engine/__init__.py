@@ -1,0 +1,35 @@
+"""One index on one member. Only a member with an index imports this package, and with it numpy.
+
+view.py       what the server calls
+index.py      adds and removes documents, and compacts segments
+documents.py  reads the values of hashes and JSON documents
+segment.py    a bounded number of rows, and its snapshot
+columns.py    one field of a segment
+terms.py      the inverted index of a column
+vectors.py    vector encodings and distances
+search.py     one search from the request to the result
+matching.py   evaluates a query in one segment
+proximity.py  phrases, SLOP and INORDER
+scoring.py    TF-IDF and BM25
+ranking.py    the best rows of each segment, and their merge
+loading.py    the values of the hits
+"""
+
+import importlib
+import os
+
+
+def _import_numpy_without_threads() -> None:
+    """OpenBLAS starts a thread with a buffer for each core when it is loaded, but the engine never calls it. A program
+    that embeds a member and wants these threads sets the variable, or imports numpy first."""
+    variable = "OPENBLAS_NUM_THREADS"
+    if variable in os.environ:
+        return
+    os.environ[variable] = "1"
+    try:
+        importlib.import_module("numpy")
+    finally:
+        del os.environ[variable]
+
+
+_import_numpy_without_threads()

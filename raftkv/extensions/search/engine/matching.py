@@ -1,0 +1,142 @@
+"""Evaluates a query in one segment.
+
+Each node narrows a mask of rows, so an expensive clause visits only the rows that the cheap ones have left. Masks are
+shared and never changed in place. An array of scores belongs to whoever receives it.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+import numpy as np
+
+from raftkv import Refused, Steps
+from raftkv.extensions.search.engine import vectors
+from raftkv.extensions.search.engine.columns import WEIGHT_MAX, Mask, PointColumn
+from raftkv.extensions.search.engine.proximity import close_together
+from raftkv.extensions.search.engine.scoring import Scoring, rows_with
+from raftkv.extensions.search.engine.segment import IndexSegment
+from raftkv.extensions.search.engine.vectors import Floats, InvalidValue
+from raftkv.extensions.search.language import tree
+from raftkv.extensions.search.language.pace import SlicePace
+from raftkv.extensions.search.model import GeoFilter, NumericFilter
+
+Matches = tuple[Mask, Floats | None]
+"""The matching rows, and a score for every row, which is 0 unless it matches. None stands for all zeros."""
+
+
+class Matcher:
+    def __init__(self, segment: IndexSegment, scoring: Scoring | None, pace: SlicePace) -> None:
+        self.segment = segment
+        self._scoring = scoring
+        self._pace = pace
+
+    def match(self, node: tree.Node, within: Mask) -> Steps[Matches]:
+        if self._pace.spend(10 + len(within) / (500 if self._scoring else 5000)):
+            yield
+        match node:
+            case tree.Tags(field, patterns):
+                return (yield from rows_with(self.segment, within, (field,), patterns, self._pace)), None
+            case tree.Word():
+                return (yield from self._word(node, within))
+            case tree.Intersection():
+                return (yield from self._intersection(node, within))
+            case tree.Union():
+                return (yield from self._union(node, within))
+            case tree.Everything():
+                return (yield from self._scored(within, np.ones(len(within)) if self._scoring else None, None))
+            case tree.Not(child):
+                found, _ = yield from Matcher(self.segment, None, self._pace).match(child, within)
+                return within & ~found, None
+            case tree.Optional(child):
+                _, scores = yield from self.match(child, within)
+                return within, scores
+            case tree.Weighted(child, weight):
+                found, scores = yield from self.match(child, within)
+                return found, None if scores is None else np.minimum(scores * min(weight, WEIGHT_MAX), WEIGHT_MAX)
+            case tree.Missing(field):
+                return self._missing(field, within), None
+            case tree.VectorRange():
+                return within & ~np.isnan((yield from self.distances(node, within))), None
+            case _:
+                return (yield from self._range(node, within)), None
+
+    def distances(self, node: tree.VectorRange, within: Mask) -> Steps[Floats]:
+        """Return the distances of the rows of `within`. NaN: the row has no vector within the radius."""
+        column = self.segment.columns.get(node.field)
+        if not isinstance(column, PointColumn) or (options := column.field.vector) is None:
+            return np.full(len(within), np.nan)
+        try:
+            target = vectors.from_blob(node.vector, options)
+        except InvalidValue as error:
+            raise Refused(f"The query vector must be {error}") from None
+        if self._pace.spend(20 + len(target) / 100):
+            yield
+        measure = partial(vectors.distances, target=target, metric=options.metric)
+        found = yield from column.lowest(within, measure, self._pace)
+        found[found > node.radius] = np.nan
+        return found
+
+    def _word(self, word: tree.Word, within: Mask) -> Steps[Matches]:
+        frequencies = np.zeros(len(within)) if self._scoring else None
+        found = yield from rows_with(self.segment, within, word.fields, (word.pattern,), self._pace, frequencies)
+        return (yield from self._scored(found, frequencies, word))
+
+    def _scored(self, found: Mask, frequencies: Floats | None, word: tree.Word | None) -> Steps[Matches]:
+        if self._scoring is None or frequencies is None:
+            return found, None
+        rows = found.nonzero()[0]
+        idf = self._scoring.idf[word] if word else 1
+        scores = np.zeros(len(found))
+        scores[rows] = self._scoring.of_term(self.segment, rows, frequencies[rows], idf)
+        if self._pace.spend(15 + len(rows) / 80):
+            yield
+        return found, scores
+
+    def _intersection(self, node: tree.Intersection, within: Mask) -> Steps[Matches]:
+        total = None
+        for child in sorted(node.children, key=lambda each: isinstance(each, tree.VectorRange | GeoFilter)):
+            within, scores = yield from self.match(child, within)
+            if not within.any():
+                return within, None
+            total = _sum(total, scores)
+        within = yield from close_together(node, self.segment, within, self._pace)
+        return within, None if total is None else total * within
+
+    def _union(self, node: tree.Union, within: Mask) -> Steps[Matches]:
+        united = np.zeros(len(within), np.bool_)
+        total = None
+        for child in node.children:
+            found, scores = yield from self.match(child, within)
+            united |= found
+            total = _sum(total, scores)
+        return united, total
+
+    def _missing(self, field: bytes, within: Mask) -> Mask:
+        found = within.copy()
+        if column := self.segment.columns.get(field):
+            found[column.present_rows(len(within))] = False
+        return found
+
+    def _range(self, node: NumericFilter | GeoFilter, within: Mask) -> Steps[Mask]:
+        column = self.segment.columns.get(node.field)
+        if not isinstance(column, PointColumn):
+            return np.zeros(len(within), np.bool_)
+        return (yield from column.select(within, partial(_is_in_range, node), self._pace))
+
+
+def _is_in_range(node: NumericFilter | GeoFilter, points: Floats) -> Mask:
+    if isinstance(node, GeoFilter):
+        return vectors.meters(points, node) <= node.radius_m
+    numbers = points[:, 0]
+    above = numbers > node.low if node.excludes_low else numbers >= node.low
+    below = numbers < node.high if node.excludes_high else numbers <= node.high
+    return above & below
+
+
+def _sum(total: Floats | None, scores: Floats | None) -> Floats | None:
+    if total is None:
+        return scores
+    if scores is not None:
+        total += scores
+    return total

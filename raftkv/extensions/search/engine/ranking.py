@@ -1,0 +1,89 @@
+"""Selects the best rows of each segment, and merges these sorted runs lazily.
+
+Rows are ordered by a value, then by their sequence number. Rows without a value come last in both directions. Runs are
+arrays, because a million Python objects would take too long to sort or to free.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice, repeat
+from typing import Any
+
+import numpy as np
+
+from raftkv import Steps
+from raftkv.extensions.search.engine.segment import IndexSegment
+from raftkv.extensions.search.engine.terms import Integers
+from raftkv.extensions.search.engine.vectors import Floats
+from raftkv.extensions.search.language.pace import SlicePace
+
+STRINGS_PER_RUN = 4096
+SURPLUS_ROWS_MIN = 100
+"""It is faster to sort fewer surplus rows than to discard them first."""
+
+_Run = Iterator[tuple[Any, int, IndexSegment, int]]
+"""Value, sequence number, segment and row."""
+
+
+class Ranking:
+    def __init__(self, count: int, descending: bool) -> None:
+        self._count = count
+        self._descending = descending
+        self._runs: list[_Run] = []
+        self._runs_without_value: list[_Run] = []
+
+    def add_numbers(self, segment: IndexSegment, rows: Integers, values: Floats) -> None:
+        self._runs.append(self._best(segment, rows, values))
+
+    def add_without_value(self, segment: IndexSegment, rows: Integers) -> None:
+        if len(rows):
+            self._runs_without_value.append(self._best(segment, rows, _sequence(segment, rows)))
+
+    def add_by_field(self, segment: IndexSegment, rows: Integers, field: bytes, pace: SlicePace) -> Steps[None]:
+        column = segment.columns.get(field)
+        if column is None:
+            self.add_without_value(segment, rows)
+            return
+        slots = column.slots(rows)
+        if slots is not rows:
+            self.add_without_value(segment, rows[slots < 0])
+            rows, slots = rows[slots >= 0], slots[slots >= 0]
+        values = column.sort_values
+        if not isinstance(values, list):
+            self.add_numbers(segment, rows, np.asarray(values)[slots])
+            return
+        for start in range(0, len(rows), STRINGS_PER_RUN):
+            part = slice(start, start + STRINGS_PER_RUN)
+            self._add_strings(segment, rows[part], [values[slot] for slot in slots[part].tolist()])
+            if pace.spend(len(rows[part]) / 2):
+                yield
+
+    def merged(self) -> Iterator[tuple[IndexSegment, int]]:
+        with_value = heapq.merge(*self._runs, reverse=self._descending)
+        without_value = heapq.merge(*self._runs_without_value, reverse=self._descending)
+        return (entry[2:] for entry in islice(chain(with_value, without_value), self._count))
+
+    def _add_strings(self, segment: IndexSegment, rows: Integers, values: list[bytes]) -> None:
+        order = _sequence(segment, rows).argsort().tolist()
+        order.sort(key=values.__getitem__)
+        best = (order[::-1] if self._descending else order)[: self._count]
+        self._runs.append(_run(segment, rows[best], [values[at] for at in best]))
+
+    def _best(self, segment: IndexSegment, rows: Integers, values: Floats | Integers) -> _Run:
+        if len(rows) > self._count + SURPLUS_ROWS_MIN:
+            costs = -values if self._descending else values
+            kept = (costs <= np.partition(costs, self._count)[self._count]).nonzero()[0]
+            rows, values = rows[kept], values[kept]
+        order = np.lexsort((_sequence(segment, rows), values))
+        best = (order[::-1] if self._descending else order)[: self._count]
+        return _run(segment, rows[best], values[best].data)
+
+
+def _sequence(segment: IndexSegment, rows: Integers) -> Integers:
+    return np.frombuffer(segment.sequence, np.int64)[rows]
+
+
+def _run(segment: IndexSegment, rows: Integers, values: Iterable[Any]) -> _Run:
+    return zip(values, map(segment.sequence.__getitem__, rows.data), repeat(segment), rows.data, strict=False)

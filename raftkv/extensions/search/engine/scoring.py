@@ -1,0 +1,97 @@
+"""TF-IDF and BM25.
+
+A query's word counts as one term together with all that it stands for: other forms of its stem, or the expansions of a
+pattern. `*` counts as a term that occurs once and has an IDF of 1. Filters add nothing to a score.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from raftkv import Steps
+from raftkv.extensions.search.engine.columns import Mask, TermColumn
+from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
+from raftkv.extensions.search.engine.terms import Integers
+from raftkv.extensions.search.engine.vectors import Floats
+from raftkv.extensions.search.language.pace import SlicePace
+from raftkv.extensions.search.language.patterns import TermPattern
+from raftkv.extensions.search.language.tree import Word
+from raftkv.extensions.search.model import Scorer
+
+_K1: Final = 1.2
+_B: Final = 0.75
+
+
+def rows_with(
+    segment: IndexSegment,
+    within: Mask,
+    fields: Iterable[bytes],
+    patterns: Iterable[TermPattern],
+    pace: SlicePace,
+    frequencies: Floats | None = None,
+) -> Steps[Mask]:
+    """Return the rows of `within` in which a pattern occurs, and add the weighted occurrences to `frequencies`."""
+    found = np.zeros(len(within), np.bool_)
+
+    def take(column: TermColumn, positions: Integers) -> None:
+        rows = column.owners_of(positions).astype(np.intp)
+        found[rows] = True
+        if frequencies is not None:
+            np.add.at(frequencies, rows, column.weight)
+
+    for name in sorted(fields):  # the order of additions decides the rounding
+        column = segment.columns.get(name)
+        if isinstance(column, TermColumn):
+            span = column.span(len(within))
+            for pattern in patterns:
+                yield from column.terms.find(pattern, span, partial(take, column), pace)
+        if pace.spend(5):
+            yield
+    return found & within
+
+
+class Scoring:
+    def __init__(self, scorer: Scorer, document_score: float) -> None:
+        self._is_bm25 = scorer == "BM25STD"
+        self._document_score = document_score
+        self._average_length = 1.0
+        self.idf: dict[Word, float] = {}
+
+    def count(self, snapshot: Snapshot, words: set[Word], pace: SlicePace) -> Steps[None]:
+        """Gather the statistics of all segments, which every score depends on."""
+        documents = 0
+        length = 0.0
+        containing = dict.fromkeys(words, 0)
+        for segment, alive in snapshot.items():
+            documents += int(np.count_nonzero(alive))
+            if self._is_bm25:
+                length += float(np.einsum("i,i", np.frombuffer(segment.lengths, count=len(alive)), alive))
+            if pace.spend(5 + len(alive) / 1000):
+                yield
+            for word in words:
+                found = yield from rows_with(segment, alive, word.fields, (word.pattern,), pace)
+                containing[word] += int(np.count_nonzero(found))
+                if pace.spend(15):
+                    yield
+        if length > 0:
+            self._average_length = length / documents
+        self.idf = {word: self._idf(documents, count) for word, count in containing.items()}
+
+    def _idf(self, documents: int, containing: int) -> float:
+        if self._is_bm25:
+            return math.log(1 + (documents - containing + 0.5) / (containing + 0.5))
+        return math.floor(math.log2(1 + documents / max(containing, 1)))
+
+    def of_term(self, segment: IndexSegment, rows: Integers, frequencies: Floats, idf: float) -> Floats:
+        if self._is_bm25:
+            lengths = np.frombuffer(segment.lengths)[rows]
+            divisors = (frequencies + _K1 * (1 - _B + _B * lengths / self._average_length)) / (_K1 + 1)
+        else:
+            divisors = np.frombuffer(segment.highest_frequencies)[rows]
+        scores: Floats = self._document_score * idf * frequencies / divisors
+        return scores

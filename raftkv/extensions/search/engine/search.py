@@ -1,0 +1,197 @@
+"""One search, from the request to the encoded result.
+
+A search reads a snapshot of the index, so its total, order and scores are those of one moment, however long it takes.
+The values of the hits must be of that moment, too, but they are read from the keys. If a hit has changed before its
+values are loaded, the search takes a new snapshot. Just before that, it loads all rows that were written meanwhile, and
+each attempt loads more runners-up. So the next attempt finds its hits loaded, even if they change all the time.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from typing import Final, cast
+
+import numpy as np
+from msgspec import Raw, Struct, msgpack
+
+from raftkv import Refused, Steps
+from raftkv.extensions.search.engine.columns import Mask
+from raftkv.extensions.search.engine.documents import check_result_size
+from raftkv.extensions.search.engine.index import SearchIndex
+from raftkv.extensions.search.engine.loading import HitLoader
+from raftkv.extensions.search.engine.matching import Matcher
+from raftkv.extensions.search.engine.ranking import Ranking
+from raftkv.extensions.search.engine.scoring import Scoring
+from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
+from raftkv.extensions.search.engine.vectors import Floats
+from raftkv.extensions.search.language.grammar import TOKENS_MAX, check_limit, shown
+from raftkv.extensions.search.language.pace import SlicePace
+from raftkv.extensions.search.language.parser import parse
+from raftkv.extensions.search.language.tree import Query
+from raftkv.extensions.search.model import Hit, Result, SearchRequest
+
+IN_KEYS_MAX: Final = 100_000
+
+_ALL: Final = 1 << 40
+_CATCH_UP_PASSES: Final = 4
+_SLICES_JOINED: Final = 10
+"""Loading the new rows has to outrun the writers, so its slices are this much longer."""
+_ARRAY_32: Final = b"\xdd"  # in MessagePack
+_encode: Final = msgpack.Encoder().encode
+
+
+def search(index: SearchIndex, request: SearchRequest) -> Steps[bytes]:
+    check_limit(len(request.in_keys or ()), IN_KEYS_MAX, "keys in INKEYS")
+    check_limit(len(request.load), TOKENS_MAX, "returned fields")
+    pace = SlicePace()
+    query = yield from parse(request, index.schema, pace)
+    if request.sort_by is not None and request.sort_by not in query.distances:
+        field = index.schema.fields.get(request.sort_by)
+        if field is None:
+            raise Refused(f"Property `{shown(request.sort_by)}` not loaded nor in schema")
+        if field.kind in ("GEO", "VECTOR"):
+            raise Refused(f"Sorting by the {field.kind} field `{shown(field.name)}` is not supported")
+    index.open_searches += 1
+    try:
+        return (yield from _Search(index, request, query, pace).run())
+    finally:
+        index.open_searches -= 1
+
+
+class _Measures(Struct):
+    """What a search has computed for the rows of one segment."""
+
+    matches: int
+    scores: Floats | None
+    distances: dict[bytes, Floats]
+
+
+class _Search:
+    def __init__(self, index: SearchIndex, request: SearchRequest, query: Query, pace: SlicePace) -> None:
+        self._index = index
+        self._request = request
+        self._query = query
+        self._pace = pace
+        self._loader = HitLoader(index, request, query.distances, pace)
+        self._in_keys = None if request.in_keys is None else frozenset(request.in_keys)
+        self._count = _ALL if request.count is None else request.count
+        self._order_by = request.sort_by
+        self._descending = request.descending and request.sort_by is not None
+        if query.nearest is not None:
+            self._count, self._order_by, self._descending = query.nearest.count, query.nearest.distance_name, False
+
+    def run(self) -> Steps[bytes]:
+        runners_up = 0
+        while True:
+            with self._index.snapshot() as snapshot:
+                result = yield from self._attempt(snapshot, runners_up)
+            if result is not None:
+                yield from self._loader.forget()
+                return result
+            yield from self._catch_up({segment.number: len(alive) for segment, alive in snapshot.items()})
+            runners_up = min(4 * runners_up + 64, _ALL)
+
+    def _attempt(self, snapshot: Snapshot, runners_up: int) -> Steps[bytes | None]:
+        scoring = None
+        if self._count and (self._request.with_scores or self._order_by is None):
+            scoring = Scoring(self._request.scorer, self._index.schema.definition.score)
+            yield from scoring.count(snapshot, self._query.words, self._pace)
+        ranking = Ranking(self._count + runners_up, self._descending)
+        measures = {}
+        for segment, alive in snapshot.items():
+            measures[segment] = yield from self._rank(Matcher(segment, scoring, self._pace), alive, ranking)
+        total = sum(each.matches for each in measures.values())
+        count = min(total, self._count)
+
+        hits = bytearray(_ARRAY_32 + count.to_bytes(4))
+        is_complete = True
+        for rank, (segment, row) in enumerate(ranking.merged()):
+            if rank >= count and (is_complete or not self._loader.has_room):
+                break
+            if not is_complete:
+                yield from self._loader.prefetch(segment, row)
+            elif (values := (yield from self._loader.values(segment, row))) is None:
+                is_complete = False
+            else:
+                hits += _encode(self._hit(segment, row, measures[segment], values))
+                check_result_size(len(hits))
+            if self._pace.spend(5 + len(self._loader.distances)):
+                yield
+        if not is_complete:
+            return None
+        result = Result(total, cast(list[Hit], Raw(hits)), distances=list(self._query.distances))
+        if self._query.nearest is not None:
+            result.total, result.nearest = count, self._count
+        return _encode(result)
+
+    def _rank(self, matcher: Matcher, alive: Mask, ranking: Ranking) -> Steps[_Measures]:
+        segment, order_by = matcher.segment, self._order_by
+        if self._in_keys is not None:
+            alive = alive & np.fromiter(map(self._in_keys.__contains__, segment.keys), np.bool_, len(alive))
+            if self._pace.spend(len(alive) / 10):
+                yield
+        found, scores = yield from matcher.match(self._query.root, alive)
+        distances = {}
+        for name, target in self._query.distances.items():
+            distances[name] = yield from matcher.distances(target, found)
+        if self._query.nearest is not None:
+            found = found & ~np.isnan(distances[self._query.nearest.distance_name])
+        rows = found.nonzero()[0]
+        if not len(rows) or not self._count:
+            return _Measures(len(rows), None, {})
+
+        if order_by in distances:
+            has_value = ~np.isnan(distances[order_by][rows])
+            ranking.add_without_value(segment, rows[~has_value])
+            ranking.add_numbers(segment, rows[has_value], distances[order_by][rows[has_value]])
+        elif order_by is not None:
+            yield from ranking.add_by_field(segment, rows, order_by, self._pace)
+        else:
+            ranking.add_numbers(segment, rows, np.zeros(len(rows)) if scores is None else -scores[rows])
+        if self._pace.spend(20 + len(rows) / 30):
+            yield
+        return _Measures(len(rows), scores, distances)
+
+    def _hit(self, segment: IndexSegment, row: int, measures: _Measures, values: dict[bytes, bytes]) -> Hit:
+        distances = {name: each.item(row) for name, each in measures.distances.items() if not math.isnan(each[row])}
+        for name, source in self._loader.distances.items():
+            if source in distances:
+                values[name] = b"%.12g" % distances[source]
+            else:
+                del values[name]
+        sort_by, nearest = self._request.sort_by, self._query.nearest
+        return Hit(
+            key=segment.keys[row],
+            row=segment.sequence[row],
+            score=0.0 if measures.scores is None else measures.scores.item(row),
+            sort_value=None if sort_by is None else distances.get(sort_by, _sort_value(segment, row, sort_by)),
+            distance=None if nearest is None else distances[nearest.distance_name],
+            values=values,
+        )
+
+    def _catch_up(self, seen_rows: dict[int, int]) -> Steps[None]:
+        """Load the new rows, until that has needed no pause."""
+        for _ in range(_CATCH_UP_PASSES):
+            slices = 0
+            for slices, _ in enumerate(self._load_new_rows(seen_rows), 1):
+                if slices % _SLICES_JOINED == 0:
+                    yield
+            if slices < _SLICES_JOINED:
+                return
+
+    def _load_new_rows(self, seen_rows: dict[int, int]) -> Steps[None]:
+        for segment in list(self._index.segments.values()):
+            row = seen_rows.get(segment.number, 0) - 1
+            stop = seen_rows[segment.number] = len(segment.alive)
+            while self._loader.has_room and (row := segment.alive.find(True, row + 1, stop)) >= 0:
+                yield from self._loader.prefetch(segment, row)
+
+
+def _sort_value(segment: IndexSegment, row: int, field: bytes) -> float | bytes | None:
+    column = segment.columns.get(field)
+    if column is None:
+        return None
+    slot = bisect_left(column.present, row)
+    has_value = slot < len(column.present) and column.present[slot] == row
+    return column.sort_values[slot] if has_value else None

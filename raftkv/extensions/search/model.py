@@ -1,0 +1,154 @@
+"""What the commands and the engine exchange: index definitions, one shard's request, its hits and its statistics.
+
+All of it can be encoded with msgspec. Definitions are stored in the catalog, so their attribute names must not change.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from msgspec import Struct
+
+INDEXES_MAX: Final = 1000
+FIELDS_MAX: Final = 1024
+DIMENSIONS_MAX: Final = 32_768
+HITS_MAX: Final = 1_000_000
+"""The limit of offset + count, and of k in a KNN query."""
+
+FieldKind = Literal["TAG", "TEXT", "NUMERIC", "GEO", "VECTOR"]
+ElementType = Literal["FLOAT16", "BFLOAT16", "FLOAT32", "FLOAT64"]
+Metric = Literal["COSINE", "IP", "L2"]
+Scorer = Literal["TFIDF", "BM25STD"]
+
+METERS_PER_UNIT: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
+
+LANGUAGES: Final = frozenset(
+    """arabic armenian basque catalan danish dutch english finnish french german greek hindi hungarian indonesian irish
+    italian lithuanian nepali norwegian portuguese romanian russian serbian spanish swedish tamil turkish yiddish
+    """.split()  # noqa: SIM905
+)
+
+
+class VectorOptions(Struct, frozen=True, omit_defaults=True):
+    dimensions: int
+    element_type: ElementType = "FLOAT32"
+    metric: Metric = "COSINE"
+    algorithm: str = "FLAT"
+    tuning: tuple[tuple[str, bytes], ...] = ()
+    """Only FT.INFO reads the algorithm and its tuning, because every search is exact."""
+
+
+class Field(Struct, frozen=True, omit_defaults=True):
+    identifier: bytes
+    """A hash field or a JSON path."""
+    name: bytes
+    """What queries call the field: its alias, or else its identifier."""
+    kind: FieldKind
+    separator: bytes = b""
+    """Splits a value into tags, unless it is empty."""
+    case_sensitive: bool = False
+    weight: float = 1.0
+    no_stem: bool = False
+    sortable: bool = False
+    unnormalized: bool = False
+    no_index: bool = False
+    index_missing: bool = False
+    index_empty: bool = False
+    with_suffix_trie: bool = False
+    vector: VectorOptions | None = None
+
+
+class IndexDefinition(Struct, frozen=True, omit_defaults=True):
+    fields: tuple[Field, ...]
+    on: Literal["HASH", "JSON"] = "HASH"
+    prefixes: tuple[bytes, ...] = (b"",)
+    score: float = 1.0
+    stop_words: tuple[bytes, ...] | None = None
+    """None stands for the default list."""
+    language: str = "english"
+    max_text_fields: bool = False
+
+
+class NumericFilter(Struct, frozen=True):
+    field: bytes
+    low: float
+    high: float
+    excludes_low: bool = False
+    excludes_high: bool = False
+
+
+class GeoFilter(Struct, frozen=True):
+    field: bytes
+    longitude: float
+    latitude: float
+    radius_m: float
+
+
+class SearchRequest(Struct, frozen=True, omit_defaults=True):
+    """What one shard searches for."""
+
+    query: bytes
+    parameters: dict[bytes, bytes] = {}
+    count: int | None = 10
+    """How many of the best hits to return, including those before the client's offset. None asks for all."""
+    sort_by: bytes | None = None
+    """The name of a field or of a distance."""
+    descending: bool = False
+    load_all: bool = False
+    """Load all fields of a hash, or a JSON document as the field `$`."""
+    load: tuple[tuple[bytes, bytes], ...] = ()
+    """What to load (a field's name, a hash field, a JSON path or a distance), each with its name in the hit."""
+    with_scores: bool = False
+    """Compute scores even if they do not decide the order."""
+    scorer: Scorer = "TFIDF"
+    dialect: int = 1
+    verbatim: bool = False
+    language: str | None = None
+    slop: int | None = None
+    in_order: bool = False
+    in_fields: tuple[bytes, ...] | None = None
+    in_keys: tuple[bytes, ...] | None = None
+    numeric_filters: tuple[NumericFilter, ...] = ()
+    geo_filters: tuple[GeoFilter, ...] = ()
+
+
+class Hit(Struct, array_like=True, gc=False):
+    key: bytes
+    row: int
+    """Grows with the order in which the member indexed its documents, and breaks ties."""
+    score: float
+    sort_value: float | bytes | None
+    distance: float | None
+    """The distance of a KNN query."""
+    values: dict[bytes, bytes]
+
+
+class Result(Struct):
+    """One shard's hits, best first."""
+
+    total: int
+    hits: list[Hit]
+    nearest: int | None = None
+    """The k of a KNN query. The hits are then the shard's k nearest, ordered by distance, whatever the request's
+    `count` and `sort_by`: only the k nearest of all shards may be sorted and cut."""
+    distances: list[bytes] = []
+    """The names of the query's distances."""
+
+
+class Statistics(Struct):
+    """One shard's part of FT.INFO."""
+
+    documents: int = 0
+    rows: int = 0
+    """How many rows were ever added."""
+    terms: int = 0
+    """An upper bound, because each segment counts its own terms."""
+    records: int = 0
+    inverted_bytes: int = 0
+    vector_bytes: int = 0
+    total_bytes: int = 0
+    failures: int = 0
+    last_failure: bytes = b""
+    last_failed_key: bytes = b""
+    is_indexing: bool = False
+    fraction_indexed: float = 1.0
