@@ -75,23 +75,18 @@ EFFECTS = "msgspec.msgpack.encode(effects[group])"
 @pytest.mark.parametrize(
     ("file", "right", "wrong", "finding"),
     [
-        (
-            "cross_shard_waits.py",
-            "islice((each for each in queue.clients",
-            "islice((each for each in [*queue.clients][-1:]",
-            "starves",
-        ),
-        ("cross_shard_waits.py", SERVED, f"_decoded(reply) == b'0:7' or {SERVED}", "acknowledged, but lost"),
+        ("cross_shard_waits.py", "now_ms + delay_ms", "now_ms + 60_000 * (self._group.node.id - 1)", "starves"),
+        ("cross_shard_waits.py", SERVED, f"_decoded(reply).endswith(b'0') or {SERVED}", "acknowledged, but lost"),
         ("transactions/executor.py", EFFECTS, f"{EFFECTS}.replace(b'0:12', b'0:11')", "delivered twice"),
     ],
-    ids=["the newest client is served", "a command is repeated", "a job replaces another"],
+    ids=["one member always wins", "a command is repeated", "a job replaces another"],
 )
 def test_the_conveyor_finds_the_bug(tmp_path, file, right, wrong, finding):
     source = shutil.copytree(ROOT / "raftkv", tmp_path / "copy/raftkv") / "sharding" / file
     assert right in source.read_text()
     source.write_text(source.read_text().replace(right, wrong))
     with pytest.raises(AssertionError, match=finding):
-        run(tmp_path, [Conveyor(rate=15)], Topology(shards=2, members=1, release=str(tmp_path / "copy")), [])
+        run(tmp_path, [Conveyor()], Topology(shards=2, members=1, release=str(tmp_path / "copy")), [])
 
 
 def test_members_with_different_data_are_found(tmp_path):
