@@ -83,6 +83,7 @@ def test_keys_of_all_types_keep_their_values_and_times() -> None:
     words = " ".join(map(str, range(20)))
     lines = (
         f"SET s <s>{'x' * 500} PX 60000",
+        "SET short <short> PX 60000",
         *(f"{name} {words}" for name in ("HSET h", "SADD m", "ZADD z", "RPUSH l")),
         "PEXPIRE l 60000",
         *(f"HSETEX f PX 60000 FIELDS 1 <{n}> value" for n in range(6)),
@@ -93,9 +94,9 @@ def test_keys_of_all_types_keep_their_values_and_times() -> None:
     assert not any(isinstance(reply, tuple) for reply in replies(simulation, send(simulation, 1, 2, *lines)))
     for target, slots in ((2, ((0, 16383),)), (1, LOW), (1, HIGH)):
         move(simulation, 2, target, slots)
-        reads = ("PTTL s", "PTTL l", "HPTTL f FIELDS 1 <5>", "XPENDING x group - + 1")
-        string, listed, [field], [[_, _, idle_ms, _]] = replies(simulation, send(simulation, 1, 2, *reads))
-        assert all(58_000 < left_ms <= 60_000 for left_ms in (string, listed, field, 60_000 - idle_ms))
+        reads = ("PTTL s", "PTTL short", "PTTL l", "HPTTL f FIELDS 1 <5>", "XPENDING x group - + 1")
+        *of_keys, [field], [[_, _, idle_ms, _]] = replies(simulation, send(simulation, 1, 2, *reads))
+        assert all(58_000 < left_ms <= 60_000 for left_ms in (*of_keys, field, 60_000 - idle_ms))
     simulation.wait_for_groups()
     assert simulation.between.portions > 3
 

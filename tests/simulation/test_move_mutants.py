@@ -8,7 +8,7 @@ import pytest
 from raftkv.redis import snapshot
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.hash.expiring import ExpiringHash
-from raftkv.redis.types.stream.codec import StreamCodec
+from raftkv.redis.types.stream import codec as stream_codec
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding import merging
 from raftkv.sharding.extension import ShardingExtension
@@ -167,7 +167,7 @@ MUTANTS = {
     "a part replaces those before": (chunks.unpack, "if part.at:", "if False:", ALL_TYPES),
     "keys keep the source's time": (chunks.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
     "fields keep the source's time": (ExpiringHash.shift_times, "(each, shift_ms)", "(each, 0)", ALL_TYPES),
-    "streams keep the source's time": (StreamCodec.join, "entries_added = shift_ms", "entries_added = 0", ALL_TYPES),
+    "streams keep the source's time": (stream_codec._add_records, "names, shift_ms)", "names, 0)", ALL_TYPES),
     "strings keep the source's time": (chunks.unpack, "later(each, shift_ms)", "each", ALL_TYPES),
     "keys end a little early": (chunks.unpack, "time_ms - chunk.time_ms", "time_ms - chunk.time_ms - 50", ALL_TYPES),
     "fields of later parts never end": (ExpiringHash.add_chunk, "chunk.deadlines.items()", "()", ALL_TYPES),
