@@ -105,6 +105,7 @@ ON_COPIES: Final = b"ONCOPIES"
 with EFFECTS (`redis/copies/`)."""
 
 EFFECTS: Final = b"EFFECTS"
+"""Its arguments are `GroupEffects` and, for statistics, the name of the client's command."""
 
 COPY_KEYS: Final = b"COPYKEYS"
 """An internal read. Its arguments are a limit in bytes, and keys. It replies their copies in MessagePack."""

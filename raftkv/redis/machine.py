@@ -626,7 +626,7 @@ def _with_copies(handlers: _Handlers) -> _Handlers:
         return apply_effects(db, argv[1], lambda each: _run(handlers, db.keyspace, [each], {0: db.number})[0])
 
     reading = _internal(internal_commands.COPY_KEYS, copy_keys, -3)
-    return handlers | reading | _internal(internal_commands.EFFECTS, effects, 2)
+    return handlers | reading | _internal(internal_commands.EFFECTS, effects, 3)
 
 
 def _with_origins(handlers: _Handlers) -> _Handlers:

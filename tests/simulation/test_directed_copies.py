@@ -96,6 +96,12 @@ def test_a_transaction_that_exceeds_the_size_limit_leaves_no_trace():
         assert [says(refused, "ERR"), moved] == [True, b"a"]
 
 
+def test_statistics_count_effects_as_their_command():
+    simulation = with_jobs()
+    ask(simulation, 2, 0, "RENAME one two")
+    assert simulation.members[4].replica.state.meter.commands.keys() & {"rename", "effects"} == {"rename"}
+
+
 # ---- TTLs and functions
 
 

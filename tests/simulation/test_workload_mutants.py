@@ -148,8 +148,12 @@ BUGS = {
     "a whole prefix is not one slot": Bug(
         "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
     ),
-    "reads of a prefix ignore locks": Bug(
-        "prefixes", "all or nothing", apply.lock, "keyspace.write_locks.add(prepare.written)", "pass"
+    "a backup cuts a transaction with a script": Bug(
+        "prefixes",
+        "all or nothing",
+        MomentSnapshots.plan,
+        "Planned(moment_us,",
+        "Planned(moment_us + 50_000 * group.settings.group,",
     ),
     "the version never rises": Bug(
         "upgrade", "upgraded", MachineConfig.command, "if system.needs_record and all(", "if is_new and all("

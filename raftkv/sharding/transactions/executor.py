@@ -119,7 +119,7 @@ class Executor:
             effects[first_group].reply = pack(reply)
             copiers[first_group].count(first_key, [effects[first_group].reply])
             for group, place in marked.places.items():
-                commands[group][place] = [EFFECTS, msgspec.msgpack.encode(effects[group])]
+                commands[group][place] = [EFFECTS, msgspec.msgpack.encode(effects[group]), as_sent(marked.command)[0]]
 
 
 class _Marked(msgspec.Struct):
