@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from random import Random
 
 from raftkv.commands.command import Command
 from raftkv.commands.refusals import Refused
@@ -24,7 +25,7 @@ class HarnessHost:
     load_modules = staticmethod(import_modules)
 
     def __init__(self, commands: Mapping[bytes, Command], now_ms: Callable[[], int]) -> None:
-        self.memory = ProcedureMemory()
+        self.memory = ProcedureMemory(Random(0))
         self.commands = commands
         self.command_bytes_max = command_bytes_max(Settings())
         self.now_ms = now_ms

@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.net.event_loop import Resumable
 from raftkv.redis.extensions.client_handle import ProcedureMemory
+from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.runtime.module_loader import ModuleLoader
 
@@ -12,7 +13,7 @@ from raftkv.runtime.module_loader import ModuleLoader
 class Procedures(FrontendPart[PartClient]):
     def __init__(self, member: Member) -> None:
         super().__init__(member)
-        self.memory = ProcedureMemory()
+        self.memory = ProcedureMemory(clock.new_random())
         self.modules = ModuleLoader()
         self._paused: list[Resumable] = []
         self._has_loaded_views = False

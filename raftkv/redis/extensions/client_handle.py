@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from random import Random
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -37,7 +38,8 @@ class Submit(NamedTuple):
 class ProcedureMemory:
     """What the procedures of one member share. local: by extension. catalogs: by database, as they were last read."""
 
-    def __init__(self) -> None:
+    def __init__(self, random: Random) -> None:
+        self.random = random
         self.local: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
         self.catalogs: dict[int, Catalog] = {}
 
@@ -76,6 +78,9 @@ class ClientHandle:
 
         self.local: Final = host.memory.local[extension]
         """A dict that all clients of this extension share on this member. It is lost at a restart."""
+
+        self.random: Final = host.memory.random
+        """Random numbers that differ between members and restarts. Do not use them for secrets."""
 
         self._host = host
         self._extension, self._version = extension, version

@@ -165,11 +165,18 @@ class Extension:
 
     @overload
     def procedure(
-        self, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = ()
+        self, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = (), syntax: str = ""
     ) -> Callable[[Function], Function]: ...
 
     def procedure(
-        self, function: Any = None, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = ()
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        writes: bool = False,
+        imports: Sequence[str] = (),
+        syntax: str = "",
     ) -> Any:
         """Declare a command without keys that runs at the client's member. The function takes a `ClientHandle`, and
         then the command's arguments. It may be a generator, is not atomic, and need not be deterministic.
@@ -177,12 +184,13 @@ class Extension:
         name: as in `write`.
         writes: whether it may change keys or the catalog.
         imports: modules to import in a thread before its first call.
+        syntax: the arguments for COMMAND DOCS, if the function parses them itself: ``name [LIMIT count] [(ASC|DESC)]``.
         """
 
         def add(each: Callable[..., Any]) -> None:
             full_name = self._new_name(each, name, list(self._procedures))
             self._procedures[full_name] = DeclaredProcedure(
-                each, full_name, self.version, _modules(imports), writes=writes
+                each, full_name, self.version, _modules(imports), syntax, writes=writes
             )
 
         return _decorate(function, add)

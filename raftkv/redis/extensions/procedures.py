@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator
 from typing import Any, Final
 
 from raftkv.commands.command import LOCAL
+from raftkv.commands.documentation import arguments_in
 from raftkv.commands.replies import OK, Reply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
 from raftkv.machine.declared.returned_values import reply_of
@@ -25,7 +26,14 @@ _SLICED_DEPTH: Final = 3
 
 class DeclaredProcedure:
     def __init__(
-        self, function: Callable[..., Any], name: str, since: int, imports: tuple[str, ...], *, writes: bool
+        self,
+        function: Callable[..., Any],
+        name: str,
+        since: int,
+        imports: tuple[str, ...],
+        syntax: str,
+        *,
+        writes: bool,
     ) -> None:
         """`since`: the version of the extension. Raises DeclarationError."""
         self._function, self._since, self._imports, self._writes = function, since, imports, writes
@@ -35,6 +43,10 @@ class DeclaredProcedure:
             raise DeclarationError(f"{function.__name__}: its first parameter must be client: raftkv.ClientHandle")
         if self._signature.keys[0]:
             raise DeclarationError(f"{function.__name__}: a procedure has no keys, so rename the parameter key or keys")
+        try:
+            self._arguments = arguments_in(syntax) if syntax else self._signature.arguments
+        except ValueError as error:
+            raise DeclarationError(f"{function.__name__}: {error}") from None
 
     def spec(self, extension: str, version: int) -> Spec:
         def start(host: ProcedureHost, argv: list[bytes]) -> Steps[Reply]:
@@ -49,7 +61,7 @@ class DeclaredProcedure:
             takes_many_words=True,
             summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
             since=f"{self._since}.0.0",
-            arguments=self._signature.arguments,
+            arguments=self._arguments,
         )
         add(start)
         return command.specs[0]
