@@ -2,5 +2,5 @@
 
 from typing import Final
 
-DEFAULTS: Final = ("raftkv.extensions.json:json",)
+DEFAULTS: Final = ("raftkv.extensions.json:json", "raftkv.extensions.search:search")
 """Members load these unless `redis.default_extensions` is off."""

@@ -1,0 +1,109 @@
+"""The finished rows of aggregations. A cursor keeps them in the memory of one member until a client has read them."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+import raftkv
+from raftkv.extensions.search.aggregation.values import VALUE_OVERHEAD_BYTES, Memory, Row, as_reply, size_of
+from raftkv.extensions.search.commands.arguments import error
+from raftkv.extensions.search.commands.catalog import NamedIndex
+from raftkv.extensions.search.commands.replies import results_reply
+
+CURSORS_MAX: Final = 128
+CURSORS_BYTES_MAX: Final = 256 << 20
+IDLE_MS_MAX: Final = 300_000
+COUNT_DEFAULT: Final = 1000
+ID_MAX: Final = 2**53 - 1
+"""JavaScript clients cannot represent larger integers."""
+_SLICE_BYTES: Final = 64 * 1024
+
+
+class FinishedRows:
+    """Keeps rows encoded, which takes less memory and hides them from the garbage collector."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self.size = 0
+        self.rows: deque[bytes] = deque()
+
+    def add(self, row: Row, memory: Memory) -> None:
+        memory.check(size_of(row.values()))
+        encoded = msgspec.msgpack.encode({name: as_reply(value) for name, value in row.items()})
+        memory.reserve(_size(encoded))
+        self.size += _size(encoded)
+        self.rows.append(encoded)
+
+    def take(self, count: int, resp3: bool) -> raftkv.Steps[object]:
+        """Remove up to `count` rows, and return them as a reply."""
+        results: list[object] = []
+        size_at_pause = self.size
+        while self.rows and len(results) < count:
+            encoded = self.rows.popleft()
+            self.size -= _size(encoded)
+            row = msgspec.msgpack.decode(encoded)
+            results.append({b"extra_attributes": row, b"values": []} if resp3 else row)
+            if size_at_pause - self.size > _SLICE_BYTES:
+                size_at_pause = self.size
+                yield
+        return results_reply(self.total, results, resp3)
+
+
+def _size(encoded: bytes) -> int:
+    return VALUE_OVERHEAD_BYTES + len(encoded)
+
+
+@dataclass
+class _Cursor:
+    output: FinishedRows
+    scope: object
+    count: int
+    idle_ms: int
+    used_ms: int
+
+
+class Cursors:
+    """The cursors of one user on one index."""
+
+    def __init__(self, client: raftkv.ClientHandle, index: NamedIndex) -> None:
+        self._client = client
+        # The user's permissions were checked for these prefixes. An earlier index of this name may have had others.
+        self._scope = client.user, client.database, index.name, index.definition.prefixes
+        self._all: dict[int, _Cursor] = client.local.setdefault("cursors", {})
+        for cursor_id, cursor in list(self._all.items()):
+            if client.now_ms - cursor.used_ms > cursor.idle_ms:
+                del self._all[cursor_id]
+
+    def open(self, output: FinishedRows, count: int, idle_ms: int) -> int:
+        size = output.size + sum(cursor.output.size for cursor in self._all.values())
+        if len(self._all) >= CURSORS_MAX or size > CURSORS_BYTES_MAX:
+            raise error(
+                f"A member can have at most {CURSORS_MAX} cursors with {CURSORS_BYTES_MAX >> 20} MiB of rows."
+                " Read them to the end, or close them with FT.CURSOR DEL"
+            )
+        # The id is random, so that a client that reconnects to another member cannot read an unrelated cursor.
+        cursor_id = self._client.random.randint(1, ID_MAX)
+        self._all[cursor_id] = _Cursor(output, self._scope, count, idle_ms, self._client.now_ms)
+        return cursor_id
+
+    def read(self, cursor_id: int, count: int = 0, idle_ms: int = 0) -> raftkv.Steps[object]:
+        """If the client disconnects meanwhile, the cursor stays closed, because it would skip rows."""
+        cursor = self.close(cursor_id)
+        cursor.count = count or cursor.count
+        cursor.idle_ms = idle_ms or cursor.idle_ms
+        page = yield from cursor.output.take(cursor.count, self._client.resp3)
+        if not cursor.output.rows:
+            return [page, 0]
+        cursor.used_ms = self._client.now_ms
+        self._all[cursor_id] = cursor
+        return [page, cursor_id]
+
+    def close(self, cursor_id: int) -> _Cursor:
+        cursor = self._all.get(cursor_id)
+        if cursor is None or cursor.scope != self._scope:
+            raise error("Cursor not found: it has ended, has expired, or is on another member. Repeat FT.AGGREGATE")
+        return self._all.pop(cursor_id)

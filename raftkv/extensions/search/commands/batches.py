@@ -1,0 +1,84 @@
+"""Streams of items that are processed in slices.
+
+A stream yields short lists, and other clients run between two of them. A step that has no output yet, such as a sort,
+yields an empty list for each one that it consumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import Any, Final, TypeAlias, TypeVar
+
+from sortedcontainers import SortedList
+
+import raftkv
+from raftkv.extensions.search.commands.arguments import error
+
+Item = TypeVar("Item")
+Batches: TypeAlias = Iterator[list[Item]]
+
+_INVERTED: Final = bytes(reversed(range(256)))
+
+
+class Deadline:
+    def __init__(self, client: raftkv.ClientHandle, timeout_ms: int) -> None:
+        self._client = client
+        self._timeout_ms = timeout_ms
+        self._end_ms = client.now_ms + timeout_ms
+
+    def consume(self, batches: Batches[Item], take: Callable[[Item], object]) -> raftkv.Steps[None]:
+        """Call `take` for each item. A single batch needs no further turn of the event loop."""
+        for number, batch in enumerate(batches):
+            if number:
+                yield
+                if self._client.now_ms > self._end_ms:
+                    raise error(f"Timeout limit was reached after {self._timeout_ms} ms. Raise it with TIMEOUT")
+            for item in batch:
+                take(item)
+
+
+def batched(items: Iterable[Item], size: int) -> Batches[Item]:
+    remaining = iter(items)
+    while batch := list(islice(remaining, size)):
+        yield batch
+
+
+def window(batches: Batches[Item], places: range) -> Batches[Item]:
+    """Keep the items at these places."""
+    passed = 0
+    for batch in batches:
+        yield batch[max(places.start - passed, 0) : max(places.stop - passed, 0)]
+        passed += len(batch)
+
+
+def sort_key(value: float | bytes | None, descending: bool) -> tuple[int, float | bytes]:
+    """Numbers precede strings, and missing values come last, in both directions."""
+    if isinstance(value, bytes):
+        if not descending:
+            return 1, value
+        # The terminator sorts before every escaped byte, so inversion also reverses a string and its prefix.
+        return 1, (value.replace(b"\0", b"\0\1") + b"\0\0").translate(_INVERTED)
+    if value is None or value != value:
+        return 2, 0
+    return 0, -value if descending else value
+
+
+def best(
+    batches: Batches[Item],
+    key: Callable[[Item], tuple[Any, ...]],
+    count: int | None,
+    size: int,
+    on_dropped: Callable[[Item], object] = lambda _item: None,
+) -> Batches[Item]:
+    """Sort stably, and keep only the first `count` items in memory. The new batches have `size` items."""
+    kept = SortedList()
+    arrival = 0
+    for batch in batches:
+        for item in batch:
+            arrival += 1
+            kept.add((*key(item), arrival, item))
+            if count is not None and len(kept) > count:
+                on_dropped(kept.pop()[-1])
+        yield []
+    yield from batched((kept.pop(0)[-1] for _ in range(len(kept))), size)

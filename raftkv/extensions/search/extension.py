@@ -1,0 +1,160 @@
+"""Declares the FT.* commands, and the view that holds an index.
+
+All commands are procedures, so no result of an index can reach the replicated state.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import raftkv
+from raftkv.extensions.search.aggregation.cursors import ID_MAX, IDLE_MS_MAX, Cursors
+from raftkv.extensions.search.aggregation.pipeline import aggregate
+from raftkv.extensions.search.aggregation.plan import Plan
+from raftkv.extensions.search.commands import catalog, schema, shards, syntax
+from raftkv.extensions.search.commands.arguments import Arguments, unsupported
+from raftkv.extensions.search.commands.info import info_reply
+from raftkv.extensions.search.commands.options import read_duration_ms
+from raftkv.extensions.search.commands.searching import SearchCall, delete_documents
+from raftkv.extensions.search.model import HITS_MAX
+
+search: Final = raftkv.Extension("search", module=("search", 21032))
+
+_LEFT_OUT: Final = """add config del dictadd dictdel dictdump drop explain explaincli get hybrid mget profile spellcheck
+    sugadd sugdel sugget suglen syndump synupdate tagvals"""
+
+
+@search.view(imports=["raftkv.extensions.search.engine.view"])
+def open_index(keys: raftkv.KeyReader, name: bytes, definition: bytes) -> raftkv.View | None:
+    from raftkv.extensions.search.engine.view import IndexView
+
+    return IndexView(keys, catalog.decode_definition(definition)) if name.startswith(catalog.INDEX) else None
+
+
+@search.procedure(name="ft.create", writes=True, syntax=syntax.CREATE)
+def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
+    """Creates an index of hashes or JSON documents."""
+    arguments = Arguments(options)
+    empty = schema.read_index_options(arguments)
+    client.check_prefixes(empty.prefixes)
+    fields = yield from schema.read_fields(arguments, empty.on == "JSON")
+    definition = schema.with_fields(empty, fields)
+    yield from client.change_catalog(lambda entries: catalog.add_index(entries, index, definition))
+
+
+@search.procedure(name="ft.alter", writes=True, syntax=syntax.ALTER)
+def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
+    """Adds fields to an index."""
+    arguments = Arguments(options)
+    arguments.choice("FT.ALTER", ["SCHEMA"])
+    arguments.choice("FT.ALTER", ["ADD"])
+    found = yield from catalog.look_up(client, index)
+    fields = yield from schema.read_fields(arguments, found.definition.on == "JSON")
+
+    def add_fields(entries: dict[bytes, bytes]) -> None:
+        current = catalog.find_again(client, entries, found)
+        catalog.store_index(entries, current.name, schema.with_fields(current.definition, fields))
+
+    yield from client.change_catalog(add_fields)
+
+
+@search.procedure(name="ft.dropindex", writes=True, syntax=syntax.DROPINDEX)
+def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
+    """Deletes an index and its aliases, and with DD also its documents."""
+    arguments = Arguments(options)
+    deletes_documents = arguments.accept("DD")
+    arguments.accept("")  # what redis-py 5 sends instead of DD
+    arguments.end()
+    found = yield from catalog.look_up(client, index)
+    if deletes_documents:
+        yield from delete_documents(client, found)
+
+    def remove(entries: dict[bytes, bytes]) -> None:
+        catalog.remove_index(entries, catalog.find_again(client, entries, found))
+
+    yield from client.change_catalog(remove)
+
+
+@search.procedure(name="ft._list")
+def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
+    """Returns the names of the database's indexes."""
+    entries = yield from client.catalog()
+    return catalog.index_names(entries)
+
+
+@search.procedure(name="ft.info")
+def info(client: raftkv.ClientHandle, index: bytes) -> raftkv.Steps[object]:
+    """Returns the definition and the statistics of an index."""
+    found = yield from catalog.look_up(client, index)
+    statistics = yield from shards.statistics(client, found)
+    return info_reply(found, statistics, client.resp3)
+
+
+@search.procedure(name="ft.aliasadd", writes=True)
+def add_alias(client: raftkv.ClientHandle, alias: bytes, index: bytes) -> raftkv.Steps[None]:
+    """Gives an index another name."""
+    yield from client.change_catalog(lambda entries: catalog.add_alias(client, entries, alias, index))
+
+
+@search.procedure(name="ft.aliasupdate", writes=True)
+def update_alias(client: raftkv.ClientHandle, alias: bytes, index: bytes) -> raftkv.Steps[None]:
+    """Adds an alias, or moves it to another index atomically."""
+
+    def move(entries: dict[bytes, bytes]) -> None:
+        if catalog.is_alias(entries, alias):
+            catalog.remove_alias(client, entries, alias)
+        catalog.add_alias(client, entries, alias, index)
+
+    yield from client.change_catalog(move)
+
+
+@search.procedure(name="ft.aliasdel", writes=True)
+def delete_alias(client: raftkv.ClientHandle, alias: bytes) -> raftkv.Steps[None]:
+    """Deletes an alias."""
+    yield from client.change_catalog(lambda entries: catalog.remove_alias(client, entries, alias))
+
+
+@search.procedure(name="ft.search", syntax=syntax.SEARCH)
+def search_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
+    """Returns the documents that match a query."""
+    call = SearchCall(query, Arguments(options))
+    found = yield from catalog.look_up(client, index, to_query=True)
+    return (yield from call.run(client, found))
+
+
+@search.procedure(name="ft.aggregate", syntax=syntax.AGGREGATE)
+def aggregate_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
+    """Transforms, groups and sorts the documents that match a query."""
+    plan = Plan(Arguments(options), client.random)
+    found = yield from catalog.look_up(client, index, to_query=True)
+    return (yield from aggregate(client, found, query, plan))
+
+
+@search.procedure(name="ft.cursor", syntax=syntax.CURSOR)
+def cursor(
+    client: raftkv.ClientHandle, action: bytes, index: bytes, cursor_id: bytes, *options: bytes
+) -> raftkv.Steps[object]:
+    """Returns the next rows of an aggregation (READ), or discards them (DEL)."""
+    arguments = Arguments([action, cursor_id, *options])
+    reads = arguments.choice("FT.CURSOR", ["READ", "DEL"]) == "READ"
+    number = arguments.integer("the cursor", 0, ID_MAX)
+    idle_ms = read_duration_ms(arguments, "MAXIDLE", IDLE_MS_MAX) if reads and arguments.accept("MAXIDLE") else 0
+    count = arguments.integer("COUNT", 0, HITS_MAX) if reads and arguments.accept("COUNT") else 0
+    arguments.end()
+    found = yield from catalog.look_up(client, index, to_query=True)
+    cursors = Cursors(client, found)
+    if reads:
+        return (yield from cursors.read(number, count, idle_ms))
+    cursors.close(number)
+    return None
+
+
+def _leave_out(name: str) -> None:
+    @search.procedure(name=name)
+    def refuse(client: raftkv.ClientHandle, *arguments: bytes) -> None:  # noqa: ARG001
+        """Not supported."""
+        raise unsupported(name.upper())
+
+
+for _name in _LEFT_OUT.split():
+    _leave_out(f"ft.{_name}")
