@@ -19,7 +19,7 @@ class KeyDifference(NamedTuple):
 
 
 NEWER_LEFT_OUT: Final = {
-    "vector sets, arrays, search, JSON, time series, Bloom filters, HIMPORT": "out of scope",
+    "vector sets, arrays, time series, Bloom filters, HIMPORT": "out of scope",
     "BACKUP": "use `raftkv backup`",
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
     "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "use `raftkv move`",

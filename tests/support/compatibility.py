@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.redis.extensions.defaults import default_extensions
+from raftkv.redis.extensions.extension import definitions_of
 from raftkv.redis.registry import SPECS
 from tests.redis_machine.differences import DIFFERENCES, NEWER_DIFFERENCES, NEWER_LEFT_OUT
 
@@ -83,6 +85,22 @@ def _newer_commands(old: set[str]) -> list[str]:
     ]
 
 
+def _extension_commands() -> list[str]:
+    lines = [
+        "",
+        "## JSON and search",
+        "",
+        "[Their guide](../guides/json-and-search.md) lists options and differences.",
+        "",
+    ]
+    for extension in default_extensions():
+        specs = definitions_of(extension)[-1].all_specs
+        left_out = {spec.name for spec in specs if spec.summary == "Not supported"}
+        states = {"supported": {spec.name for spec in specs} - left_out, "unsupported": left_out}
+        lines += [f"- {state}: {', '.join(map(_shown, sorted(names)))}" for state, names in states.items()]
+    return lines
+
+
 def document() -> str:
     every = entries()
     states = ["compatible", "different", "missing", "unsupported"]
@@ -108,6 +126,7 @@ def document() -> str:
                 names = ", ".join(_shown(each.name) for each in mine if (each.state, each.reason) == (state, reason))
                 lines.append(f"- {state}: {names}{f': {reason}' if reason else ''}")
     lines += _newer_commands({each.name for each in every})
+    lines += _extension_commands()
     tables = {"All differences": DIFFERENCES, "Further differences from Redis 8 and Valkey 9": NEWER_DIFFERENCES}
     for title, table in tables.items():
         lines += ["", f"## {title}", "", "| Command | In raftkv | Reason |", "|---|---|---|"]
