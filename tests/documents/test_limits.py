@@ -4,6 +4,7 @@ import resource
 import subprocess
 import sys
 import time
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -70,6 +71,17 @@ def test_a_transaction_of_too_many_large_edits_is_refused_whole(make_cluster):
     client.ask("""EVAL redis.call('JSON.SET','k','$','[0,"'..('x'):rep(1e6)..'"]') 0""")
     assert "too much work" in client.pipeline("MULTI", *["JSON.NUMINCRBY k [0] 1"] * 100, "EXEC")[-1].text
     assert client.ask("JSON.GET k [0]") == b"0"
+
+
+def test_a_document_holds_no_spare_memory():
+    harness, text = Harness(), string(100_000)
+    harness.call("JSON.SET", "first", "$", text)
+    tracemalloc.start()
+    try:
+        harness.call("JSON.SET", "k", "$", text)
+        assert tracemalloc.get_traced_memory()[0] < 1.3 * len(text)
+    finally:
+        tracemalloc.stop()
 
 
 def extreme_input():

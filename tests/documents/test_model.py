@@ -8,7 +8,7 @@ from tests.documents.model import run
 
 @pytest.mark.slow
 def test_random_commands_agree_with_the_model():
-    digest = "39279969a7e5b1f3a1a110d4eae5d8b4cd3c031c3fba397f2777af14b1bd764b"
+    digest = "13f36a91469cf4e189bfc9536908bd3971fd60202fd682a6cbd6bd5d7b4faef0"
     assert run(500) == digest, "log entries would replay differently: make a new version of the extension"
 
 

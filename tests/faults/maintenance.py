@@ -38,6 +38,7 @@ def upgrade(bed: Testbed) -> bool:
     if _outdated(bed):
         return True
     bed.wait("all members use the new version", lambda: _reported(bed, "machine_version_effective") == {NEWEST})
+    bed.wait("all members serve JSON", lambda: all(map(_serves_json, bed.cluster)))
     return False
 
 
@@ -64,6 +65,11 @@ def add_shard(bed: Testbed) -> bool:
     if bed.topology.members >= 3:
         continue_without(bed, bed.joining, bed.joining.wait_leader())
     return False
+
+
+def _serves_json(member: Member) -> bool:
+    with member.client() as client:
+        return b"extension_json:loaded=1,active=1" in client("INFO", "modules")
 
 
 def _outdated(bed: Testbed) -> list[Member]:

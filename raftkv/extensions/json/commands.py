@@ -31,6 +31,9 @@ json.setting(limits.VALUES_SETTING, default=limits.VALUES_DEFAULT, maximum=limit
 _NO_KEY: Final = "ERR could not perform this operation on a key that doesn't exist"
 _NOT_AT_ROOT: Final = "ERR new objects must be created at the root"
 _SYNTAX: Final = "ERR syntax error"
+_ROOT_FORMATS: Final = {(): b"%b", (b".",): b"%b", (b"$",): b"[%b]"}
+"""The most frequent arguments of JSON.GET -> its reply."""
+
 _KEY_COST: Final = 5
 _ELEMENTS_PER_UNIT: Final = 16
 _TYPE_NAMES: Final[dict[type, str]] = {
@@ -156,8 +159,10 @@ def clear(db: DatabaseHandle, key: bytes, path: bytes = b".") -> int:
 def get(db: DatabaseHandle, key: bytes, *paths: bytes) -> bytes | None:
     """Returns the JSON text at one or more paths. The options INDENT, NEWLINE and SPACE format it."""
     allowance = Allowance(charge=db.charge)
-    by_text, layout = _paths_and_layout(paths, allowance)
     document = db.get(key, Document)
+    if document is not None and paths in _ROOT_FORMATS:
+        return _ROOT_FORMATS[paths] % _reply_text(document.value(allowance), True, allowance)
+    by_text, layout = _paths_and_layout(paths, allowance)
     if document is None:
         return None
     root = document.value(allowance)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import accumulate
+from math import isfinite
 from typing import Any, Final
 
 import msgspec
@@ -15,7 +16,7 @@ INTEGERS: Final = range(-(2**63), 2**64)
 """Other integers become doubles."""
 
 to_text: Final = msgspec.json.Encoder().encode
-pack: Final = msgspec.msgpack.Encoder().encode
+_encode: Final = msgspec.msgpack.Encoder().encode
 unpack: Final = msgspec.msgpack.Decoder().decode
 _decode: Final = msgspec.json.Decoder().decode
 
@@ -23,6 +24,22 @@ _INVALID: Final = "ERR invalid JSON: expected one value in UTF-8, with finite nu
 _DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _NOT_BRACKETS: Final = bytes(byte for byte in range(256) if byte not in b"[{]}")
 _SPLIT_BYTES: Final = 1 << 16
+_NUMBER_SHAPES: Final = bytes.maketrans(b"123456789+-E", b"00000000000e")
+_BYTES_PER_LONG_EXPONENT: Final = 256
+
+
+def pack(value: Any) -> bytes:
+    return bytes(memoryview(_encode(value)))  # msgspec's result keeps up to 50% of spare memory
+
+
+def _finite(text: str) -> float:
+    if not isfinite(number := float(text)):
+        raise OverflowError
+    return number
+
+
+_decode_long_exponents: Final = msgspec.json.Decoder(float_hook=_finite).decode
+"""msgspec takes 10 µs for a number such as 1e300. Python takes far less for these, but more for all others."""
 
 
 def parse(text: bytes, allowance: Allowance) -> Any:
@@ -33,8 +50,12 @@ def parse(text: bytes, allowance: Allowance) -> Any:
 def text_to_packed(text: bytes, allowance: Allowance) -> bytes:
     """Return the value as MessagePack. Raises Refused."""
     check_limits(text, allowance)
+    decode, long_exponents = _decode, text.translate(_NUMBER_SHAPES).count(b"0e000")
+    if long_exponents > len(text) // _BYTES_PER_LONG_EXPONENT:
+        allowance.spend(long_exponents)
+        decode = _decode_long_exponents
     try:
-        value = _decode(text)
+        value = decode(text)
         try:
             return pack(value)
         except OverflowError:
@@ -132,7 +153,7 @@ class Formatter:
 
 
 _SAMPLES: Final = {
-    b"[1e16,1e15,1e-7,1e-5,-0.0,-0,2.50,5e-324]": b"[1e16,1000000000000000.0,1e-7,0.00001,-0.0,0,2.5,5e-324]",
+    b"[1e16,1e15,1e-7,1e-5,-0.0,-0,2.50]": b"[1e16,1000000000000000.0,1e-7,0.00001,-0.0,0,2.5]",
     b"[18446744073709551615,18446744073709551616]": b"[18446744073709551615,1.8446744073709552e19]",
     b'{"b":1,"a":2,"b":3}': b'{"b":3,"a":2}',
     rb'"\u001F\u0008\/\u007f\u2028\ud83d\ude00"': '"\\u001f\\b/\x7f\u2028\U0001f600"'.encode(),

@@ -94,6 +94,7 @@ class Signature:
         self.keys = (0, 0, 0)
         self.arguments: tuple[Mapping[str, Any], ...] = ()
         self._least = 1
+        self._takes_only_bytes = False
         self._most: int | None = 1
         self._positional: list[Convert] = []
         self._rest: Convert | None = None
@@ -179,6 +180,7 @@ class Signature:
     def _finish(self, arguments: list[dict[str, Any]]) -> None:
         """Compute the arity, after all parameters have been added."""
         self.arguments = tuple(arguments)
+        self._takes_only_bytes = not self._options and {*self._positional, self._rest} <= {bytes, None}
         most = 1 + len(self._positional)
         self._least += 2 * len(self._required_options)
         self._most = None if self._rest is not None or self._options else most
@@ -190,6 +192,8 @@ class Signature:
 
     def convert(self, argv: list[bytes]) -> tuple[list[Any], dict[str, Any]]:
         """Return the positional and the keyword arguments for the method. Raises Refused."""
+        if self._takes_only_bytes:
+            return argv[1:], {}
         positional = self._positional
         arguments = [convert(arg) for convert, arg in zip(positional, argv[1:], strict=False)]
         rest = argv[1 + len(positional) :]

@@ -46,7 +46,7 @@ def value_type(cls: Any, name: str, version: int) -> ValueType:
     def to_chunks(value: Any) -> list[bytes]:
         encoded = _encode(value)
         decode(encoded)  # a field of the wrong type would make the key unreadable
-        return [encoded]
+        return [bytes(memoryview(encoded))]  # without the encoder's spare memory
 
     return ValueType(name, version, to_chunks, lambda chunks, _version: decode(b"".join(chunks)))
 
