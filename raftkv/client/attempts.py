@@ -63,6 +63,8 @@ class PendingCommand:
         """Take the command's flags from the members' command table. A command with neither flag is not repeated, and
         not numbered. Raises ValueError for a command that would disturb other tasks."""
         self.only_reads, self.writes = b"readonly" in flags, b"write" in flags
+        if b"module" in flags and b"no_multi" in flags:  # RAFT.ONCE does not take an extension's procedure
+            self.writes = False
         changes_connection = self.name in CONNECTION_COMMANDS or (
             self.name == b"client" and self.args[1:2] and self.args[1].lower() == b"reply"
         )
