@@ -32,6 +32,7 @@ from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
 from raftkv.migration.importing import import_append_only, import_rdb_files, load_slots
+from raftkv.migration.indexes import copy_indexes
 from raftkv.migration.loading import Report
 from raftkv.migration.rdb_file import BESIDE, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
@@ -141,6 +142,7 @@ async def _follow(
             if until_synced:
                 nursery.start_soon(_end_when_synced, link, follower)
             await follower.run()
+            await copy_indexes(source, carrier, follower.report)
         await follower.finish()
     if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
         _show(follower.report, None)
@@ -160,6 +162,7 @@ async def _copy_masters(masters: list[Master], carrier: Carrier, position: Posit
     with _incomplete(BEGIN_ANEW):
         await ImportWriter(carrier, position, _warn).clear()
         report = await load_slots(files, carrier, position, replace=True, progress=progress_bar)
+        await copy_indexes(masters[0].address, carrier, report)
     _show(report, None)
     print_line(f"The import of {counted(len(masters), 'master')} is complete. Writes since its start may be missing")
     return report

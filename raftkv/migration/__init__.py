@@ -14,6 +14,8 @@
     redis_cluster  a copy of each master of a Redis Cluster
     following      apply what this Redis does, until applications switch over
     deadlines      keep keys from expiring in the cluster meanwhile
+    indexes        recreate the search indexes of this Redis
+    registry       the types and commands that import and export know
     exporting      write a backup as an RDB file
 
 Everything that goes into a cluster goes through ordinary commands. So it works from any machine, with any member.

@@ -27,7 +27,7 @@ from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
 from raftkv.migration.layout import databases_named, is_out_of_reach
-from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Loader, Report
+from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, INDEXES, Loader, Report
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.own_keys import STATE, STREAM, find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
@@ -177,6 +177,10 @@ class ImportWriter:
         if name in (b"MULTI", b"EXEC"):
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._pending)
+        elif name.startswith((b"FT.", b"_FT.")) and b"SUG" not in name:  # suggestions are keys
+            self.report.skip(INDEXES, b"")
+            if b"DROP" in name and args[-1].upper() == b"DD":
+                self.report.skip("FT.DROPINDEX with DD: check that the documents of the index are gone", args[1])
         elif name not in _NOT_FOR_US:
             if name == b"SWAPDB":
                 self._prepare_swap(args, before)

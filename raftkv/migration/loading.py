@@ -19,7 +19,7 @@ from raftkv.errors import CommandError
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.own_keys import STATE, STREAM, own_keys
-from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbLibrary, Record, Unknown
+from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbIndexes, RdbLibrary, Record, Unknown
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.importing import DeadlineOf
 
@@ -27,6 +27,7 @@ BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 512 * 1024
 """A batch takes each member some milliseconds. Other clients wait meanwhile."""
 
+INDEXES: Final = "definitions of search indexes: create them with FT.CREATE, or import from the running Redis"
 EXISTS: Final = "exists already"
 EXPIRED: Final = "has expired"
 _NO_LOSS: Final = {EXISTS, EXPIRED, STREAM.title, STATE.title}
@@ -113,6 +114,8 @@ class Loader:
         elif isinstance(record, Unknown):
             lost = f"{record.title}, and all keys behind it in the file"
             self.report.skip(f"{lost}. To get them, {WITHOUT_COPY}", record.name)
+        elif isinstance(record, RdbIndexes):
+            self.report.skip(INDEXES, b"")
         elif isinstance(record, RdbLibrary):
             options = [b"REPLACE"] if self._replace else []
             self._add("function library", b"", 0, [b"FUNCTION", b"LOAD", *options, record.text])

@@ -69,6 +69,9 @@ _NEWER: Final = {b"aof-preamble": BEHIND, b"aof-base": BESIDE}
 _MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
 """Behind a key, KeyDB writes these two fields for each of its members that expires."""
 
+_INDEXES_MODULE, _NO_INDEXES = "ft_index0", b"\x02\x00"
+"""The data of this module type begin with the number of search indexes."""
+
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
 
@@ -117,6 +120,10 @@ class RdbScript(NamedTuple):
     text: bytes
 
 
+class RdbIndexes:
+    """Definitions of search indexes, which only the module that wrote them can read."""
+
+
 class Unknown(NamedTuple):
     """A record that raftkv cannot read. Nobody can tell where it ends, and where the next record begins.
 
@@ -127,7 +134,7 @@ class Unknown(NamedTuple):
     title: str
 
 
-Record = Key | RdbLibrary | RdbScript | Unknown
+Record = Key | RdbLibrary | RdbScript | RdbIndexes | Unknown
 
 
 class RdbFile:
@@ -266,8 +273,11 @@ class RdbFile:
                 text, self.at = self._string()
                 yield RdbLibrary(text)
             elif code == _MODULE_DATA:
-                walk = ValueWalk(data, length_at(data, self.at)[1])
+                walk = ValueWalk(data, self.at)
+                module = module_name(walk.length())
                 walk.skip_lengths(2)
+                if module == _INDEXES_MODULE and data[walk.at : walk.at + 2] != _NO_INDEXES:
+                    yield RdbIndexes()
                 walk.skip_module_fields()
                 self.at = walk.at
             elif code == _SLOT_IMPORT and self._is_of_valkey:

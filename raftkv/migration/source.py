@@ -22,7 +22,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import IO, Final, NamedTuple, Self
+from typing import IO, Any, Final, NamedTuple, Self
 from urllib.parse import unquote, urlsplit
 
 import hiredis
@@ -285,6 +285,15 @@ async def copy_keys(
         write(END)
 
 
+async def index_infos(source: SourceAddress) -> dict[bytes, Any]:
+    """Return the FT.INFO of each search index. Raises CONNECTION_ERRORS, and YourFault if the source refuses."""
+    with time_limit(5, "no answer"):  # the import may be ending because the source is gone
+        async with _conversation_with(source) as conversation:
+            names = await conversation.ask_array("FT._LIST")
+    async with _conversation_with(source) as conversation:
+        return {name: await conversation.ask_array("FT.INFO", name) for name in names}
+
+
 def key_counts(keyspace: bytes | str) -> dict[int, int]:
     """Return database -> how many keys it has, from the reply to INFO. Empty databases are not in it."""
     text, counts = keyspace if isinstance(keyspace, str) else keyspace.decode(), Counter[int]()
@@ -344,6 +353,16 @@ class _Conversation:
         text = bytearray()
         await self._receive_exactly(int(line[1:]) + 2, text.extend)
         return bytes(text[:-2])
+
+    async def ask_array(self, *args: str | bytes) -> list[Any]:
+        """Raises YourFault for any other reply."""
+        await self.send(*args)
+        reader = hiredis.Reader(protocolError=YourFault)
+        while (reply := reader.gets()) is False:
+            reader.feed(await self._more())
+        if not isinstance(reply, list):
+            raise YourFault(f"the source has refused {args[0]!s}: {reply}")
+        return reply
 
     async def receive(self) -> bytes:
         """Return the next bytes, whenever they come. b"": the source has closed the connection."""

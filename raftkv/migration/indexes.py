@@ -1,0 +1,85 @@
+"""Recreates the search indexes of a running Redis from FT.INFO. In RDB files, their definitions have a private form."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from raftkv.errors import CommandError, YourFault
+from raftkv.migration.carrier import Carrier
+from raftkv.migration.loading import INDEXES, Report
+from raftkv.migration.source import CONNECTION_ERRORS, SourceAddress, index_infos
+
+_OPTIONS: Final = {
+    b"key_type": b"ON",
+    b"filter": b"FILTER",
+    b"default_language": b"LANGUAGE",
+    b"language_field": b"LANGUAGE_FIELD",
+    b"default_score": b"SCORE",
+    b"score_field": b"SCORE_FIELD",
+    b"payload_field": b"PAYLOAD_FIELD",
+}
+"""Unsupported options are passed on, too, so that the index is refused instead of silently different."""
+
+_DEFAULT_FIELDS: Final = (b"__language", b"__score", b"__payload")
+
+
+async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) -> None:
+    """If the source does not list its indexes, the report keeps saying that they were left out."""
+    try:
+        infos = await index_infos(source)
+    except (*CONNECTION_ERRORS, YourFault):
+        return
+    del report.skipped[INDEXES]
+    for name, info in infos.items():
+        if problem := await _create(carrier, name, info):
+            report.skip(f"search index {problem}", name)
+        else:
+            report.loaded["search index"] += 1
+
+
+async def _create(carrier: Carrier, name: bytes, info: list[Any]) -> str:
+    """Return what went wrong, if anything. The import began with FLUSHALL, so an existing index is its own."""
+    try:
+        command = create_command(name, info)
+    except (LookupError, TypeError, ValueError):
+        return "whose definition is incomplete in FT.INFO"
+    try:
+        await carrier.ask(command)
+    except CommandError as error:
+        return "" if "Index already exists" in str(error) else f"that the cluster has refused: {error}"
+    return ""
+
+
+def create_command(name: bytes, reply: list[Any]) -> list[Any]:
+    """`reply`: that of FT.INFO, in RESP2."""
+    info = _as_dict(reply)
+    definition = _as_dict(info[b"index_definition"])
+    command = [b"FT.CREATE", name, *info[b"index_options"]]
+    for field, option in _OPTIONS.items():
+        if field in definition and definition[field] not in _DEFAULT_FIELDS:
+            command += [option, definition[field]]
+    if prefixes := definition.get(b"prefixes"):
+        command += [b"PREFIX", len(prefixes), *prefixes]
+    if (stop_words := info.get(b"stopwords_list")) is not None:
+        command += [b"STOPWORDS", len(stop_words), *stop_words]
+    return [*command, b"SCHEMA", *(word for each in info[b"attributes"] for word in _schema_field(each))]
+
+
+def _schema_field(attribute: list[Any]) -> list[Any]:
+    _, identifier, _, alias, _, kind, *options = attribute
+    if options[:2] == [b"SEPARATOR", b""]:  # the default for JSON
+        del options[:2]
+    return [identifier, b"AS", alias, kind, *(_vector_options(options) if kind == b"VECTOR" else options)]
+
+
+def _vector_options(options: list[Any]) -> list[Any]:
+    flags = [each for each in options if each == b"INDEXMISSING"]
+    named = _as_dict([each for each in options if each not in flags])
+    algorithm = named.pop(b"algorithm")
+    named[b"type"] = named.pop(b"data_type")
+    words = [word for name, value in named.items() for word in (name.upper(), value)]
+    return [algorithm, len(words), *words, *flags]
+
+
+def _as_dict(flat: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
