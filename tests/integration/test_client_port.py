@@ -520,11 +520,11 @@ def test_redirects_and_dirty_reads(tmp_path: Path) -> None:
                 (["SET", "123456789", "x"], 12739),
                 (["SET", "{foo}.other", "x"], 12182),
                 (["MGET", "{foo}1", "a"], 12182),
-                (["DBSIZE"], 0),
             ):
                 with pytest.raises(ReplyError) as caught:
                     client(*argv)
                 assert str(caught.value) == f"MOVED {slot} 127.0.0.1:{leader.port}"
+            assert client("DBSIZE") == 1
             client.sock.sendall(encode_command([b"GET", b"foo"]) * 3 + encode_command([b"PING"]))
             for _ in range(3):
                 with pytest.raises(ReplyError, match="MOVED 12182"):

@@ -157,7 +157,7 @@ def test_a_sharded_cluster_replies_as_one_redis(redis_port: int, family: str, se
 
 BUGS = {
     "a move loses its last round": (Mover._hand_over, "given.changed", "[]"),
-    "one shard answers for all": (gathering._groups_to_ask, "owners_for(request)", "owners_for(request)[:1]"),
+    "one shard answers for all": (gathering.gather, "owners_for(request)", "owners_for(request)[:1]"),
 }
 
 
