@@ -43,6 +43,8 @@ class Bug(NamedTuple):
     wrong: str
 
 
+LATE_SNAPSHOT = MomentSnapshots.plan, "ask_ms = ", "moment_us += 20_000 * group.settings.group; ask_ms = "
+
 BUGS = {
     "locked keys expire": Bug("ttls", "no expiry in a transaction", Database.time_of, "return time_ms", "break"),
     "new TTLs count from an earlier time": Bug(
@@ -120,23 +122,11 @@ BUGS = {
     "a leader tells no other shard of changed keys": Bug(
         "tracking", "no stale cache", Announcements.on_entry, "context.changed and self._watching", "False"
     ),
-    "one shard takes its snapshot late": Bug(
-        "backups",
-        "consistent backup",
-        MomentSnapshots.plan,
-        "Planned(moment_us,",
-        "Planned(moment_us + 20_000 * group.settings.group,",
-    ),
+    "one shard takes its snapshot late": Bug("backups", "consistent backup", *LATE_SNAPSHOT),
     "copies lack an earlier write": Bug(
         "copies", "as in one shard", Branches._writes_on_copies, "if crosses or", "if crosses or False and"
     ),
-    "a backup cuts a round with copies": Bug(
-        "copies",
-        "consistent backup",
-        MomentSnapshots.plan,
-        "Planned(moment_us,",
-        "Planned(moment_us + 50_000 * group.settings.group,",
-    ),
+    "a backup cuts a round with copies": Bug("copies", "consistent backup", *LATE_SNAPSHOT),
     "effects delete no key": Bug("renames", "one winner", effects._write, "db.remove(write.name)", "pass"),
     "effects set no TTL": Bug("renames", "no lost TTL", effects._write, "copy.ttl_ms is None", "True"),
     "effects shorten a TTL": Bug("renames", "no early expiry", effects._write, "later(now_ms,", "later(now_ms - 40,"),
@@ -148,13 +138,7 @@ BUGS = {
     "a whole prefix is not one slot": Bug(
         "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
     ),
-    "a backup cuts a transaction with a script": Bug(
-        "prefixes",
-        "all or nothing",
-        MomentSnapshots.plan,
-        "Planned(moment_us,",
-        "Planned(moment_us + 50_000 * group.settings.group,",
-    ),
+    "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
     "the version never rises": Bug(
         "upgrade", "upgraded", MachineConfig.command, "if system.needs_record and all(", "if is_new and all("
     ),
