@@ -7,21 +7,21 @@ from __future__ import annotations
 
 import inspect
 import typing
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
+from itertools import count
 from typing import Any, Final
 
 from raftkv.commands.command import LOCAL
 from raftkv.commands.documentation import arguments_in
 from raftkv.commands.replies import OK, Reply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
-from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.returned_values import DEPTH_MAX, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.redis.extensions.client_handle import ClientHandle, ProcedureHost
 from raftkv.redis.extensions.views.interface import Steps
 from raftkv.redis.types.module.value import MODULE
 
-_SLICE_ITEMS: Final = 128
-_SLICED_DEPTH: Final = 3
+_SLICE_ITEMS: Final = 512
 
 
 class DeclaredProcedure:
@@ -74,20 +74,19 @@ class DeclaredProcedure:
         result = self._function(client, *arguments, **options)
         if isinstance(result, Generator):
             result = yield from result
-        return OK if result is None else (yield from _reply_in_slices(result, 0))
+        return OK if result is None else (yield from _reply_in_slices(result, 0, count(1)))
 
 
-def _reply_in_slices(result: Any, depth: int) -> Steps[Any]:
-    """Like `reply_of`, but yield inside long lists near the top."""
-    if depth == _SLICED_DEPTH or type(result) not in (list, dict):
+def _reply_in_slices(result: Any, depth: int, converted: Iterator[int]) -> Steps[Any]:
+    """Like `reply_of`, but yield now and then. `converted` counts the items of all lists and dicts."""
+    if depth == DEPTH_MAX or type(result) not in (list, dict):
         return reply_of(result, depth)
-    if type(result) is dict:
-        names: Any = reply_of(dict.fromkeys(result))
-        values = yield from _reply_in_slices(list(result.values()), depth)
-        return dict(zip(names, values, strict=True))
     items = []
-    for count, item in enumerate(result, 1):
-        items.append(item if type(item) is bytes else (yield from _reply_in_slices(item, depth + 1)))
-        if count % _SLICE_ITEMS == 0:
+    for item in result.values() if type(result) is dict else result:
+        items.append(item if type(item) is bytes else (yield from _reply_in_slices(item, depth + 1, converted)))
+        if next(converted) % _SLICE_ITEMS == 0:
             yield
-    return items
+    if type(result) is list:
+        return items
+    names: Any = result if {bytes}.issuperset(map(type, result)) else reply_of(dict.fromkeys(result))
+    return dict(zip(names, items, strict=True))

@@ -11,7 +11,7 @@ import pytest
 from raftkv import ClientHandle
 from raftkv.errors import CommandError
 from raftkv.extensions.search.aggregation import values
-from raftkv.testing import Harness
+from raftkv.testing import Harness, procedure_host
 
 SPARE_MEMORY_BYTES = 300 << 20
 CPU_SECONDS_MAX = 60
@@ -103,6 +103,14 @@ def test_the_timeout_covers_the_stages(monkeypatch):
     monkeypatch.setattr(ClientHandle, "now_ms", property(lambda _: next(ticks)))
     with pytest.raises(CommandError, match="Timeout limit was reached after 200 ms"):
         harness.call("FT.AGGREGATE", "i", "*", "FILTER", "1||" * 500 + "1", "TIMEOUT", 200)
+
+
+def test_a_long_list_in_one_row_is_converted_in_slices(monkeypatch):
+    harness, slices, resume = numbered(1), [], procedure_host.resume
+    harness.call("HSET", 0, "list", "a," * 999)
+    monkeypatch.setattr(procedure_host, "resume", lambda *arguments: slices.append(None) or resume(*arguments))
+    harness.call("FT.AGGREGATE", "i", "*", "LOAD", "*", *repeated("APPLY split(@list) AS l{}", 20))
+    assert len(slices) > 20
 
 
 if __name__ == "__main__":

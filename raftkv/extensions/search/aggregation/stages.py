@@ -92,8 +92,10 @@ class Sort(Stage):
             return sum((sort_key(scalar(row.get(name)), descending) for name, descending in self._keys), ())
 
         for batch in best(rows, admit, self._count, batch_size, lambda row: memory.release(self._size(row))):
-            memory.release(sum(map(self._size, batch)))
-            yield batch
+            yield []
+            for row in batch:  # one at a time, because a row may have long lists
+                memory.release(self._size(row))
+                yield [row]
 
     def _size(self, row: Row) -> int:
         return _ROW_OVERHEAD_BYTES + size_of(row.values()) + size_of(map(row.get, self.inputs))
