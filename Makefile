@@ -104,13 +104,15 @@ test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today
 faults: programs env ## run workloads during kills, resharding or an upgrade: make faults ARGS="queues --faults kill,pause"
 	@"$(VENV)/bin/python" -m tests.faults --seed "$(SEED)" $(or $(ARGS),--help)
 
-fuzz: programs env ## run many more random cases of Lua, JSON, ACLs, blocking commands, notifications and caches
+fuzz: programs env ## run many more random cases of Lua, JSON, search, ACLs, blocking commands, notifications and caches
 	@$(RUN_EACH) "tests.lua.programs 2000" "tests.lua.library_programs 200" tests.redis_machine.long_scripts \
 		"tests.acl.compare_users 2000 $(SEED)" "tests.frontend.test_no_way_around_users 20000 $(SEED)" \
 		"tests.redis_machine.test_keys_of_commands 1000000 $(SEED)" "tests.redis_machine.changed_cases 2000 $(SEED)" \
 		"tests.redis_machine.long_waiting --first-seed $(SEED)"{," --streams"}{," --cluster 2"} \
 		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
-		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)"
+		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)" \
+		"tests.search.commands.test_fuzz 50000 $(SEED)" "tests.search.test_query_language 100000 $(SEED)" \
+		"tests.search.test_index_against_scan 500 $(SEED)"
 
 test-monitoring: programs env ## check the dashboard in Chromium, and the Grafana queries in Prometheus
 	@type chromium prometheus >/dev/null || { echo "error: install chromium and prometheus" >&2; exit 1; }
@@ -134,12 +136,16 @@ coverage: programs env ## run all tests, or some, and list the lines and branche
 		$(COVERAGE) combine --quiet && $(COVERAGE) report && exit $$code
 
 # arq asks for redis-py 5, but also works with the current one. Of bullmq, only the scripts are read. So both are installed
-# without what they ask for.
+# without what they ask for. LlamaIndex has a run of its own, with older packages on its path.
 applications: override VENV := $(VENV)-applications
 applications: programs ## kill members while libraries for Redis work: make applications ARGS="-k celery"
 	@.ci/make-env "$(PYTHON)" "$(VENV)" dev tests/applications/requirements.txt
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps arq==0.28.0 bullmq==3.4.4
-	@$(PYTEST) tests/applications $(ARGS)
+	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps --upgrade --target "$(VENV)/llama-index" \
+		-r tests/applications/requirements-llama-index.txt
+	@$(PYTEST) tests/applications $(ARGS); first=$$?; \
+		PYTHONPATH="$(VENV)/llama-index" $(PYTEST) tests/applications/llama_index_store.py $(ARGS); \
+		[[ $$first$$? =~ ^(00|05|50)$$ ]]
 
 differential: programs env ## compare random commands with a real server: make differential AGAINST=valkey SEED=1 SEQUENCES=100
 	@"$(VENV)/bin/python" -m tests.redis_machine.long_differential --seed "$(SEED)" --sequences "$(SEQUENCES)" \
