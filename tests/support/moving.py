@@ -27,6 +27,7 @@ class Moving:
 
     def __init__(self, cluster: Cluster, seed: int, prefixes=()) -> None:
         self.cluster, self.chance, self.moves = cluster, Random(seed), 0
+        self.expected_refusals = []
         for replica in cluster.replicas.values():
             replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
         lines = [SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"]
@@ -48,9 +49,10 @@ class Moving:
         for port in cluster.ports.values():
             port._frontend.on_tick()
         if not self._operator.is_silent:
-            assert self._operator.receive() == OK
+            reply = self._operator.receive()
+            assert reply == OK or reply in self.expected_refusals, reply
             self._operator.post(next(self._lines).encode().split())
-            self.moves += 1
+            self.moves += reply == OK
 
     def pipeline(self, client: Client, *lines: str) -> list:
         return self.call_all(client, [line.encode().split() for line in lines])
