@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import os
 import re
 import signal
@@ -95,6 +96,10 @@ class OfCelery(Queue):
 
     def work(self) -> None:
         self.app.worker_main(["worker", "--concurrency=2", "--loglevel=INFO"])
+
+    def close(self) -> None:
+        """A result unsubscribes when it is collected, which fails if its server has ended by then."""
+        gc.collect()
 
 
 class OfRq(Queue):
