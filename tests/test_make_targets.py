@@ -16,6 +16,8 @@ NO_CHECKS = {
     "tests.integration.old_groups": "writes a release's fixtures",
     "tests.integration.killed_at": "a child process of tests",
     "tests.redis_machine.both_forms": "a child process of tests",
+    "tests.documents.test_limits": "a child process of tests",
+    "tests.search.commands.test_limits": "a child process of tests",
 }
 """Neither are the programs in tests/support/."""
 
