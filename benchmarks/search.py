@@ -187,7 +187,7 @@ WORKLOADS: Final = {"tags": tags, "texts": texts, "vectors": vectors}
 def main(
     documents: Annotated[int, typer.Option(min=100)] = 100_000,
     only: Annotated[str, typer.Option(help="Workloads, separated by commas.")] = ",".join(WORKLOADS),
-    drop_seconds: Annotated[float, typer.Option(help="How long to watch a drop, which frees memory later.")] = 15,
+    drop_seconds: Annotated[float, typer.Option(help="How long to watch a drop, which frees memory later.")] = 8,
 ) -> None:
     """Print CPU time, memory and pauses. The workload `texts` needs tantivy, from the extra `bench`."""
     if not WORKLOADS.keys() >= set(only.split(",")):

@@ -35,13 +35,14 @@ WEIGHT_MAX: Final = 1e30
 ROW_BYTES_MAX = 256 << 20
 """Many fields can name the same large value, so a row could be far larger than its document."""
 
-BLOCK_BYTES = 2 << 20
+BLOCK_BYTES = 16 << 20
 BLOCK_ENTRIES: Final = 32_768
 
 _COUNTED_WORDS_MAX: Final = 80_000
 """In a text with more distinct words, the highest frequency is that within a part of the text."""
 _POINT_BYTES_MAX: Final = 128
 _STRING_OVERHEAD_BYTES: Final = 48
+_pack_row: Final = struct.Struct("H").pack
 _pack_double: Final = struct.Struct("d").pack
 
 Mask = NDArray[np.bool_]
@@ -145,7 +146,7 @@ class TermColumn(Column):
 
     def _append(self, row: NewRow, terms: list[bytes]) -> None:
         size = self.terms.add(terms, len(self.owners)) + self.owners.itemsize * len(terms)
-        self.owners += array("H", (row.number,)) * len(terms)
+        self.owners.frombytes(_pack_row(row.number) * len(terms))
         self._grow(row, size)
 
     def _string(self, value: object) -> bytes:
@@ -212,7 +213,7 @@ class PointColumn(Column):
             rows = np.frombuffer(self.owners[block], np.uint16)
             wanted = within.take(rows)
             count = int(np.count_nonzero(wanted))
-            if 2 * count > len(rows):  # copying the wanted entries would cost more than visiting all
+            if 4 * count > len(rows):  # copying the wanted entries would cost more than visiting all
                 visit(rows, self._points(block))
             elif count:
                 visit(rows.compress(wanted), self._points(block).compress(wanted, axis=0))

@@ -23,6 +23,7 @@ VALUES_MAX: Final = 500_000
 
 NO_FINGERPRINT: Final = 0
 _FINGERPRINTED_BYTES_MAX: Final = 8 << 20
+_BYTES_PER_US: Final = 100
 ARRAY_DIALECT: Final = 3
 """From this dialect on, a JSON value is returned as the array of all matches."""
 
@@ -77,7 +78,7 @@ class Hashes:
 class JsonDocuments:
     def __init__(self, keys: KeyReader, fields: tuple[Field, ...]) -> None:
         self._keys = keys
-        self._fields = fields
+        self._fields = [(field, _path_cost_us(field.identifier)) for field in fields]
         self._paths: dict[bytes, Path | None] = dict.fromkeys(field.identifier for field in fields)
 
     def extract(self, key: bytes, pace: SlicePace) -> Steps[Extracted | None]:
@@ -87,8 +88,8 @@ class JsonDocuments:
         root = document.value()
         values = []
         count = 0
-        for field in self._fields:
-            if pace.spend(_path_cost_us(field.identifier, document)):
+        for field, cost_us in self._fields:
+            if pace.spend(cost_us + len(document.packed) / _BYTES_PER_US):
                 yield
             try:
                 matches = self._path(field.identifier).values(root)
@@ -121,7 +122,7 @@ class JsonDocuments:
         found = {}
         size = 0
         for identifier in identifiers:
-            if pace.spend(_path_cost_us(identifier, document)):
+            if pace.spend(_path_cost_us(identifier) + len(document.packed) / _BYTES_PER_US):
                 yield
             if identifier not in self._paths and not identifier.startswith(b"$"):
                 continue
@@ -149,10 +150,10 @@ class JsonDocuments:
         return path
 
 
-def _path_cost_us(identifier: bytes, document: Document) -> float:
+def _path_cost_us(identifier: bytes) -> float:
     """A path with a union, a filter or a descent can take its limit of steps even in a small document."""
     can_multiply = b".." in identifier or b"," in identifier or b"?" in identifier
-    return 1000 if can_multiply else len(identifier) + len(document.packed) / 100
+    return 1000 if can_multiply else len(identifier)
 
 
 def _plain(value: object) -> bytes:

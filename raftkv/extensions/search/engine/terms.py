@@ -22,7 +22,7 @@ from raftkv.extensions.search.language.words import stem_of
 PAGE_POSITIONS = 1 << 21
 PAGE_TERMS: Final = 80_000
 PAGE_VOCABULARY_BYTES: Final = 1 << 20
-BATCH_POSITIONS = 1 << 16
+BATCH_POSITIONS = 1 << 14
 
 _TERM_OVERHEAD_BYTES: Final = 130
 

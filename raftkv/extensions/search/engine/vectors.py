@@ -17,6 +17,7 @@ from raftkv.extensions.search.model import GeoFilter, Metric, VectorOptions
 
 Floats = NDArray[np.floating[Any]]
 
+_CACHED_BYTES: Final = 256 * 1024  # intermediate results of this size stay in the CPU's cache
 _EARTH_RADIUS_M: Final = 6372797.560856  # as in GEODIST
 
 
@@ -64,8 +65,9 @@ def _stored(vector: Floats, options: VectorOptions) -> Floats:
 def distances(vectors: Floats, target: Floats, metric: Metric) -> Floats:
     with np.errstate(all="ignore"):
         if metric == "L2":
-            differences = vectors - target
-            found = np.einsum("ij,ij->i", differences, differences)
+            step = _CACHED_BYTES // target.nbytes
+            differences = (vectors[start : start + step] - target for start in range(0, len(vectors), step))
+            found = np.concatenate([np.einsum("ij,ij->i", part, part) for part in differences])
         else:
             found = 1 - np.einsum("ij,j->i", vectors, target)
     if metric == "COSINE":
