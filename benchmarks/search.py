@@ -24,10 +24,14 @@ import typer
 
 from benchmarks.extensions import start
 from benchmarks.resp import RespClient, pack
+from raftkv.extensions.search.model import INDEXES_MAX
 
 DIMENSIONS: Final = 768
 VOCABULARY: Final = 30_000
 QUERIES: Final = 200
+TURNS: Final = 7
+PEER_DOCUMENTS_MAX: Final = 200_000
+"""With more texts, the peers would take most of the time."""
 PIPELINE: Final = 100
 PING_INTERVAL_S: Final = 0.01
 PATIENT: Final = ("TIMEOUT", 600_000)
@@ -104,10 +108,14 @@ class Member:
         show("memory of data and index, per document", (self._process.rss_bytes() - empty_bytes) / count, "bytes")
         assert self._client.command(*wait) == [count]
 
-    def search(self, name: str, queries: list[Command]) -> None:
+    def search(self, name: str, queries: list[Command], **peers: Callable[[], object]) -> None:
+        """Each peer answers the same queries. They take turns with the member, because a machine's speed varies."""
         commands = [("FT.SEARCH", "index", *query, *PATIENT) for query in queries]
         with self.pauses(name):
-            show(name, median(self.cpu_us(commands) for _ in range(3)) / len(queries), "us")
+            self.cpu_us(commands)
+        turns = [[self.cpu_us(commands), *map(own_us, peers.values())] for _ in range(TURNS)]
+        for who, samples_us in zip(("raftkv", *peers), zip(*turns, strict=True), strict=True):
+            show(f"{name}: {who}", median(samples_us) / len(queries), "us")
 
     def drop(self, watch_s: float) -> None:
         with self.pauses("drop"):
@@ -124,11 +132,11 @@ def tags(member: Member, count: int) -> None:
     newest = ("SORTBY", "step", "DESC", "LIMIT", 0, 1)
     member.search("newest of a tag's 20 documents", [(f"@thread:{{t{n}}}", *newest) for n in range(QUERIES)])
     member.search("newest of all documents", [("*", *newest)] * 5)
+    with member.pauses("delete and compact"):
+        member.cpu_us(("DEL", f"doc:{number}") for number in range(min(count, 100_000)) if number % 4)
 
 
 def texts(member: Member, count: int) -> None:
-    import tantivy
-
     random = np.random.default_rng(1)
     letters = list("abcdefghijklmnopqrstuvwxyz")
     words = np.array(["".join(random.choice(letters, 7)) for _ in range(VOCABULARY)], object)
@@ -137,17 +145,28 @@ def texts(member: Member, count: int) -> None:
     queries = random.choice(words, (QUERIES // 10, 3), p=zipf / zipf.sum()).tolist()
 
     member.fill("SCHEMA body TEXT", lambda number: ("HSET", f"doc:{number}", "body", bodies[number]), count)
-    member.search("BM25 of three words", [("|".join(query), "SCORER", "BM25STD", "NOCONTENT") for query in queries])
+    ranked: list[Command] = [("|".join(query), "SCORER", "BM25STD", "NOCONTENT") for query in queries]
+    peers = {}
+    if count <= PEER_DOCUMENTS_MAX:
+        measure_sqlite(bodies, queries)
+        peers["tantivy"] = prepare_tantivy(bodies, queries)
+    member.search("BM25 of three words", ranked, **peers)
     member.search("phrase", [(f'"{query[0]} {query[1]}"',) for query in queries[:5]])
     member.search("prefix and fuzzy term", [(f"{query[0][:3]}* | %{query[1]}%",) for query in queries[:5]])
 
+
+def measure_sqlite(bodies: list[str], queries: list[list[str]]) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as sqlite:
         sqlite.execute("CREATE VIRTUAL TABLE docs USING fts5(body, tokenize=porter)")
         insert = "INSERT INTO docs VALUES (?)"
-        show("SQLite FTS5: write", own_us(lambda: sqlite.executemany(insert, zip(bodies)), count), "us")
+        show("SQLite FTS5: write", own_us(lambda: sqlite.executemany(insert, zip(bodies)), len(bodies)), "us")
         select = "SELECT rowid FROM docs WHERE docs MATCH ? ORDER BY rank LIMIT 10"
         spent_us = own_us(lambda: [sqlite.execute(select, [" OR ".join(query)]).fetchall() for query in queries])
         show("SQLite FTS5: BM25 of three words", spent_us / len(queries), "us")
+
+
+def prepare_tantivy(bodies: list[str], queries: list[list[str]]) -> Callable[[], object]:
+    import tantivy
 
     index = tantivy.Index(tantivy.SchemaBuilder().add_text_field("body", tokenizer_name="en_stem").build())
 
@@ -159,9 +178,8 @@ def texts(member: Member, count: int) -> None:
         writer.wait_merging_threads()
         index.reload()
 
-    show("tantivy: write, with one commit for all", own_us(fill_tantivy, count), "us")
-    spent_us = own_us(lambda: [index.searcher().search(index.parse_query(" ".join(query))) for query in queries])
-    show("tantivy: BM25 of three words", spent_us / len(queries), "us")
+    show("tantivy: write, with one commit for all", own_us(fill_tantivy, len(bodies)), "us")
+    return lambda: [index.searcher().search(index.parse_query(" ".join(query))) for query in queries]
 
 
 def vectors(member: Member, count: int) -> None:
@@ -177,11 +195,22 @@ def vectors(member: Member, count: int) -> None:
     show("raw vector", matrix[0].nbytes, "bytes")
     options = ("PARAMS", 2, "q", matrix[0].tobytes(), "NOCONTENT", "DIALECT", 2)
     member.search("nearest 10 of 1%", [("@g:{7}=>[KNN 10 @v $q]", *options)] * 5)
-    member.search("nearest 10", [("*=>[KNN 10 @v $q]", *options)])
-    show("bare numpy: nearest 10", median(own_us(bare) for _ in range(5)), "us")
+    member.search("nearest 10", [("*=>[KNN 10 @v $q]", *options)], numpy=bare)
 
 
-WORKLOADS: Final = {"tags": tags, "texts": texts, "vectors": vectors}
+def indexes(member: Member, count: int) -> None:
+    """Every write concerns as many indexes as a database can have."""
+    names = ["index", *(f"index{number}" for number in range(INDEXES_MAX - 2))]
+    writes = [("HSET", f"doc:{number}", "t", f"some words {number}") for number in range(count // len(names) + 1)]
+    with member.pauses("create"):
+        member.cpu_us(("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names)
+    with member.pauses("write"):
+        for write in writes:  # backpressure would hold a pipeline of them beyond the request timeout
+            member.cpu_us([write])
+        member.cpu_us(("FT.SEARCH", name, "word", *PATIENT) for name in names)
+
+
+WORKLOADS: Final = {"tags": tags, "texts": texts, "vectors": vectors, "indexes": indexes}
 
 
 def main(

@@ -26,6 +26,7 @@ SIZES = [
     (columns, "BLOCK_BYTES", [30, 10_000]),
     (ranking, "STRINGS_PER_RUN", [2, 1000]),
     (ranking, "SURPLUS_ROWS_MIN", [0, 0, 100]),
+    (scoring, "REMEMBERED_ROWS_MAX", [500, 10**6]),
     (words, "PIECE_BYTES", [13, 8192]),
     (pace, "SLICE_US", [20, 200, 1500]),
 ]

@@ -44,7 +44,7 @@ class Matcher:
             case tree.Union():
                 return (yield from self._union(node, within))
             case tree.Everything():
-                return (yield from self._scored(within, np.ones(len(within)) if self._scoring else None, None))
+                return self._everything(within)
             case tree.Not(child):
                 found, _ = yield from Matcher(self.segment, None, self._pace).match(child, within)
                 return within & ~found, None
@@ -78,20 +78,21 @@ class Matcher:
         return found
 
     def _word(self, word: tree.Word, within: Mask) -> Steps[Matches]:
-        frequencies = np.zeros(len(within)) if self._scoring else None
-        found = yield from rows_with(self.segment, within, word.fields, (word.pattern,), self._pace, frequencies)
-        return (yield from self._scored(found, frequencies, word))
-
-    def _scored(self, found: Mask, frequencies: Floats | None, word: tree.Word | None) -> Steps[Matches]:
-        if self._scoring is None or frequencies is None:
-            return found, None
-        rows = found.nonzero()[0]
-        idf = self._scoring.idf[word] if word else 1
-        scores = np.zeros(len(found))
-        scores[rows] = self._scoring.of_term(self.segment, rows, frequencies[rows], idf)
+        if self._scoring is None:
+            return (yield from rows_with(self.segment, within, word.fields, (word.pattern,), self._pace)), None
+        rows, frequencies = yield from self._scoring.occurrences(self.segment, within, word, self._pace)
         if self._pace.spend(15 + len(rows) / 80):
             yield
-        return found, scores
+        found, scores = np.zeros(len(within), np.bool_), np.zeros(len(within))
+        found[rows] = True
+        scores[rows] = self._scoring.of_term(self.segment, rows, frequencies, self._scoring.idf[word])
+        scores[found & ~within] = 0
+        return found & within, scores
+
+    def _everything(self, within: Mask) -> Matches:
+        if self._scoring is None:
+            return within, None
+        return within, self._scoring.of_term(self.segment, np.arange(len(within)), within.astype(np.float64), idf=1)
 
     def _intersection(self, node: tree.Intersection, within: Mask) -> Steps[Matches]:
         total = None

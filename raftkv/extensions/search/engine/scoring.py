@@ -23,6 +23,10 @@ from raftkv.extensions.search.language.patterns import TermPattern
 from raftkv.extensions.search.language.tree import Word
 from raftkv.extensions.search.model import Scorer
 
+REMEMBERED_ROWS_MAX = 2_000_000
+"""So many rows that the count has found need not be found again for their scores."""
+_ROWS_PER_ENTRY: Final = 200
+
 _K1: Final = 1.2
 _B: Final = 0.75
 
@@ -61,11 +65,13 @@ class Scoring:
         self._document_score = document_score
         self._average_length = 1.0
         self.idf: dict[Word, float] = {}
+        self._remembered: dict[tuple[int, Word], tuple[Integers, Floats]] = {}
 
     def count(self, snapshot: Snapshot, words: set[Word], pace: SlicePace) -> Steps[None]:
         """Gather the statistics of all segments, which every score depends on."""
         documents = 0
         length = 0.0
+        room = REMEMBERED_ROWS_MAX
         containing = dict.fromkeys(words, 0)
         for segment, alive in snapshot.items():
             documents += int(np.count_nonzero(alive))
@@ -74,13 +80,27 @@ class Scoring:
             if pace.spend(5 + len(alive) / 1000):
                 yield
             for word in words:
-                found = yield from rows_with(segment, alive, word.fields, (word.pattern,), pace)
-                containing[word] += int(np.count_nonzero(found))
-                if pace.spend(15):
-                    yield
+                rows, frequencies = yield from self.occurrences(segment, alive, word, pace)
+                containing[word] += len(rows)
+                room -= len(rows) + _ROWS_PER_ENTRY
+                if room > 0:
+                    self._remembered[segment.number, word] = rows, frequencies
         if length > 0:
             self._average_length = length / documents
         self.idf = {word: self._idf(documents, count) for word, count in containing.items()}
+
+    def occurrences(
+        self, segment: IndexSegment, within: Mask, word: Word, pace: SlicePace
+    ) -> Steps[tuple[Integers, Floats]]:
+        """Return the rows with the word, at least those of `within`, and its weighted frequency in each."""
+        if remembered := self._remembered.get((segment.number, word)):
+            return remembered
+        frequencies = np.zeros(len(within))
+        found = yield from rows_with(segment, within, word.fields, (word.pattern,), pace, frequencies)
+        if pace.spend(15 + len(within) / 1000):
+            yield
+        rows = found.nonzero()[0]
+        return rows, frequencies[rows]
 
     def _idf(self, documents: int, containing: int) -> float:
         if self._is_bm25:
@@ -88,10 +108,15 @@ class Scoring:
         return math.floor(math.log2(1 + documents / max(containing, 1)))
 
     def of_term(self, segment: IndexSegment, rows: Integers, frequencies: Floats, idf: float) -> Floats:
+        """Computes in place, because a new array costs more than the arithmetic."""
         if self._is_bm25:
-            lengths = np.frombuffer(segment.lengths)[rows]
-            divisors = (frequencies + _K1 * (1 - _B + _B * lengths / self._average_length)) / (_K1 + 1)
+            divisors = np.frombuffer(segment.lengths)[rows]
+            divisors *= _K1 * _B / self._average_length
+            divisors += _K1 * (1 - _B)
+            divisors += frequencies
+            idf *= _K1 + 1
         else:
             divisors = np.frombuffer(segment.highest_frequencies)[rows]
-        scores: Floats = self._document_score * idf * frequencies / divisors
+        scores: Floats = np.divide(frequencies, divisors, out=divisors)
+        scores *= self._document_score * idf
         return scores
