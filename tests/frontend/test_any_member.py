@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 import pytest
@@ -46,11 +47,13 @@ def lines_executed(client, command: str) -> int:
 
     client.ask(command)
     previous = sys.gettrace()
+    gc.disable()  # finalizers of other tests would count
     sys.settrace(trace)
     try:
         client.ask(command)
     finally:
         sys.settrace(previous)
+        gc.enable()
     return count
 
 
