@@ -84,6 +84,8 @@ def select_keys(
             " the moment"
         )
     reporter.note(f"keys that match at {reached(replay)}: {count:,}")
+    if any(db.values and db.catalog.entries for db in keyspace.databases):
+        reporter.warn("index definitions are not restored: if a flush has dropped them, create the indexes again")
     return keyspace
 
 

@@ -142,6 +142,8 @@ def comparable(line: str, reply: Any) -> Any:
     """Leave out what cannot be equal: clients in ACL LOG, and the hash with which raftkv keeps `requirepass`."""
     if line == "acl log 30":
         return [entry[:10] for entry in reply]
+    if line == "acl cat":  # this Redis has no modules
+        return [name for name in reply if name not in (b"json", b"search")]
     if line == "hello 2 auth bob secret":
         return isinstance(reply, Error)
     return in_older_words(reply)

@@ -266,9 +266,9 @@ def resp3(request: pytest.FixtureRequest) -> bool:
 
 @pytest.fixture
 def pair(redis_port: int, resp3: bool, make_cluster: Callable[..., Cluster]) -> Iterator[tuple[RespConnection, Client]]:
-    """A connection to redis-server and one to raftkv, with the same protocol version."""
+    """A connection to redis-server and one to raftkv, with the same protocol version and without modules."""
     with RespConnection(redis_port, protocol=3 if resp3 else 2) as theirs:
-        yield theirs, make_cluster(redis_enable_debug_command="yes").connect(resp3)
+        yield theirs, make_cluster(redis_enable_debug_command="yes", redis_default_extensions="no").connect(resp3)
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Callable
 from typing import Any
 
@@ -73,6 +74,7 @@ def test_docs(cluster: Cluster) -> None:
     parameter = docs[b"config|get"][b"arguments"][0]
     assert parameter[b"flags"] == SetReply([Simple("multiple")])
     assert parameter[b"arguments"] == [{b"name": b"parameter", b"type": b"string"}]
+    client.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)  # nobody sends while it reads
     everything = client.ask("command docs")
     assert len(everything) == client.ask("command count")
     assert b"client|kill" in everything[b"client"][b"subcommands"]

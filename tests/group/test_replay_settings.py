@@ -13,7 +13,13 @@ from tests.support.cluster import Cluster
 PACKAGE = Path(raftkv.__file__).parent
 EXECUTES_ENTRIES = ("acl", "commands", "lua", "machine", "redis", "group/system", "sharding")
 SECTIONS_NEAR_STATE = {"effects", "machine", "redis", "session"}
-IN_MACHINE_RECORD = {"machine.class", "machine.options", "redis.databases", "redis.extensions"}
+IN_MACHINE_RECORD = {
+    "redis.default_extensions",
+    "machine.class",
+    "machine.options",
+    "redis.databases",
+    "redis.extensions",
+}
 """See test_machine_record.py and tests/extensions/."""
 
 OTHER_VALUES = {

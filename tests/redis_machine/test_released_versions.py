@@ -214,6 +214,8 @@ def test_internal_commands_have_their_names() -> None:
         b"REWATCH",
         b"WITHMESSAGES",
         b"RAFT.GROUPS",
+        *(b"ONCOPIES", b"EFFECTS", b"COPYKEYS", b"AWAIT", b"ONSHARD", b"ASREPLICA"),
+        *(b"READCATALOG", b"CHANGECATALOG", b"QUERYVIEW"),  # only for an active extension
     }
     assert names - later == {b"EXEC", b"WATCH", b"CONFIGURE", b"RAFT.SETTINGS"}, (
         f"Older members do not have the same internal commands, and their states would differ: {STOP_ALL_MEMBERS}"

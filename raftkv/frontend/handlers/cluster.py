@@ -142,7 +142,7 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields.items()).encode())
 
 
-@command("cluster|count-failure-reports", 3, "admin stale no_async_loading")
+@command("cluster|count-failure-reports", 3, "admin stale")
 def count_failure_reports(client: ClientState, argv: list[bytes]) -> Reply:
     """Members do not report failures to each other."""
     name = printable(argv[2])
