@@ -20,7 +20,6 @@ from raftkv.machine.internal_commands import (
     COPY_KEYS,
     EXEC,
     INTERNAL_SCOPES,
-    LAST_CHANGE,
     LATER_READS,
     ON_COPIES,
     READ_CATALOG,
@@ -107,7 +106,7 @@ class CommandKeys:
         """A command whose arguments make no sense has none: it fails before it looks at a key."""
         if argv[0] in self.with_one_key:
             return argv[1:2]
-        if argv[0] in (LAST_CHANGE, COPY_KEYS):
+        if argv[0] == COPY_KEYS:
             return argv[2:]
         if argv[0] in (READ_CATALOG, CHANGE_CATALOG):
             return [CATALOG_KEY]

@@ -220,14 +220,14 @@ class Placement:
         return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
 
     def _group_in_spread(self, command: list[bytes], argv: list[bytes], database: int) -> int | Error:
-        keys = self.keys.named_keys(argv)
+        keys = argv[2:] if argv[0] == LAST_CHANGE else self.keys.named_keys(argv)  # it does not wait for locks
         is_numbered = command[0].lower() == b"raft.once"  # its number moves with one slot
         if is_numbered and keys and common_slot(self.spread[database], keys) is None:
             return CROSS_SLOT
         return CROSS_SLOT if self._is_refused_in_upgrade(argv) else self._group_of_keys(KeySet(database, keys))
 
     def _is_refused_in_upgrade(self, argv: list[bytes]) -> bool:
-        if self.crosses_slots or argv[0] == LAST_CHANGE or self.keys.split_step(argv):
+        if self.crosses_slots or self.keys.split_step(argv):
             return False
         return len(slots_of_keys(self.keys.named_keys(argv))) > 1
 

@@ -169,7 +169,7 @@ class SystemState:
 
     def activate_extensions(self, versions: ActiveVersions) -> None:
         """Follow another group, which has activated these versions. Raises WrongMachine."""
-        if versions:
+        if newest_of(self.active_extensions, versions) != self.active_extensions:
             record = self.record or MachineRecord(self.logged_version, self.version)
             self._use_record(self._with_extensions(record, versions), keeps_state=True)
 

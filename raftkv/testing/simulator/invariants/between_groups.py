@@ -75,7 +75,7 @@ class BetweenGroups(Observer):
             self._moved_keys.on_given(had - has)
         if has - had:
             self.portions += 1
-            self._moved_keys.on_taken(member, database, has - had)
+            self._moved_keys.on_taken(member, database, has - had, is_returned=has - had == before.in_transit)
 
     def are_settled(self, members: Sequence[SimulatedMember]) -> bool:
         """Whether no move is left, and these members have the same shared state."""

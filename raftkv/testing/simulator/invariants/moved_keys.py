@@ -92,10 +92,12 @@ class MovedKeys(Observer):
     def on_given(self, keys: Share) -> None:
         self._given = {name: item for name, item in self._before.items() if name[0] in keys}
 
-    def on_taken(self, member: SimulatedMember, database: int, keys: Share) -> None:
+    def on_taken(self, member: SimulatedMember, database: int, keys: Share, *, is_returned: bool) -> None:
+        """`is_returned`: the source of an abandoned move has taken its portion back."""
         assert member.replica is not None
         entry = member.log[member.replica.applied - 1]
-        if (taken_ms := self._taken_ms.get((member.group, entry.index, entry.term))) is None:
+        returned_ms = self._schedule.now_us / 1000 if is_returned else None
+        if (taken_ms := self._taken_ms.get((member.group, entry.index, entry.term), returned_ms)) is None:
             raise RuleBroken("moved keys", f"group {member.group} has got slots of database {database} without Take")
         taken = {name: item for name, item in _items_of(member.replica, database).items() if name[0] in keys}
         self.count += len({key for key, _ in taken})
