@@ -15,19 +15,21 @@ import threading
 from typing import Final
 
 from raftkv.commands.replies import OK, Reply
+from raftkv.machine.interface import Context
 from raftkv.redis import machine
 from raftkv.redis.engine.database import Database
-from tests.support.handler_tables import SILENT_HANDLERS, WRITE_HANDLERS
+from raftkv.redis.wrappers import Use
 
 OPTIONS: Final = ("--machine-class", "tests.support.hazards:Hazards", "--supervision-backoff-ms", "0")
 """The flags of members with this machine."""
 
 
 class Hazards(machine.RedisMachine):
-    def __init__(self, databases: int = machine.DATABASES) -> None:
-        super().__init__(databases)
-        for handlers in (WRITE_HANDLERS, SILENT_HANDLERS):
-            handlers[b"GETDEL"] = (_getdel, 2)
+    def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+        # The activation of an extension replaces the registry, and with it the handler tables.
+        use = Use(is_entry=True, wants_replies=context.wants_replies)
+        machine._table(self.keyspace.registry, use)[b"GETDEL"] = (_getdel, 2)
+        return super().handle_write(context, commands)
 
 
 class Harmless(machine.RedisMachine):
