@@ -1,4 +1,4 @@
-"""NamedIndex definitions and aliases, which are the only replicated state of search.
+"""Index definitions and aliases, which are the only replicated state of search.
 
 The catalog maps ``index:NAME`` to a definition in MessagePack, and ``alias:NAME`` to the name of an index. Snapshots
 and backups contain it, so this layout must not change.
