@@ -61,9 +61,9 @@ def grouped(
     return simulation
 
 
-def send(simulation: Simulation, at: int, database, *commands, kind: Kind = Kind.WRITE) -> Operation:
+def send(simulation: Simulation, at: int, database, *commands, kind: Kind = Kind.WRITE, resp3=None) -> Operation:
     lines = [each.encode().split() if isinstance(each, str) else each for each in commands]
-    return simulation.clients.ask(simulation.members[at], kind, lines, lambda _: None, database)
+    return simulation.clients.ask(simulation.members[at], kind, lines, lambda _: None, database, resp3)
 
 
 def replies(simulation: Simulation, operation: Operation, within_ms: int = 5000) -> list:

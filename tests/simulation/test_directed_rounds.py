@@ -70,6 +70,10 @@ def in_one_round(simulation, *commands):
     return operations
 
 
+def in_one_batch(simulation, at, *commands, kind=Kind.WRITE):
+    return [send(simulation, at, 0, each, kind=kind, resp3=False) for each in commands]
+
+
 def answers(simulation, operations, within_ms=5000):
     return [replies(simulation, each, within_ms)[0] for each in operations]
 
@@ -374,9 +378,9 @@ def test_a_silent_group_delays_others_only_once():
     assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=300) == [[1, 1]]
     for number in range(2, 6):
         assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=60) == [[number] * 2]
-    # Each read draws its RESP version, and only equal ones share a batch. A retry of `needing` may lock `one`.
-    reads = [send(simulation, 3, 0, f"MGET {{one}}free {key}", kind=Kind.READ) for key in ("two", "three") * 6]
-    assert answers(simulation, reads[::2], within_ms=300) == [[None, b"5"]] * 6
+    # A retry of `needing` may lock `one`.
+    healthy, _ = in_one_batch(simulation, 3, "MGET {one}free two", "MGET {one}free three", kind=Kind.READ)
+    assert replies(simulation, healthy, within_ms=300) == [[None, b"5"]]
     for member in (7, 8, 9):
         simulation.members[member].resume()
     assert replies(simulation, needing) == [[6, 1]]
@@ -385,7 +389,7 @@ def test_a_silent_group_delays_others_only_once():
 
 def test_a_group_that_dies_before_its_commit_holds_up_only_its_own_transactions():
     simulation = spread(3)
-    needing, other = (send(simulation, 2, 0, each) for each in (COUNT, multi("INCR one", "INCR three")))
+    needing, other = in_one_batch(simulation, 2, COUNT, multi("INCR one", "INCR three"))
     delay_commit(simulation)
     crash(simulation, 4, 5, 6)
     assert replies(simulation, other, within_ms=100) == [[2, 1]]

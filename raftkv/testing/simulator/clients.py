@@ -103,9 +103,10 @@ class Clients:
         commands: Commands,
         then: Callable[[Operation], None],
         database: int | list[int] = 0,
+        resp3: bool | None = None,
     ) -> Operation:
         """Send `commands` to `member` as one request. `then` is called once: when the answer comes, or when the client
-        stops waiting for it."""
+        stops waiting for it. By default, the RESP version is random. Only requests with the same one share a batch."""
         operation = Operation(len(self.operations), kind, commands, self.schedule.now_us, database)
         operation.is_part = commands[0][0].startswith((b"RAFT.", b"EXEC", b"WATCH", b"REWATCH", b"EVAL", b"RPUSH"))
         self.operations.append(operation)
@@ -114,7 +115,7 @@ class Clients:
         if not member.is_up:
             request.end(Outcome.NOT_DONE, [])  # connection refused
             return operation
-        request.begin(resp3=self._random.random() < 0.5)
+        request.begin(resp3=self._random.random() < 0.5 if resp3 is None else resp3)
         self.schedule.after(self.scenario.client_timeout_ms * 1000, request.end, Outcome.UNKNOWN, [])
         return operation
 
