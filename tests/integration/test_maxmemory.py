@@ -64,6 +64,8 @@ def test_alternating_sizes_without_eviction(member, fragments) -> None:
     """`fragments`: one key in 200 stays, so the memory of the small values cannot be returned to the system."""
     stored_bytes_min = {SMALL: 10 * MB, LARGE: FRAGMENTED_BYTES_MIN} if fragments else {SMALL: 30 * MB, LARGE: 30 * MB}
     with member.client() as client:
+        empty_bytes = used_bytes(client)
+        room_bytes = LIMIT_BYTES - empty_bytes
         for phase, size in enumerate([SMALL, LARGE] * 2):
             keys = write(client, phase, size, KEYS[size])
             assert_peak_is_near_the_limit(member)
@@ -73,7 +75,7 @@ def test_alternating_sizes_without_eviction(member, fragments) -> None:
                 delete(client, keys)
             else:
                 client("FLUSHALL")
-            wait_until("the memory is free", lambda: used_bytes(client) < LIMIT_BYTES // 2)
+            wait_until("the memory is free", lambda: used_bytes(client) - empty_bytes < room_bytes // 4)
             wait_until("writes are accepted", lambda: write(client, -1, SMALL, 1))
 
 
