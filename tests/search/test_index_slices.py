@@ -26,6 +26,8 @@ def timed():
     longest_s = 0
 
     class Timed(Driver):
+        slice_s_max = 0.1
+
         def finish(self, steps, between=None):
             began_s = time.thread_time()
 
@@ -33,7 +35,7 @@ def timed():
                 nonlocal began_s, longest_s
                 collector.collect_if_due()
                 longest_s = max(longest_s, time.thread_time() - began_s)
-                assert longest_s < 0.1
+                assert longest_s < self.slice_s_max
                 began_s = time.thread_time()
 
             try:
@@ -95,8 +97,14 @@ def test_most_dimensions(timed):
 
 
 def test_most_values_of_a_document(timed):
+    """A document is decoded in one step, as by any JSON command. On a slow machine, this alone takes 100 ms."""
     driver = timed(IndexDefinition((Field(b"$.a", b"a", "TAG"),), on="JSON"))
-    driver.write(b"k", {"a": [f"{number:030}" for number in range(499_000)]})
+    value = {"a": [f"{number:030}" for number in range(499_000)]}
+    driver.store(b"k", value)
+    began_s = time.thread_time()
+    driver.keys[b"k"].text()
+    driver.slice_s_max = max(driver.slice_s_max, 1.25 * (time.thread_time() - began_s))
+    driver.write(b"k", value)
     assert driver.found("@a:{*498999}", load=[(b"a", b"a")]) == driver.found("*", load_all=True) == "k"
 
 

@@ -63,8 +63,11 @@ class Hashes:
             yield
         return _extracted(values, size_bound)
 
-    def load_all(self, key: bytes) -> dict[bytes, bytes]:
-        return self._keys.hash(key) or {}
+    def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
+        found = self._keys.hash(key) or {}
+        if pace.spend(len(found) / 5):
+            yield
+        return found
 
     def load(
         self, key: bytes, identifiers: Collection[bytes], _dialect: int, pace: SlicePace
@@ -108,9 +111,17 @@ class JsonDocuments:
             values.append(found)
         return _extracted(values, count * len(document.packed))
 
-    def load_all(self, key: bytes) -> dict[bytes, bytes]:
+    def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
         document = self._keys.get(key, Document)
-        return {} if document is None else {b"$": document.text()}
+        if document is None:
+            return {}
+        root, cost_us = document.value(), len(document.packed) / _BYTES_PER_US
+        if pace.spend(cost_us):
+            yield
+        text = to_text(root)
+        if pace.spend(cost_us):
+            yield
+        return {b"$": text}
 
     def load(
         self, key: bytes, identifiers: Collection[bytes], dialect: int, pace: SlicePace

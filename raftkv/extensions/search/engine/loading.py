@@ -88,7 +88,7 @@ class HitLoader:
                 yield
 
     def _read(self, key: bytes) -> Steps[dict[bytes, bytes]]:
-        whole = self._documents.load_all(key) if self._request.load_all else {}
+        whole = (yield from self._documents.load_all(key, self._pace)) if self._request.load_all else {}
         if self._is_in_array:
             whole = {name: b"[%s]" % text for name, text in whole.items()}
         if not self._names:
