@@ -168,7 +168,8 @@ def _contents_of(replica: ShardedReplica, prepare: PrepareRound | Prepare) -> _C
     if used == EVERYTHING:
         return {}
     database = keyspace.databases[used.database]
-    context = ReadContext(keyspace.log_time_ms, {0: used.database}, keyspace.date_ahead_ms)
+    # DUMP shows the times of a stream as dates, so the real offset would make a clock correction look like a write.
+    context = ReadContext(keyspace.log_time_ms, {0: used.database}, date_ahead_ms=0)
     slot_of = keyspace.spread[used.database].slot_of if used.database in keyspace.spread else hash_slot
     in_slots = [key for key in database.values if slot_of(key) in used.slots] if used.slots else []
     return {
