@@ -53,6 +53,17 @@ def test_a_push_serves_the_client_that_has_waited_longest(cluster: Cluster) -> N
     assert other.ask("LRANGE q 0 -1") == [b"b"]
 
 
+def test_a_client_with_several_keys_does_not_overtake_an_older_one(cluster: Cluster) -> None:
+    failing, older, younger, other = (cluster.connect() for _ in range(4))
+    other.ask("SET text 1")
+    begin(failing, "BLMOVE q text LEFT LEFT 0")
+    begin(older, "BLPOP q 0")
+    begin(younger, "BLPOP r q 0")
+    other.send([b"MULTI"], [b"RPUSH", b"q", b"a"], [b"RPUSH", b"r", b"b"], [b"EXEC"])
+    assert failing.receive().text.startswith("WRONGTYPE")
+    assert [younger.receive(), older.receive()] == [[b"r", b"b"], [b"q", b"a"]]
+
+
 def test_without_an_element_the_reply_is_null_after_the_time_limit(cluster: Cluster) -> None:
     client, resp3 = cluster.connect(), cluster.connect(resp3=True)
     begin(client, "BLPOP q 0.5")

@@ -138,6 +138,9 @@ class WaitingQueue(Part):
         self._is_full = False
         """Whether this entry has had no room for a client."""
 
+        self._taken_from: dict[_Queue, None] = {}
+        """The queues whose keys may have elements in this entry."""
+
         self._finder = KeyFinder(group.state.system_machine)
         self._reported = 0
         self.clients: dict[int, _Client] = {}
@@ -314,19 +317,20 @@ class WaitingQueue(Part):
                 if queue.database == database:
                     self._take(queue, elements, chosen)
         if chosen:
-            self._follow(chosen)
+            self._follow(list(chosen), chosen)
+        if len(self._taken_from) > 1:
+            self._follow(self._take_overtaken(chosen), chosen)
         if chosen or concerned or written.is_all:
             for client in chosen:
                 client.is_carried = True
             self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=written.is_all))
             self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
-        self._commands = []
+        self._commands, self._taken_from = [], {}
         return [client.waiter for client in sorted(chosen, key=_order_of)]
 
-    def _follow(self, chosen: dict[_Client, None]) -> None:
-        """Choose clients that can be served by what the chosen ones do: BLMOVE takes an element from one key, and adds
-        it to another."""
-        to_follow = list(chosen)
+    def _follow(self, to_follow: list[_Client], chosen: dict[_Client, None]) -> None:
+        """Choose clients that can be served by what these ones do: BLMOVE takes an element from one key, and adds it
+        to another."""
         while to_follow and len(chosen) < FOLLOWED_MAX:
             client = to_follow.pop()
             for key in self._finder.targets(client.waiter.command, self._queues):
@@ -337,8 +341,20 @@ class WaitingQueue(Part):
                         if len(chosen) > before:
                             to_follow.append(next(reversed(chosen)))
 
+    def _take_overtaken(self, chosen: dict[_Client, None]) -> list[_Client]:
+        """A client that was chosen for one key also gets an element that is left over in another, as after a failed
+        BLMOVE. So choose and return some of the clients that have waited longer for that key."""
+        before = len(chosen)
+        youngest = {queue: client.order for client in sorted(chosen, key=_order_of) for queue in client.queues}
+        for queue in [each for each in self._taken_from if each in youngest]:
+            left_out = next((each for each in queue.clients if each not in chosen), None)
+            if left_out is not None and left_out.order < youngest[queue]:
+                self._take(queue, SERVED_AFTERWARDS_MAX, chosen)
+        return list(chosen)[before:]
+
     def _take(self, queue: _Queue, count: int, chosen: dict[_Client, None]) -> None:
         """Choose the first `count` clients of a queue that are not chosen yet, as far as there is room."""
+        self._taken_from[queue] = None
         for client in queue.clients:
             if count <= 0 or self._is_full or client.is_carried:
                 return
