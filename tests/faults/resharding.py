@@ -116,7 +116,7 @@ def _steps(bed: Testbed, source: int, target: int, leaders: dict[int, Member], m
     the portion."""
     at_source, at_target = _keys_at(leaders[source]), _keys_at(leaders[target])
     keys_min = at_source + at_target - DELETED_KEYS_MAX
-    step = ""
+    step, has_begun = "", False
     while not move.done():
         with paused(bed, *bed.cluster.groups[target]):
             time.sleep(TURN_S)
@@ -127,7 +127,9 @@ def _steps(bed: Testbed, source: int, target: int, leaders: dict[int, Member], m
             elif step == "after Take":
                 step = "between portions"
             else:
-                step = "while copying" if progress.get("keys_copied") else ""
+                # In its first turn, the source only announces the portion. The next one may already send its last chunk.
+                step = "while copying" if has_begun else ""
+            has_begun = bool(progress.get("keys"))
             yield step
         with paused(bed, *bed.cluster.groups[source]):
             time.sleep(TURN_S)

@@ -210,8 +210,9 @@ def _may_wait(step: Step) -> bool:
 
 
 def _comparable(heard: Heard) -> str:
-    """Leave out how many consumers a group has: Redis 7.0 does not create one that gets nothing."""
-    return re.sub(r"b'consumers', \d+", "", repr(sorted(heard.items())))
+    """Leave out two known differences: Redis 7.0 creates no consumer that gets nothing, and its lag counts trimmed
+    entries."""
+    return re.sub(r"b'(consumers|lag)', \w+", "", repr(sorted(heard.items())))
 
 
 class Play:
