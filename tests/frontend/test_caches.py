@@ -239,4 +239,4 @@ def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> N
 if __name__ == "__main__":
     for number in range(int(sys.argv[1])):
         if wrong := stale_values(number):
-            print(f"seed {number}: (read, cached, right) {wrong}")
+            sys.exit(f"seed {number}: (read, cached, right) {wrong}")

@@ -155,8 +155,5 @@ def test_config_get_shows_the_setting_as_redis_does(redis_port: int, text: str) 
 if __name__ == "__main__":
     with start_redis_server("--databases", str(DATABASES)) as found_port:
         for name in FAMILIES:
-            try:
-                compare(found_port, name, 7, int(sys.argv[1]))
-                print(f"{name}: the same")
-            except AssertionError as error:
-                print(f"{name}: {error}")
+            compare(found_port, name, 7, int(sys.argv[1]))
+            print(f"{name}: the same")
