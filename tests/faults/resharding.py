@@ -127,7 +127,7 @@ def _steps(bed: Testbed, source: int, target: int, leaders: dict[int, Member], m
             elif step == "after Take":
                 step = "between portions"
             else:
-                # In its first turn, the source only announces the portion. The next one may already send its last chunk.
+                # In its first turn, the source only announces the portion. In the next, it may send the last chunk.
                 step = "while copying" if has_begun else ""
             has_begun = bool(progress.get("keys"))
             yield step
