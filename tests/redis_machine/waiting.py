@@ -210,9 +210,9 @@ def _may_wait(step: Step) -> bool:
 
 
 def _comparable(heard: Heard) -> str:
-    """Leave out two known differences: Redis 7.0 creates no consumer that gets nothing, and its lag counts trimmed
-    entries."""
-    return re.sub(r"b'(consumers|lag)', \w+", "", repr(sorted(heard.items())))
+    """Leave out two known differences: Redis 7.0 creates no consumer that gets nothing, and the counters of its groups
+    miss trimmed entries."""
+    return re.sub(r"b'(consumers|entries-read|lag)', \w+", "", repr(sorted(heard.items())))
 
 
 class Play:
