@@ -159,3 +159,17 @@ def test_only_the_engine_imports_its_libraries_and_starts_no_threads():
         assert "OPENBLAS_NUM_THREADS" not in os.environ
     """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_a_hit_has_the_values_of_one_version():
+    driver = Driver(IndexDefinition((Field(b"$.n", b"n", "NUMERIC"),), on="JSON"))
+    padding, numbers = "x" * 200_000, [2]
+    driver.write(b"k", {"n": 1, "padding": padding})
+
+    def write_once():
+        if numbers:
+            driver.write(b"k", {"n": numbers.pop(), "padding": padding})
+
+    [hit] = driver.search("*", write_once, load_all=True, sort_by=b"n").hits
+    assert not numbers
+    assert hit.values[b"$"].startswith(b'{"n":%b,' % hit.values[b"n"])

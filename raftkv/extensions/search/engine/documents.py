@@ -64,10 +64,8 @@ class Hashes:
         return _extracted(values, size_bound)
 
     def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
-        found = self._keys.hash(key) or {}
-        if pace.spend(len(found) / 5):
-            yield
-        return found
+        """Read the key at once, even if the steps run later."""
+        return _all_fields(self._keys.hash(key) or {}, pace)
 
     def load(
         self, key: bytes, identifiers: Collection[bytes], _dialect: int, pace: SlicePace
@@ -112,16 +110,8 @@ class JsonDocuments:
         return _extracted(values, count * len(document.packed))
 
     def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
-        document = self._keys.get(key, Document)
-        if document is None:
-            return {}
-        root, cost_us = document.value(), len(document.packed) / _BYTES_PER_US
-        if pace.spend(cost_us):
-            yield
-        text = to_text(root)
-        if pace.spend(cost_us):
-            yield
-        return {b"$": text}
+        """Read the key at once, even if the steps run later."""
+        return _whole_text(self._keys.get(key, Document), pace)
 
     def load(
         self, key: bytes, identifiers: Collection[bytes], dialect: int, pace: SlicePace
@@ -159,6 +149,24 @@ class JsonDocuments:
             if identifier in self._paths:
                 self._paths[identifier] = path
         return path
+
+
+def _all_fields(fields: dict[bytes, bytes], pace: SlicePace) -> Steps[dict[bytes, bytes]]:
+    if pace.spend(len(fields) / 5):
+        yield
+    return fields
+
+
+def _whole_text(document: Document | None, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
+    if document is None:
+        return {}
+    root, cost_us = document.value(), len(document.packed) / _BYTES_PER_US
+    if pace.spend(cost_us):
+        yield
+    text = to_text(root)
+    if pace.spend(cost_us):
+        yield
+    return {b"$": text}
 
 
 def _path_cost_us(identifier: bytes) -> float:

@@ -88,14 +88,16 @@ class HitLoader:
                 yield
 
     def _read(self, key: bytes) -> Steps[dict[bytes, bytes]]:
-        whole = (yield from self._documents.load_all(key, self._pace)) if self._request.load_all else {}
+        # Both reads precede the first pause, so that they see the same version.
+        loading_all = self._documents.load_all(key, self._pace) if self._request.load_all else None
+        found = {}
+        if self._identifiers:
+            found = yield from self._documents.load(key, self._identifiers.values(), self._request.dialect, self._pace)
+        whole = {} if loading_all is None else (yield from loading_all)
         if self._is_in_array:
             whole = {name: b"[%s]" % text for name, text in whole.items()}
         if not self._names:
             return whole
-        found = {}
-        if self._identifiers:
-            found = yield from self._documents.load(key, self._identifiers.values(), self._request.dialect, self._pace)
         named = {
             name: b"" if name in self.distances else found[self._identifiers[name]]
             for name in self._names
