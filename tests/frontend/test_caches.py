@@ -53,6 +53,11 @@ class SlowCluster(Cluster):
             if not self.cut_off & {sender, peer}:
                 self.links.setdefault((sender, peer), deque()).append(message)
 
+    def relink(self, first: int, second: int) -> None:
+        for link in ((first, second), (second, first)):
+            self.links.pop(link, None)
+        super().relink(first, second)
+
     def deliver_some(self, most: int) -> bool:
         """Deliver up to `most` messages of one link. Return whether there were any."""
         busy = [link for link, messages in self.links.items() if messages]
@@ -164,7 +169,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
         elif chance < 0.76:
             cluster.replicas[random.randrange(1, 4)].node.campaign()
         elif chance < 0.77:
-            cluster.cut_off = {random.randrange(1, 4)} if random.random() < 0.5 else set()
+            cluster.cut_off_only({random.randrange(1, 4)} if random.random() < 0.5 else set())
         elif chance < 0.80:
             cluster.now_ms += 10
             for replica in cluster.replicas.values():
@@ -172,7 +177,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
         cluster.step()
         cluster.event_loop.send_all()
         if step % STEPS_PER_CHECK == 0:
-            cluster.cut_off = set()
+            cluster.cut_off_only(set())
             cluster.advance(6000, step_ms=50)
         for client in clients:
             client.receive()

@@ -228,7 +228,7 @@ def test_a_member_has_every_write_older_than_its_staleness(seed: int, make_clust
     for _ in range(400):
         staleness.want()
         if random.random() < 0.1:
-            cluster.cut_off = {random.choice([1, 2, 3])} if random.random() < 0.6 else set()
+            cluster.cut_off_only({random.choice([1, 2, 3])} if random.random() < 0.6 else set())
         if random.random() < 0.5:
             writer.write()
         cluster.advance(random.choice([10, 10, 10, 50, 200]))

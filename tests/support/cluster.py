@@ -180,6 +180,13 @@ class Cluster:
                 replica.on_link_down(peer)
             replica.groups.on_link_up(peer, self._group_of(peer), replica.machine.version)
 
+    def cut_off_only(self, members: set[int]) -> None:
+        """Cut off these members. The others return with new links, because a real link that loses a message closes."""
+        returning, self.cut_off = self.cut_off - members, members
+        for first, second in combinations(self.replicas, 2):
+            if returning & {first, second} and not members & {first, second}:
+                self.relink(first, second)
+
     def open(self, member: int) -> ClientPort:
         """Let clients talk to this member, too."""
         if member in self.ports:
