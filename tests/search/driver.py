@@ -1,6 +1,8 @@
 """Drives one index without a server, as the contract of `raftkv.View` allows."""
 
-from msgspec import msgpack
+from types import SimpleNamespace
+
+from msgspec import msgpack, structs
 
 from raftkv.extensions.json import Document
 from raftkv.extensions.search.engine.view import IndexView
@@ -15,6 +17,9 @@ class Keys(dict):
         if not isinstance(found, dict):
             return None
         return dict(found) if fields is None else {name: found[name] for name in fields if name in found}
+
+    def hash_length(self, key):
+        return len(self.hash(key) or ())
 
     def get(self, key, cls):
         found = super().get(key)
@@ -61,7 +66,8 @@ class Driver:
         return self.view.query(msgpack.encode(SearchRequest(text, **options)))
 
     def search(self, query, between=lambda: None, **options):
-        return msgpack.decode(self.finish(self.start(query, **options), between), type=Result)
+        result = msgpack.decode(self.finish(self.start(query, **options), between), type=Result)
+        return SimpleNamespace(**structs.asdict(result), hits=list(result.hits()))
 
     def found(self, query, **options):
         return " ".join(sorted(hit.key.decode() for hit in self.search(query, **options).hits))

@@ -5,9 +5,10 @@ All of it can be encoded with msgspec. Definitions are stored in the catalog, so
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 
 INDEXES_MAX: Final = 1000
 FIELDS_MAX: Final = 1024
@@ -123,16 +124,24 @@ class Hit(Struct, array_like=True, gc=False):
     values: dict[bytes, bytes]
 
 
+_decode_page: Final = msgpack.Decoder(list[Hit]).decode
+
+
 class Result(Struct):
     """One shard's hits, best first."""
 
     total: int
-    hits: list[Hit]
+    pages: list[memoryview]
+    """Encoded lists of hits. They are decoded one by one, because there may be a million hits."""
     nearest: int | None = None
     """The k of a KNN query. The hits are then the shard's k nearest, ordered by distance, whatever the request's
     `count` and `sort_by`: only the k nearest of all shards may be sorted and cut."""
     distances: list[bytes] = []
     """The names of the query's distances."""
+
+    def hits(self) -> Iterator[Hit]:
+        for page in self.pages:
+            yield from _decode_page(page)
 
 
 class Statistics(Struct):

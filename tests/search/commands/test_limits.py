@@ -10,6 +10,7 @@ import pytest
 
 from raftkv import ClientHandle
 from raftkv.errors import CommandError
+from raftkv.extensions.search import model
 from raftkv.extensions.search.aggregation import values
 from raftkv.testing import Harness, procedure_host
 
@@ -90,6 +91,18 @@ def test_input_past_each_limit_is_refused_under_a_memory_cap():
     subprocess.run([sys.executable, "-m", __name__], cwd=Path(__file__).parents[3], check=True)
 
 
+def test_a_hash_with_too_many_fields_is_returned_only_in_part():
+    harness = numbered(1)
+    for start in range(1, 10_000, 5000):
+        harness.call("HSET", 0, *(word for field in range(start, min(start + 5000, 10_000)) for word in (field, "x")))
+    assert len(harness.call("FT.SEARCH", "i", "*")[b"results"][0][b"extra_attributes"]) == 10_000
+    harness.call("HSET", 0, "one more", "x")
+    for command in (["FT.SEARCH", "i", "*"], ["FT.AGGREGATE", "i", "*", "LOAD", "*"]):
+        with pytest.raises(CommandError, match="10000 fields"):
+            harness.call(*command)
+    assert harness.call("FT.SEARCH", "i", "*", "RETURN", 1, "n")[b"results"][0][b"extra_attributes"] == {b"n": b"0"}
+
+
 def test_a_sort_with_a_limit_keeps_only_its_best_rows(monkeypatch):
     monkeypatch.setattr(values, "MEMORY_BYTES_MAX", 10_000)
     harness, command = numbered(500), ["FT.AGGREGATE", "i", "*", "SORTBY", 2, "@n", "DESC"]
@@ -111,6 +124,19 @@ def test_a_long_list_in_one_row_is_converted_in_slices(monkeypatch):
     monkeypatch.setattr(procedure_host, "resume", lambda *arguments: slices.append(None) or resume(*arguments))
     harness.call("FT.AGGREGATE", "i", "*", "LOAD", "*", *repeated("APPLY split(@list) AS l{}", 20))
     assert len(slices) > 20
+
+
+@pytest.mark.parametrize("command", [["FT.SEARCH", "i", "*"], ["FT.AGGREGATE", "i", "*", "LOAD", "*"]])
+def test_hits_with_many_fields_are_decoded_in_separate_slices(monkeypatch, command):
+    harness, events = numbered(8), []
+    for key in range(8):
+        harness.call("HSET", key, *repeated("f{} value", 2000))
+    resume, decode = procedure_host.resume, model._decode_page
+    monkeypatch.setattr(procedure_host, "resume", lambda *arguments: events.append("|") or resume(*arguments))
+    monkeypatch.setattr(model, "_decode_page", lambda page: events.extend("h" * len(decode(page))) or decode(page))
+    harness.call(*command)
+    assert events.count("h") == 8
+    assert "hhh" not in "".join(events)
 
 
 if __name__ == "__main__":

@@ -86,16 +86,14 @@ class Sort(Stage):
     def keep_at_most(self, count: int) -> None:
         self._count = count if self._count is None else min(self._count, count)
 
-    def run(self, rows: Batches[Row], memory: Memory, batch_size: int) -> Batches[Row]:
+    def run(self, rows: Batches[Row], memory: Memory, _batch_size: int) -> Batches[Row]:
         def admit(row: Row) -> tuple[Any, ...]:
             memory.reserve(self._size(row))
             return sum((sort_key(scalar(row.get(name)), descending) for name, descending in self._keys), ())
 
-        for batch in best(rows, admit, self._count, batch_size, lambda row: memory.release(self._size(row))):
-            yield []
-            for row in batch:  # one at a time, because a row may have long lists
-                memory.release(self._size(row))
-                yield [row]
+        for batch in best(rows, admit, self._count, lambda row: memory.release(self._size(row))):
+            memory.release(sum(map(self._size, batch)))
+            yield batch
 
     def _size(self, row: Row) -> int:
         return _ROW_OVERHEAD_BYTES + size_of(row.values()) + size_of(map(row.get, self.inputs))

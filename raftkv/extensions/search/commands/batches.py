@@ -68,10 +68,9 @@ def best(
     batches: Batches[Item],
     key: Callable[[Item], tuple[Any, ...]],
     count: int | None,
-    size: int,
     on_dropped: Callable[[Item], object] = lambda _item: None,
 ) -> Batches[Item]:
-    """Sort stably, and keep only the first `count` items in memory. The new batches have `size` items."""
+    """Sort stably, and keep only the first `count` items. They are yielded one at a time, because each may be large."""
     kept = SortedList()
     arrival = 0
     for batch in batches:
@@ -81,4 +80,5 @@ def best(
             if count is not None and len(kept) > count:
                 on_dropped(kept.pop()[-1])
         yield []
-    yield from batched((kept.pop(0)[-1] for _ in range(len(kept))), size)
+    while kept:
+        yield [kept.pop(0)[-1]]

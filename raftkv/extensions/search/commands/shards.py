@@ -10,31 +10,16 @@ from typing import Any, Final
 import msgspec
 
 import raftkv
-from raftkv.extensions.search.commands.batches import Batches, batched, best, sort_key
+from raftkv.extensions.search.commands.batches import Batches, best, sort_key
 from raftkv.extensions.search.commands.catalog import NamedIndex
-from raftkv.extensions.search.model import Hit, SearchRequest, Statistics
+from raftkv.extensions.search.model import Hit, Result, SearchRequest, Statistics
 
-
-class _EncodedResult(msgspec.Struct):
-    """A `Result` whose hits are decoded one by one, because there may be a million."""
-
-    total: int
-    hits: list[msgspec.Raw]
-    nearest: int | None = None
-    distances: list[bytes] = []
-
-    def take_hits(self) -> Iterator[Hit]:
-        self.hits.reverse()
-        while self.hits:
-            yield _decode_hit(self.hits.pop())
-
-
-_decode_result: Final = msgspec.msgpack.Decoder(_EncodedResult).decode
-_decode_hit: Final = msgspec.msgpack.Decoder(Hit).decode
+_BATCH_VALUES: Final = 2000
+_decode_result: Final = msgspec.msgpack.Decoder(Result).decode
 
 
 class Matches:
-    def __init__(self, request: SearchRequest, results: list[_EncodedResult]) -> None:
+    def __init__(self, request: SearchRequest, results: list[Result]) -> None:
         self._request = request
         self._results = results
         self._nearest = results[0].nearest
@@ -45,24 +30,38 @@ class Matches:
             self.total = min(self.total, self._nearest)
 
     def hits(self, batch_size: int) -> Batches[Hit]:
-        """Yield the best hits of all shards in the order of the request. This consumes them."""
+        """Yield the best hits of all shards in the order of the request."""
         count = self._request.count
         if self._nearest is None:
-            return batched(islice(self._merged(self._rank), count), batch_size)
+            return _batched(islice(self._merged(self._rank), count), batch_size)
         by_distance = self._merged(lambda hit: (*sort_key(hit.distance, False), hit.row))
         nearest = islice(by_distance, self._nearest)
         if self._request.sort_by is None:
-            return batched(islice(nearest, count), batch_size)
-        return best(batched(nearest, batch_size), self._rank, count, batch_size)
+            return _batched(islice(nearest, count), batch_size)
+        return best(_batched(nearest, batch_size), self._rank, count)
 
     def _merged(self, key: Callable[[Hit], tuple[Any, ...]]) -> Iterator[Hit]:
-        return iter(heapq.merge(*(result.take_hits() for result in self._results), key=key))
+        return iter(heapq.merge(*(result.hits() for result in self._results), key=key))
 
     def _rank(self, hit: Hit) -> tuple[Any, ...]:
         if self._request.sort_by is None:
             return -hit.score, hit.row
         descending = self._request.descending
         return *sort_key(hit.sort_value, descending), -hit.row if descending else hit.row
+
+
+def _batched(hits: Iterator[Hit], size: int) -> Batches[Hit]:
+    """A batch has `size` hits, or fewer if they have many values."""
+    batch: list[Hit] = []
+    values = 0
+    for hit in hits:
+        batch.append(hit)
+        values += len(hit.values)
+        if len(batch) >= size or values >= _BATCH_VALUES:
+            yield batch
+            batch, values = [], 0
+    if batch:
+        yield batch
 
 
 def find_matches(

@@ -21,6 +21,9 @@ RESULT_BYTES_MAX: Final = 32 << 20
 VALUES_MAX: Final = 500_000
 """How many values of one document an index takes."""
 
+_HASH_FIELDS_MAX: Final = 10_000
+"""The largest hash that a hit returns whole. It is copied, encoded and decoded in one step each."""
+
 NO_FINGERPRINT: Final = 0
 _FINGERPRINTED_BYTES_MAX: Final = 8 << 20
 _BYTES_PER_US: Final = 100
@@ -65,6 +68,8 @@ class Hashes:
 
     def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
         """Read the key at once, even if the steps run later."""
+        if self._keys.hash_length(key) > _HASH_FIELDS_MAX:
+            raise Refused(f"A hit exceeds the limit of {_HASH_FIELDS_MAX} fields: name the fields with RETURN or LOAD")
         return _all_fields(self._keys.hash(key) or {}, pace)
 
     def load(

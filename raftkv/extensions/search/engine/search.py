@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 from msgspec import Raw, Struct, msgpack
@@ -37,7 +37,7 @@ _ALL: Final = 1 << 40
 _CATCH_UP_PASSES: Final = 4
 _SLICES_JOINED: Final = 10
 """Loading the new rows has to outrun the writers, so its slices are this much longer."""
-_ARRAY_32: Final = b"\xdd"  # in MessagePack
+_PAGE_BYTES: Final = 16 * 1024
 _encode: Final = msgpack.Encoder().encode
 
 
@@ -65,6 +65,30 @@ class _Measures(Struct):
     matches: int
     scores: Floats | None
     distances: dict[bytes, Floats]
+
+
+class _Pages:
+    """Encodes the hits of a `Result`."""
+
+    def __init__(self) -> None:
+        self._pages: list[memoryview] = []
+        self._open: list[Raw] = []
+        self._size = self._size_of_pages = 0
+
+    def add(self, hit: Hit) -> None:
+        encoded = _encode(hit)
+        self._size += len(encoded)
+        check_result_size(self._size)
+        self._open.append(Raw(encoded))
+        if self._size - self._size_of_pages >= _PAGE_BYTES:
+            self.finish()
+
+    def finish(self) -> list[memoryview]:
+        """Close the open page, and return all pages."""
+        if self._open:
+            self._pages.append(memoryview(_encode(self._open)))
+            self._open, self._size_of_pages = [], self._size
+        return self._pages
 
 
 class _Search:
@@ -104,7 +128,7 @@ class _Search:
         total = sum(each.matches for each in measures.values())
         count = min(total, self._count)
 
-        hits = bytearray(_ARRAY_32 + count.to_bytes(4))
+        pages = _Pages()
         is_complete = True
         for rank, (segment, row) in enumerate(ranking.merged()):
             if rank >= count and (is_complete or not self._loader.has_room):
@@ -114,13 +138,12 @@ class _Search:
             elif (values := (yield from self._loader.values(segment, row))) is None:
                 is_complete = False
             else:
-                hits += _encode(self._hit(segment, row, measures[segment], values))
-                check_result_size(len(hits))
+                pages.add(self._hit(segment, row, measures[segment], values))
             if self._pace.spend(5 + len(self._loader.distances)):
                 yield
         if not is_complete:
             return None
-        result = Result(total, cast(list[Hit], Raw(hits)), distances=list(self._query.distances))
+        result = Result(total, pages.finish(), distances=list(self._query.distances))
         if self._query.nearest is not None:
             result.total, result.nearest = count, self._count
         return _encode(result)

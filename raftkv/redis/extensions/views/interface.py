@@ -61,13 +61,23 @@ class KeyReader:
 
     def hash(self, key: bytes, fields: Iterable[bytes] | None = None) -> dict[bytes, bytes] | None:
         """Return a copy of a hash, or those of `fields` that it has. None: the key is missing or has another type."""
-        value: Any = self._db.values.get(key)
-        if type(value) is not Hash.packed_form and not isinstance(value, Hash):
+        members = self._hash_members(key)
+        if members is None:
             return None
         if fields is None:
-            return dict(value.members.items())
-        find = value.members.get
+            return dict(members.items())
+        find = members.get
         return {field: found for field in fields if (found := find(field)) is not None}
+
+    def hash_length(self, key: bytes) -> int:
+        """Return the number of fields, or 0 if the key is no hash. Check it before you copy a whole hash, which pauses
+        the member for up to a microsecond per field."""
+        members = self._hash_members(key)
+        return 0 if members is None else len(members)
+
+    def _hash_members(self, key: bytes) -> Any:
+        value: Any = self._db.values.get(key)
+        return value.members if type(value) is Hash.packed_form or isinstance(value, Hash) else None
 
     def get(self, key: bytes, cls: type[T]) -> T | None:
         """Return a copy of a value, whose class may belong to any loaded extension. None: the key is missing or has
