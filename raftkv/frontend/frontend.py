@@ -23,7 +23,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.frontend.client_counts import ClientCounts
-from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes
+from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes, pieces_of
 from raftkv.frontend.member_reports import MemberReports
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
@@ -56,7 +56,7 @@ from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 from raftkv.settings import Settings
-from raftkv.wire.resp_encode import HugeReply, encode_in_pieces, encode_together
+from raftkv.wire.resp_encode import HugeReply, encode_together
 from raftkv.wire.resp_parse import RequestParser
 from raftkv.wire.resp_values import unavailability_in
 
@@ -347,7 +347,7 @@ class ClientState(Transport, ABC):
         try:
             data = encode_together(replies, resp3)
         except HugeReply:
-            return self._send_in_pieces(encode_in_pieces(replies, resp3), sum(map(kept_bytes, replies)))
+            return self._send_in_pieces(pieces_of(replies, resp3), sum(map(kept_bytes, replies)))
         except Exception as error:
             return self.fail(error)
         return self.finish(data)

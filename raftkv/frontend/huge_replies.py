@@ -6,13 +6,16 @@ the client has taken the last. So only one piece of the reply is copied at any t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Iterator, Sequence, Sized
+from itertools import chain
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.replies import Encoded, Excerpt, Reply
 from raftkv.net.event_loop import Transport
+from raftkv.redis.engine.lazy_free import release_in_slices
+from raftkv.wire.resp_encode import encode_in_pieces
 
 _ITEM_BYTES: Final = 64
 """The memory that an item of a long array is taken to need."""
@@ -44,7 +47,8 @@ class HugeReplySender(msgspec.Struct, eq=False):
             return self.on_error(error)
         if piece is None:
             return self.on_sent(bytes(self.messages))
-        self.connection.send_soon(piece)
+        if piece:
+            self.connection.send_soon(piece)
         return self.schedule()
 
     def schedule(self) -> None:
@@ -52,6 +56,12 @@ class HugeReplySender(msgspec.Struct, eq=False):
         if not self.is_scheduled:
             self.is_scheduled = True
             self.connection.event_loop.call_in_turn(self)
+
+
+def pieces_of(replies: Sequence[Reply], resp3: bool) -> Iterator[bytes]:
+    """Encode replies piece by piece. Empty pieces follow while they are freed, because they may own millions of
+    objects."""
+    return chain(encode_in_pieces(replies, resp3), (b"" for _ in release_in_slices(list(replies))))
 
 
 def kept_bytes(reply: Reply) -> int:

@@ -4,6 +4,7 @@ other replies."""
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.errors import ProtocolError
 from raftkv.frontend import transaction
+from raftkv.frontend.huge_replies import pieces_of
 from raftkv.frontend.transaction import QUEUED
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.request import INTERNAL, Request
@@ -50,6 +52,24 @@ def follower(make_cluster: Callable[..., Cluster]) -> Cluster:
 
 def fill(client: Client) -> None:
     client.call(b"RPUSH", b"l", *ITEMS)
+
+
+def test_a_huge_reply_is_freed_piece_by_piece() -> None:
+    freed = []
+
+    class Value(bytes):
+        def __del__(self) -> None:
+            freed.append(None)
+
+    kept = [b"kept", [b"too"]]
+    rows = [{b"row": [Value(b"v") for _ in range(100)]} for _ in range(500)]
+    expected = resp_encode.encode([kept, rows], resp3=True)
+    pieces = pieces_of([[kept, rows]], resp3=True)
+    del rows
+    sent, counts = zip(*((piece, len(freed)) for piece in pieces), strict=True)
+    assert b"".join(sent) == expected
+    assert max(later - earlier for earlier, later in pairwise([*counts, 50_000])) < 5000
+    assert (len(freed), kept) == (50_000, [b"kept", [b"too"]])
 
 
 @pytest.mark.slow

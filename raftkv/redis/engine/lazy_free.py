@@ -12,7 +12,7 @@ state.
 from __future__ import annotations
 
 import atexit
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Iterator, MutableMapping
 from sys import getrefcount
 from typing import Any, Final, Protocol
 
@@ -125,6 +125,26 @@ def free_some() -> bool:
         else:
             freed += 1
     return bool(waiting)
+
+
+def release_in_slices(nested: object) -> Iterator[None]:
+    """Drop a reference to nested lists and dicts, such as a long reply. If it is the last one, they are freed one by
+    one. Nothing is modified."""
+    held = [nested]
+    del nested
+    visited = 0
+    while held:
+        container = held.pop()
+        items = list(container.values()) if isinstance(container, dict) else container
+        if not isinstance(items, list):
+            continue
+        for start in range(0, len(items), FREED_MEMBERS_MAX):
+            some = items[start : start + FREED_MEMBERS_MAX]
+            held += [item for item in some if type(item) is list or type(item) is dict]
+            visited += len(some)
+            if visited >= FREED_MEMBERS_MAX:
+                visited = 0
+                yield
 
 
 @atexit.register

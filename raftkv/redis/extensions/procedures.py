@@ -17,6 +17,7 @@ from raftkv.commands.replies import OK, Reply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
 from raftkv.machine.declared.returned_values import DEPTH_MAX, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
+from raftkv.redis.engine.lazy_free import release_in_slices
 from raftkv.redis.extensions.client_handle import ClientHandle, ProcedureHost
 from raftkv.redis.extensions.views.interface import Steps
 from raftkv.redis.types.module.value import MODULE
@@ -74,7 +75,11 @@ class DeclaredProcedure:
         result = self._function(client, *arguments, **options)
         if isinstance(result, Generator):
             result = yield from result
-        return OK if result is None else (yield from _reply_in_slices(result, 0, count(1)))
+        reply: Reply = OK if result is None else (yield from _reply_in_slices(result, 0, count(1)))
+        releasing = release_in_slices(result)
+        del result
+        yield from releasing
+        return reply
 
 
 def _reply_in_slices(result: Any, depth: int, converted: Iterator[int]) -> Steps[Any]:
