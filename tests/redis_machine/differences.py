@@ -38,6 +38,9 @@ UNORDERED: Final = frozenset({"keys", "scan", "hkeys", "hvals", "hgetall", "hsca
 OVERDUE_COUNTED: Final = frozenset({"dbsize", "randomkey"})
 """In Redis, these commands may also count or show keys whose deadline has passed."""
 
+PFADD_ELEMENTS_MAX: Final = 8
+"""With more elements, PFADD notices corruption that Redis may miss."""
+
 REENCODING: Final = frozenset({"sort", "sort_ro"})
 REENCODED: Final = (b"listpack", b"skiplist")
 """After these commands, OBJECT ENCODING of a sorted set may be the first word in raftkv and the second in Redis."""
@@ -291,6 +294,11 @@ DIFFERENCES: Final = (
         "also work with differing scores, if the members are in lexicographic order; in Redis, the result is "
         "unspecified",
         "the search ignores scores",
+    ),
+    KeyDifference(
+        "PFADD with more than 8 elements",
+        "returns -INVALIDOBJ for any corrupted HyperLogLog; Redis may not notice the corruption",
+        "all registers are read first, which bounds the cost",
     ),
     KeyDifference(
         "PFCOUNT",

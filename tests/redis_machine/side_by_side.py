@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from raftkv.commands.replies import OK, Simple
 from raftkv.redis.machine import RedisMachine
-from tests.redis_machine.differences import OVERDUE_COUNTED
+from tests.redis_machine.differences import OVERDUE_COUNTED, PFADD_ELEMENTS_MAX
 from tests.redis_machine.differential import same_reply
 from tests.redis_machine.newer_servers import as_in_redis_7, is_watched_alike, prepared
 from tests.redis_machine.servers import REDIS_7, Server
@@ -32,6 +32,11 @@ SEEN: Final = frozenset({*KEYS, b"lex"})
 
 LOOKS: Final = ((b"OBJECT", b"ENCODING"), (b"DUMP",), (b"PEXPIRETIME",))
 """Commands that examine each key that exists at the end."""
+
+_DELETE_IF_CORRUPTED: Final = b"""
+local count = redis.pcall('PFCOUNT', KEYS[1], KEYS[1])
+if type(count) == 'table' and count.err:find('INVALIDOBJ') then redis.call('DEL', KEYS[1]) end
+"""
 
 
 class Mode(NamedTuple):
@@ -221,4 +226,6 @@ def with_preparation(argv: Argv, server: Server = REDIS_7) -> Iterator[Argv]:
     """Return the line, and before it a command that makes both servers see the same keys, if one is needed."""
     if argv[0].decode(errors="replace").lower() in OVERDUE_COUNTED:
         yield [b"EXISTS", *KEYS]  # this removes expired keys
+    if argv[0].lower() == b"pfadd" and len(argv[2:]) > PFADD_ELEMENTS_MAX:
+        yield [b"EVAL", _DELETE_IF_CORRUPTED, b"1", argv[1]]
     yield from prepared(server, argv)

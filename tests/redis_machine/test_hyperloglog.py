@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from raftkv.commands.replies import OK, Error
 from raftkv.redis.math import hll
 from tests.redis_machine.casework import Case, MachineClient, cases, run_on_machine
+from tests.redis_machine.differences import PFADD_ELEMENTS_MAX
 
 NOT_ONE = Error("WRONGTYPE Key is not a valid HyperLogLog string value.")
 CORRUPT = Error("INVALIDOBJ Corrupted HLL object detected")
@@ -122,6 +123,14 @@ def test_a_malformed_value_with_too_many_registers_takes_no_memory() -> None:
     assert client.call(b"PFADD", b"h", b"a") == CORRUPT
     assert tracemalloc.get_traced_memory()[1] < 1_000_000
     tracemalloc.stop()
+
+
+def test_only_a_long_pfadd_notices_bytes_behind_the_registers() -> None:
+    client, elements = MachineClient(), [b"%d" % number for number in range(PFADD_ELEMENTS_MAX + 1)]
+    client.call(b"SET", b"h", EMPTY + b"+OK")
+    assert client.call(b"PFADD", b"h", *elements) == CORRUPT
+    assert client.call(b"GET", b"h") == EMPTY + b"+OK"
+    assert client.call(b"PFADD", b"h", *elements[1:]) == 1
 
 
 def test_pfcount_is_cached_and_does_not_change_the_value() -> None:
