@@ -11,7 +11,7 @@ from raftkv.commands.failures import NO_QUORUM
 from raftkv.commands.replies import OK, Error
 from raftkv.raft.messages import RaftMessage
 from raftkv.raft.reads import ROUND_PATIENCE_MS
-from raftkv.wire.peer import Forward, ForwardReply
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 from tests.support.cluster import Client, Cluster
 
 
@@ -104,6 +104,26 @@ def test_a_silent_leader_holds_up_no_read_once_there_is_a_new_one(three: Cluster
     three.advance(100)
     assert three.replicas[2].node.leader_id == 3
     assert client.receive() == other.receive() == b"1"
+
+
+def test_a_deposed_leader_is_asked_again_only_once_per_tick(three: Cluster, client: Client) -> None:
+    """The follower has not heard of the election, so it knows no other leader."""
+    client.ask("SET a 1")
+    asked: list[Forward] = []
+
+    def refuse(sender: int, message: Any) -> None:
+        if isinstance(message, Forward):
+            asked.append(message)
+            assert len(asked) < 100
+            three.replicas[sender].on_message(1, ForwardRefused(message.request_id, None))
+
+    three.replicas[1].on_message = refuse  # type: ignore[method-assign]
+    client.send([b"GET", b"a"])
+    three.advance(30)
+    assert len(asked) == 4
+    del three.replicas[1].on_message
+    three.advance(10)
+    assert client.receive() == b"1"
 
 
 def test_a_late_answer_of_the_former_leader_is_ignored(three: Cluster, client: Client) -> None:

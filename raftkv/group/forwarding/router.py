@@ -43,6 +43,9 @@ class Router(Part):
         self._users_needed = 0
         """The leader takes no commands from this member before it has applied the change of users in this entry."""
 
+        self._deposed: int | None = None
+        """A member that has denied being the leader. It is asked again at the next tick, not in a busy loop."""
+
         self._has_effects = type(group.state.machine).run_effect is not StateMachine.run_effect
         """Whether replies may have to wait for effects, which only the leader executes."""
 
@@ -65,12 +68,15 @@ class Router(Part):
 
     def _on_refused(self, sender: int, message: ForwardRefused) -> None:
         self._users_needed = max(self._users_needed, message.users_index)
+        if message.leader_id != sender and not message.is_overloaded:
+            self._deposed = sender
         self._retries.retry(self.forwarder.on_refused(sender, message))
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
 
     def on_tick(self, tick: Tick) -> None:
+        self._deposed = None
         leader_id = self.group.node.leader_id
         if leader_id is not None and leader_id in self.group.links.connected:
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
@@ -99,7 +105,8 @@ class Router(Part):
         leader_id = node.leader_id
         if leader_id is not None and not group.settings.forwards:
             mine = _redirect(mine, leader_id)
-        if leader_id is None or leader_id not in group.links.connected or not self._sync_receiver.is_current:
+        may_ask = leader_id in group.links.connected and leader_id != self._deposed
+        if leader_id is None or not may_ask or not self._sync_receiver.is_current:
             pending.requeue(mine)
             return
         mine = group.admission.admit_for(leader_id, mine)
