@@ -71,7 +71,7 @@ DIFFERENCES: Final = (
     KeyDifference(
         "SET, GETEX ... with an expiration time in the past",
         "the key is deleted immediately; Redis may expire it lazily",
-        "reads must not change the state; only DBSIZE shows the difference",
+        "reads must not change the state; only DBSIZE and notifications show the difference",
     ),
     KeyDifference(
         "HKEYS, HVALS, HGETALL, HSCAN, SMEMBERS, SSCAN, SINTER, SUNION, SDIFF of a hash or set that is not compact",

@@ -271,6 +271,8 @@ def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], the
         return True
     here, there = ([text for channel, text in each if channel.startswith(b"__keyspace")] for each in (ours, theirs))
     name, *rest = (arg.lower() for arg in argv)
+    if name in (b"eval", b"evalsha", b"fcall") and rest[1:2] == [b"0"] and rest[2:]:  # it runs the line in ARGV
+        name, *rest = rest[2:]
     if name == b"set" and {b"exat", b"pxat"} & set(rest) and b"1" in rest[3:]:
         return here in ([], [b"del"]) and (server.kind, there[-2:]) in (("redis7", [b"set", b"expire"]), ("valkey", []))
     if server.kind == "redis7":
