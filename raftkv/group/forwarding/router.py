@@ -44,7 +44,7 @@ class Router(Part):
         """The leader takes no commands from this member before it has applied the change of users in this entry."""
 
         self._deposed: int | None = None
-        """A member that has denied being the leader. It is asked again at the next tick, not in a busy loop."""
+        """A member that has refused to tell the read index. It is asked again at the next tick, not in a busy loop."""
 
         self._has_effects = type(group.state.machine).run_effect is not StateMachine.run_effect
         """Whether replies may have to wait for effects, which only the leader executes."""
@@ -68,9 +68,10 @@ class Router(Part):
 
     def _on_refused(self, sender: int, message: ForwardRefused) -> None:
         self._users_needed = max(self._users_needed, message.users_index)
-        if message.leader_id != sender and not message.is_overloaded:
+        refused = self.forwarder.on_refused(sender, message)
+        if refused and not refused[0].commands:  # a leader also refuses commands, for example for keys in transit
             self._deposed = sender
-        self._retries.retry(self.forwarder.on_refused(sender, message))
+        self._retries.retry(refused)
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
