@@ -91,7 +91,7 @@ def test_input_past_each_limit_is_refused_under_a_memory_cap():
     subprocess.run([sys.executable, "-m", __name__], cwd=Path(__file__).parents[3], check=True)
 
 
-def test_a_hash_with_too_many_fields_is_returned_only_in_part():
+def test_a_hash_with_too_many_fields_is_refused_unless_fields_are_named():
     harness = numbered(1)
     for start in range(1, 10_000, 5000):
         harness.call("HSET", 0, *(word for field in range(start, min(start + 5000, 10_000)) for word in (field, "x")))

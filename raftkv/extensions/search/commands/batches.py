@@ -7,7 +7,6 @@ yields an empty list for each one that it consumes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
 from typing import Any, Final, TypeAlias, TypeVar
 
 from sortedcontainers import SortedList
@@ -18,6 +17,7 @@ from raftkv.extensions.search.commands.arguments import error
 Item = TypeVar("Item")
 Batches: TypeAlias = Iterator[list[Item]]
 
+_BATCH_VALUES: Final = 2000
 _INVERTED: Final = bytes(reversed(range(256)))
 
 
@@ -38,9 +38,17 @@ class Deadline:
                 take(item)
 
 
-def batched(items: Iterable[Item], size: int) -> Batches[Item]:
-    remaining = iter(items)
-    while batch := list(islice(remaining, size)):
+def batched(items: Iterable[Item], size: int, count_values: Callable[[Item], int] = lambda _item: 0) -> Batches[Item]:
+    """A batch has `size` items, or fewer if they have many values."""
+    batch: list[Item] = []
+    values = 0
+    for item in items:
+        batch.append(item)
+        values += count_values(item)
+        if len(batch) >= size or values >= _BATCH_VALUES:
+            yield batch
+            batch, values = [], 0
+    if batch:
         yield batch
 
 

@@ -10,11 +10,10 @@ from typing import Any, Final
 import msgspec
 
 import raftkv
-from raftkv.extensions.search.commands.batches import Batches, best, sort_key
+from raftkv.extensions.search.commands.batches import Batches, batched, best, sort_key
 from raftkv.extensions.search.commands.catalog import NamedIndex
 from raftkv.extensions.search.model import Hit, Result, SearchRequest, Statistics
 
-_BATCH_VALUES: Final = 2000
 _decode_result: Final = msgspec.msgpack.Decoder(Result).decode
 
 
@@ -33,12 +32,12 @@ class Matches:
         """Yield the best hits of all shards in the order of the request."""
         count = self._request.count
         if self._nearest is None:
-            return _batched(islice(self._merged(self._rank), count), batch_size)
+            return batched(islice(self._merged(self._rank), count), batch_size, _count_values)
         by_distance = self._merged(lambda hit: (*sort_key(hit.distance, False), hit.row))
         nearest = islice(by_distance, self._nearest)
         if self._request.sort_by is None:
-            return _batched(islice(nearest, count), batch_size)
-        return best(_batched(nearest, batch_size), self._rank, count)
+            return batched(islice(nearest, count), batch_size, _count_values)
+        return best(batched(nearest, batch_size, _count_values), self._rank, count)
 
     def _merged(self, key: Callable[[Hit], tuple[Any, ...]]) -> Iterator[Hit]:
         return iter(heapq.merge(*(result.hits() for result in self._results), key=key))
@@ -50,18 +49,8 @@ class Matches:
         return *sort_key(hit.sort_value, descending), -hit.row if descending else hit.row
 
 
-def _batched(hits: Iterator[Hit], size: int) -> Batches[Hit]:
-    """A batch has `size` hits, or fewer if they have many values."""
-    batch: list[Hit] = []
-    values = 0
-    for hit in hits:
-        batch.append(hit)
-        values += len(hit.values)
-        if len(batch) >= size or values >= _BATCH_VALUES:
-            yield batch
-            batch, values = [], 0
-    if batch:
-        yield batch
+def _count_values(hit: Hit) -> int:
+    return len(hit.values)
 
 
 def find_matches(

@@ -81,14 +81,16 @@ class _Pages:
         check_result_size(self._size)
         self._open.append(Raw(encoded))
         if self._size - self._size_of_pages >= _PAGE_BYTES:
-            self.finish()
+            self._close_page()
 
     def finish(self) -> list[memoryview]:
-        """Close the open page, and return all pages."""
         if self._open:
-            self._pages.append(memoryview(_encode(self._open)))
-            self._open, self._size_of_pages = [], self._size
+            self._close_page()
         return self._pages
+
+    def _close_page(self) -> None:
+        self._pages.append(memoryview(_encode(self._open)))
+        self._open, self._size_of_pages = [], self._size
 
 
 class _Search:
