@@ -81,10 +81,11 @@ COMMANDS_OF_VERSION: Final = {
     },
     12: {},
     13: {},
+    14: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 12
+RELEASED: Final = 13
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {
