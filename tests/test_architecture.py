@@ -118,20 +118,29 @@ Finding = tuple[int, str]
 Rule = Callable[[str, ast.Module], Iterator[Finding]]
 
 
+@functools.cache
+def nodes(tree: ast.AST) -> list[ast.AST]:
+    """Most rules visit every node, so each tree is walked only once."""
+    return list(ast.walk(tree))
+
+
 def imports(tree: ast.Module) -> Iterator[tuple[int, str]]:
     """(line, dotted name) of everything imported; `from a import b` counts as a.b: b may be a module."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
             yield from ((node.lineno, f"{node.module}.{alias.name}") for alias in node.names)
 
 
-def calls(tree: ast.Module) -> Iterator[tuple[int, str]]:
+@functools.cache
+def calls(tree: ast.Module) -> list[tuple[int, str]]:
     """(line, dotted name) of every call whose function is written as a name: `os.open`, `open`, `x.y.z`."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute):
-            yield node.lineno, ast.unparse(node.func)
+    return [
+        (node.lineno, ast.unparse(node.func))
+        for node in nodes(tree)
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute)
+    ]
 
 
 def part_of(path: str) -> str:
@@ -160,10 +169,10 @@ def extensions_apart(path: str, tree: ast.Module) -> Iterator[Finding]:
     """A folder in extensions/ imports only the public names of raftkv and of other extensions, as a user's extension
     does. No other code names it, except the list of defaults. If it needs more, improve the extension interface."""
     if part_of(path) != "extensions":
-        texts = [(node.lineno, str(node.value)) for node in ast.walk(tree) if isinstance(node, ast.Constant)]
+        texts = [(node.lineno, str(node.value)) for node in nodes(tree) if isinstance(node, ast.Constant)]
         yield from (each for each in (*imports(tree), *texts) if re.match(r"raftkv\.extensions\.[a-z]", each[1]))
         return
-    attributes = [(node.lineno, ast.unparse(node)) for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
+    attributes = [(node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute)]
     for line, name in (*imports(tree), *attributes):
         match name.split("."):
             case ["raftkv", "extensions", folder, *_] if folder == path.split("/")[2]:
@@ -192,7 +201,7 @@ def one_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
             yield line, name
         if part == "frontend" and name.startswith("raftkv.raft") and name != "raftkv.raft.membership.Membership":
             yield line, name
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if not isinstance(node, ast.Attribute):
             continue
         owner = ast.unparse(node.value)
@@ -218,7 +227,7 @@ def no_machine_in_front(path: str, tree: ast.Module) -> Iterator[Finding]:
     if part_of(path) not in ("frontend", "web"):
         return
     yield from ((line, name) for line, name in imports(tree) if name.rpartition(".")[2] in MACHINE_NAMES)
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         is_machine = isinstance(node, ast.Attribute) and node.attr in ("machine", "_machine", "keyspace")
         # These two are a section of the settings, and a field of uname.
         if is_machine and not ast.unparse(node).endswith(("settings.machine", "system.machine")):
@@ -302,7 +311,7 @@ def no_salted_hashes(path: str, tree: ast.Module) -> Iterator[Finding]:
 def no_possessive_groups(path: str, tree: ast.Module) -> Iterator[Finding]:
     """A group that is repeated possessively, such as (?:a|b)*+, matches too little in Python 3.11.0 to 3.11.4. Repeat
     it greedily: (?:a|b)*. A single character or class may be repeated possessively."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Constant) and isinstance(node.value, str | bytes):
             text = node.value if isinstance(node.value, str) else node.value.decode("latin-1")
             yield from ((node.lineno, found) for found in re.findall(r"\)(?:[*+?]|\{[0-9,]+\})\+", text))
@@ -313,7 +322,7 @@ def no_rare_names(path: str, tree: ast.Module) -> Iterator[Finding]:
     instead. (storage/files.py asks whether the name is there.)"""
     names = [
         *imports(tree),
-        *((node.lineno, ast.unparse(node)) for node in ast.walk(tree) if isinstance(node, ast.Attribute)),
+        *((node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute)),
     ]
     if path != "raftkv/storage/files.py":
         yield from ((line, name) for line, name in names if name in RARE_NAMES)
@@ -334,7 +343,7 @@ def no_test_tools(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def finished(path: str, tree: ast.Module) -> Iterator[Finding]:
     """What is merged is finished: no stub, and no test that is skipped or expected to fail."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Name) and node.id == "NotImplementedError":
             yield node.lineno, node.id
         if isinstance(node, ast.Attribute) and ast.unparse(node) in SKIPS:
@@ -455,7 +464,7 @@ def classes_defined_twice(sources: dict[str, ast.Module]) -> dict[str, list[str]
     """Name of a public class -> the modules that define it, if there are several."""
     found: dict[str, list[str]] = {}
     for module, tree in sources.items():
-        for node in ast.walk(tree):
+        for node in nodes(tree):
             if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
                 found.setdefault(node.name, []).append(module)
     return {name: modules for name, modules in found.items() if len(modules) > 1}
@@ -505,6 +514,14 @@ def test_every_rule_has_been_broken_once() -> None:
 def parsed(path: Path) -> ast.Module:
     """Once for all rules: they only look."""
     return ast.parse(path.read_text("utf-8"), str(path))
+
+
+@pytest.fixture(autouse=True, scope="module")
+def freed_trees() -> Iterator[None]:
+    """The trees have millions of objects, which would slow down every garbage collection in later tests."""
+    yield
+    for cached in (parsed, nodes, calls):
+        cached.cache_clear()
 
 
 def check(rule: Rule, files: list[Path]) -> None:

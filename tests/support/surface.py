@@ -19,7 +19,7 @@ import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -126,6 +126,7 @@ class Default:
         return self.text
 
 
+@cache
 def attributes(owner: type) -> set[str]:
     """The public names that raftkv has given the class, and those that its methods set."""
     names = set()
