@@ -139,9 +139,7 @@ BUGS = {
         "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
     ),
     "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
-    "the version never rises": Bug(
-        "upgrade", "upgraded", MachineConfig.command, "if system.needs_record and all(", "if is_new and all("
-    ),
+    "the version never rises": Bug("upgrade", "upgraded", MachineConfig.command, "if all(", "if is_new and all("),
     "commands wait for a shard that is down": Bug(
         "outage", "fails at once", RemoteGroup._on_down, "self._leaderless_ms < tick.leaderless_ms", "False"
     ),

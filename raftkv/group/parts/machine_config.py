@@ -8,12 +8,13 @@ leads in between. An option that a member was not given counts as a vote for the
 from __future__ import annotations
 
 from raftkv.group.part import Handlers, Part, ReplicaContext
+from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import MACHINE_RECORD_PROTOCOL, MachineOffer
+from raftkv.wire.peer import FORMATS_PROTOCOL, MACHINE_RECORD_PROTOCOL, MachineOffer
 
 
 class MachineConfig(Part):
@@ -55,11 +56,12 @@ class MachineConfig(Part):
     def command(self, *, is_new: bool) -> list[bytes] | None:
         """Return what the leader has to log, if anything. `is_new`: the log has no commands yet."""
         system = self._system
-        if system.needs_record and all(self._reads_records(each, is_new=is_new) for each in self.group.node.members):
+        if all(self._reads_records(each, is_new=is_new) for each in self.group.node.members):
             record = self._wanted_record(is_new=is_new)
-            if record.subclass or record.options or record.base_version > UNRECORDED_VERSIONS[-1]:
+            has_new_base = system.needs_record and record.base_version > UNRECORDED_VERSIONS[-1]
+            if record.format or record.subclass or record.options or has_new_base:
                 return None if record == system.record else record.command()
-        if system.needs_record and system.record is not None:
+        if system.record is not None:
             return None
         lowest = self._versions.lowest(is_new=is_new)
         if system.lineage.is_base:
@@ -92,7 +94,13 @@ class MachineConfig(Part):
         if is_new or all(self._offers.get(member, self._own).is_subclass for member in members):
             subclass = subclass or lineage.subclass
         options, extensions = self._wanted_options(), self._wanted_extensions(is_new=is_new)
-        return MachineRecord(version, base_version, subclass, dict(lineage.fixed_options), options, extensions)
+        fixed_options, data_format = dict(lineage.fixed_options), self._wanted_format()
+        return MachineRecord(version, base_version, subclass, fixed_options, options, extensions, data_format)
+
+    def _wanted_format(self) -> int:
+        protocols = self.group.links.protocols
+        is_common = all(protocols.get(each, FORMATS_PROTOCOL) >= FORMATS_PROTOCOL for each in self.group.node.members)
+        return NEWEST_FORMAT if is_common else self._system.format
 
     def _wanted_extensions(self, *, is_new: bool) -> ActiveVersions:
         group = self.group

@@ -1,7 +1,7 @@
 """The machine record: everything besides the entries that decides what the state machine does with them.
 
-The leader logs it as ``RAFT.VERSION n record`` (`group/parts/machine_config.py`), and snapshots have the last one. A
-machine without a base and without replicated options needs none. See docs/decisions/0052-machine-record.md.
+The leader logs it as ``RAFT.VERSION n record`` (`group/parts/machine_config.py`), and snapshots have the last one.
+See docs/decisions/0052-machine-record.md.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     version, base_version, subclass, fixed_options: see `machine/lineage.py`.
     options: see `machine/options.py`.
     extensions: see `machine/extensions.py`.
+    format: see `formats.py`.
     """
 
     version: int
@@ -35,14 +36,17 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     fixed_options: dict[str, int] = {}
     options: dict[str, bytes] = {}
     extensions: ActiveVersions = {}
+    format: int = 0
 
     @property
     def version_for_old_releases(self) -> int:
-        """Releases up to 0.4.0 read only this number. They would ignore the record, so the number makes them stop."""
-        return UNREACHABLE_VERSION if self.subclass or self.options or self.extensions else self.version
+        """A release that does not find the record reads only this number, which makes it stop."""
+        return UNREACHABLE_VERSION if self.subclass or self.options or self.extensions or self.format else self.version
 
     def command(self) -> list[bytes]:
-        return [SET_VERSION, b"%d" % self.version_for_old_releases, msgspec.msgpack.encode(self)]
+        """Release 0.5.0 would ignore the format. A further argument hides the record from it."""
+        argv = [SET_VERSION, b"%d" % self.version_for_old_releases, msgspec.msgpack.encode(self)]
+        return [*argv, b"FORMAT"] if self.format else argv
 
     def check(self, lineage: Lineage) -> None:
         """Raises WrongMachine unless this machine may execute the entries."""
@@ -73,6 +77,6 @@ def base_version_of_writer(encoded_batch: bytes) -> int:
 
 def record_in(argv: list[bytes]) -> MachineRecord | None:
     """Return the record in a command. Raises msgspec.DecodeError."""
-    if len(argv) != 3 or argv[0] != SET_VERSION:
+    if len(argv) < 3 or argv[0] != SET_VERSION:
         return None
     return msgspec.msgpack.decode(argv[2], type=MachineRecord)

@@ -10,8 +10,9 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.errors import MachineTooOld, ReplayNeeded
+from raftkv.errors import MachineTooOld, ReplayNeeded, WrongMachine
 from raftkv.group.system.extension import StateExtension, StoredFields
+from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.group.system.machine_record import MachineRecord, base_version_of_writer, check_unrecorded
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
@@ -59,10 +60,19 @@ class _HeadWithRecord(_HeadWithGroups):
     record: MachineRecord | None = None
 
 
+class _HeadWithFormat(_HeadWithRecord):
+    record_with_format: MachineRecord | None = None
+    """Replaces `record`, so that release 0.5.0 finds none, and stops at `version`."""
+
+    @property
+    def machine_record(self) -> MachineRecord | None:
+        return self.record_with_format or self.record
+
+
 OUTBOX_SLICE: Final = 500
 USERS_SLICE: Final = 500
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_head: Final = msgspec.msgpack.Decoder(_HeadWithRecord).decode
+_decode_head: Final = msgspec.msgpack.Decoder(_HeadWithFormat).decode
 _decode_users: Final = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 _decode_sessions: Final = msgspec.msgpack.Decoder(list[tuple[int, Session]]).decode
 _decode_outbox: Final = msgspec.msgpack.Decoder(list[tuple[str, Effect]]).decode
@@ -84,7 +94,7 @@ def extension_in(first_slice: bytes) -> StoredFields | None:
 
 def machine_record_in(first_slice: bytes) -> MachineRecord | None:
     """Return the `SystemState.record` of a snapshot."""
-    return _decode_head(first_slice).record
+    return _decode_head(first_slice).machine_record
 
 
 class SystemState:
@@ -120,6 +130,11 @@ class SystemState:
         """Tells this data from that of a cluster with the same id that has begun anew, because a majority had lost its
         data. Empty: this member has no data yet."""
         return _history_of(self.sessions.key)
+
+    @property
+    def format(self) -> int:
+        """The newest format that this group may write (`formats.py`)."""
+        return 0 if self.record is None else self.record.format
 
     @property
     def logged_version(self) -> int:
@@ -179,6 +194,8 @@ class SystemState:
         return msgspec.structs.replace(record, extensions=newest_of(record.extensions, versions))
 
     def _use_record(self, record: MachineRecord, *, keeps_state: bool) -> None:
+        if record.format > NEWEST_FORMAT:
+            raise WrongMachine("a newer release of raftkv, whose upgrade was finalized", "use that release")
         if not self._only_copies:
             record.check(self.lineage)
             self.loaded_extensions.activate(record.extensions)
@@ -239,18 +256,20 @@ class SystemState:
         )
         if (fields := self.extension.snapshot()) is not None:
             head = _HeadWithGroups(**msgspec.structs.asdict(head), groups=fields[0], transactions=fields[1])
-        if self.record is not None:
+        if self.format:
+            head = _HeadWithFormat(**msgspec.structs.asdict(head), record_with_format=self.record)
+        elif self.record is not None:
             head = _HeadWithRecord(**msgspec.structs.asdict(head), record=self.record)
         return head
 
     def restore(self, slices: Iterator[bytes]) -> None:
         """Raises MachineTooOld if this member's state machine is older than the snapshot, and WrongMachine."""
         head = _decode_head(next(slices))
-        if head.record is None:
+        if head.machine_record is None:
             self.record = None
             self._use_unrecorded(head.version)
         else:
-            self._use_record(head.record, keeps_state=False)
+            self._use_record(head.machine_record, keeps_state=False)
         self.extension.restore(head.stored_fields)
         self.settings = head.settings
         self.settings_time_ms = 0

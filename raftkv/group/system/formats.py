@@ -1,0 +1,16 @@
+"""Versions of what raftkv itself writes: log entries, snapshots, archives and backups.
+
+A group's format is part of its machine record, and rises when an upgrade is finalized. Code that writes something that
+the previous release cannot read checks `SystemState.format` first. Releases up to 0.5.0 have format 0.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+FORMAT_0_6: Final = 1
+NEWEST_FORMAT: Final = FORMAT_0_6
+
+
+def needs_finalization(feature: str) -> str:
+    return f"{feature} needs a finalized upgrade: upgrade every member, then run `raftkv upgrade finalize`"
