@@ -13,6 +13,7 @@ MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
 NO_CHECKS = {
     "tests.dashboard_pictures": "takes the manual's pictures",
     "tests.integration.old_data": "writes a release's fixtures",
+    "tests.integration.old_extensions": "writes a release's fixtures",
     "tests.integration.old_groups": "writes a release's fixtures",
     "tests.integration.killed_at": "a child process of tests",
     "tests.redis_machine.both_forms": "a child process of tests",

@@ -5,7 +5,8 @@
 Run it from a checkout of the released commit. Database 0 is spread. When the members are killed:
 
 - group 1 has given up the slots MOVING, and group 2 has not taken them
-- group 1 has prepared two cross-shard transactions, of which group 2 has committed one and never seen the other
+- group 2 has prepared two cross-shard transactions, of which group 1 has committed one and not decided the other
+  (in the data of 0.4.0, whose protocol differs, the two groups have swapped these roles)
 
 groups-log.zip has this state in the logs, and groups-snapshot.zip in the snapshots. Both include the archive.
 """
@@ -25,7 +26,7 @@ from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Take
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.transactions.entries import Commit, Resolve
-from raftkv.sharding.transactions.unbatched.entries import Decide
+from raftkv.sharding.transactions.sequencer import Sequencer
 from tests.integration.cluster import Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S
 from tests.integration.old_data import YEARS_MS
@@ -76,24 +77,47 @@ def wait_connected(*members: Member) -> None:
     wait_until("the groups are connected", lambda: all(map(knows_both_leaders, members)), PATIENCE_S)
 
 
+def start_archiving(members: tuple[Member, Member], directory: Path, *flags: str) -> None:
+    """Start a new cluster, and wait until it uses its newest version and has an archive."""
+    for member in members:
+        member.start(f"--backup-directory={directory / 'archive'}", "--backup-log-every=1s", *flags)
+    wait_connected(*members)
+    wait_until("the groups agree on a version", lambda: all(each.status()["cluster_version"] for each in members))
+    for member in members:
+        wait_archived(member)
+
+
+def pack(directory: Path, target: Path) -> None:
+    with zipfile.ZipFile(target, "w", zipfile.ZIP_DEFLATED) as packed:
+        for path in sorted(directory.rglob("*")):
+            if path.name not in ("LOCK", "log.txt"):
+                packed.write(path, path.relative_to(directory))
+
+
 def serve_and_lose_requests() -> None:
     """Run a member that never sends the last steps of the second move and of the transactions."""
     send = Routing._send
+    decide = Sequencer._decide
 
     def send_or_lose(routing, number, request) -> None:
         for argv in request.commands:
             lost = [Commit, Resolve]
             if routing._table and routing._table.move and tuple(routing._table.move.slots[0]) == MOVING:
                 lost.append(Take)
-            if b"undecided" in argv[-1]:
-                lost.append(Decide)
             for kind in lost:
                 if is_change(argv, kind):
                     print("lost", kind.__name__, flush=True)
                     return
         send(routing, number, request)
 
+    def decide_or_lose(sequencer, round_) -> None:
+        if "undecided" in repr(round_.work) and len(round_.prepared) == 2:
+            print("lost Decide", flush=True)
+        else:
+            decide(sequencer, round_)
+
     Routing._send = send_or_lose
+    Sequencer._decide = decide_or_lose
     raftkv_main()
 
 
@@ -115,11 +139,10 @@ def leave_unfinished(member: Member) -> None:
     with member.client() as mover, member.client() as committed, member.client() as undecided:
         mover.send("RAFT.GROUP", "MOVE", 0, 2, "SLOTS", *MOVING)
         wait_until("the slots are given up", lambda: "lost Take" in member.log_text())
-        for client, keys in ((committed, COMMITTED), (undecided, UNDECIDED)):
+        for client, keys, line in ((committed, COMMITTED, "lost Commit"), (undecided, UNDECIDED, "lost Decide")):
             client("WATCH", *keys)
             client.send_all([["MULTI"], *(["INCR", key] for key in keys), ["EXEC"]])
-        wait_until("one transaction is committed", lambda: "lost Commit" in member.log_text())
-        wait_until("the other is prepared", lambda: "lost Decide" in member.log_text())
+            wait_until(f"the log says {line}", lambda line=line: line in member.log_text())
     with member.client() as client:  # a restore ends at the last moment that the archives of both groups reach
         client("DEL", "{a}none")
         client("DEL", "{b}none")
@@ -129,10 +152,7 @@ def write(directory: Path, *, with_snapshots: bool) -> None:
     with two_groups(directory) as members:
         for member in members:
             member._argv[2] = "tests.integration.old_groups"
-            member.start(f"--backup-directory={directory / 'archive'}", "--backup-log-every=1s")
-        wait_connected(*members)
-        for member in members:
-            wait_archived(member)
+        start_archiving(members, directory)
         fill(members[0])
         leave_unfinished(members[0])
         for member in members:
@@ -146,10 +166,7 @@ def main(target: Path) -> None:
     for place in ("log", "snapshot"):
         with tempfile.TemporaryDirectory() as directory:
             write(Path(directory), with_snapshots=place == "snapshot")
-            with zipfile.ZipFile(target / f"groups-{place}.zip", "w", zipfile.ZIP_DEFLATED) as packed:
-                for path in sorted(Path(directory).rglob("*")):
-                    if path.name not in ("LOCK", "log.txt"):
-                        packed.write(path, path.relative_to(directory))
+            pack(Path(directory), target / f"groups-{place}.zip")
 
 
 if __name__ == "__main__":

@@ -39,7 +39,9 @@ def run(*words):
     )
 
 
-@pytest.mark.parametrize(("release", "version"), [("a23bdbbd", 10), ("74259c79", 11), ("46b5b564", 12)])
+@pytest.mark.parametrize(
+    ("release", "version"), [("a23bdbbd", 10), ("74259c79", 11), ("46b5b564", 12), ("255a8354", 13)]
+)
 @pytest.mark.parametrize(
     ("writer", "reader"),
     [("Hits", "Hits"), ("RelativeHits", "RelativeHits"), ("RelativeHits", "LaterHits"), ("FixedHits", "FixedHits")],
@@ -53,7 +55,8 @@ def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, re
     assert replies(machine, data, "HIT hits", "DEL simple") == [4, int(version != 11 or writer == "Hits")]
     assert {entry.version for entry in entries if entry.term == entries[0].term} == {1, version}
     assert entries[-1].version == RedisMachine.version
-    with pytest.raises(Fatal, match=f"--machine {machine}"):
+    recorded = f"configured_machines:{writer}" if version >= 13 else machine  # older releases record no name
+    with pytest.raises(Fatal, match=f"--machine {recorded}"):
         replies("redis", data)
 
 

@@ -25,7 +25,7 @@ from tests.integration.old_groups import (
 )
 from tests.support.archives import restored
 
-pytestmark = [pytest.mark.processes, pytest.mark.parametrize("version", ["46b5b564"])]
+pytestmark = [pytest.mark.processes, pytest.mark.parametrize("version", ["46b5b564", "255a8354"])]
 
 DATA = Path(__file__).parent.parent / "data"
 
@@ -50,13 +50,14 @@ def state_after_replay(member: Member):
     return state
 
 
-def assert_is_unfinished(source, target) -> None:
+def assert_is_unfinished(version, source, target) -> None:
     assert list(source.groups.given.slots) == [MOVING]
     assert target.groups.arrival.version == target.groups.owner_of(0).version + 1
     assert b"{c}list" in target.machine.keyspace.hidden.values
-    assert len(source.transactions.prepared) == 2
-    [committed] = target.transactions.committed
-    assert committed in source.transactions.prepared
+    decider, participant = (target, source) if version == "46b5b564" else (source, target)
+    assert len(participant.transactions.prepared) == 2
+    [committed] = decider.transactions.committed
+    assert committed in participant.transactions.prepared
 
 
 def is_finished(member: Member) -> bool:
@@ -77,14 +78,14 @@ def assert_has_everything(client: Client) -> None:
 def test_the_snapshots_have_unfinished_work(version: str, tmp_path: Path) -> None:
     shutil.unpack_archive(DATA / version / "groups-snapshot.zip", tmp_path)
     with two_groups(tmp_path) as members:
-        assert_is_unfinished(*map(newest_snapshot, members))
+        assert_is_unfinished(version, *map(newest_snapshot, members))
 
 
 def test_the_logs_have_unfinished_work(version: str, tmp_path: Path) -> None:
     shutil.unpack_archive(DATA / version / "groups-log.zip", tmp_path)
     with two_groups(tmp_path) as members:
         assert not any(newest_snapshot(member).machine.keyspace.databases[0].values for member in members)
-        assert_is_unfinished(*map(state_after_replay, members))
+        assert_is_unfinished(version, *map(state_after_replay, members))
 
 
 @pytest.mark.parametrize("place", ["log", "snapshot"])

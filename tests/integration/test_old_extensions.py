@@ -1,0 +1,58 @@
+"""Released data with JSON, indexes, a prefix and a user's extension gives the same replies (`old_extensions.py`)."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cluster import wait_until
+from tests.integration.old_data import answer
+from tests.integration.old_extensions import EXTENSION, PREFIX
+from tests.integration.old_groups import two_groups, wait_connected
+from tests.support.archives import restored
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+DATA = Path(__file__).parent.parent / "data"
+
+
+@pytest.fixture(params=["255a8354"])
+def replies(request, tmp_path):
+    """Unpacks the data, and returns what its release has replied."""
+    shutil.unpack_archive(DATA / request.param / "extensions.zip", tmp_path)
+    return json.loads((tmp_path / "read.json").read_text("utf-8"))
+
+
+def assert_replies(client, replies):
+    def reply_to(line):
+        reply = answer(client, shlex.split(line))
+        return None if reply.startswith("LOADING") else reply
+
+    for line, expected in replies.items():
+        assert wait_until("the index is built", lambda line=line: reply_to(line)) == expected, line
+
+
+def test_the_data_directories_open(replies, tmp_path):
+    with two_groups(tmp_path) as members:
+        for member in members:
+            member.start(*EXTENSION)
+        wait_connected(*members)
+        with members[1].client() as client:
+            assert_replies(client, replies)
+            assert client("WALLET.DEPOSIT", f"{PREFIX}log:account", 1, "upgraded") == 121
+            members[0].kill()
+            assert client("SET", f"{PREFIX}new", "in shard 2") == b"OK"
+
+
+def test_the_backup_is_restored(replies, tmp_path):
+    with restored(tmp_path / "new", tmp_path / "backup.raftkv", *EXTENSION, serve=EXTENSION) as client:
+        assert_replies(client, {line: reply for line, reply in replies.items() if "snapshot" in line})
+
+
+def test_the_archive_is_restored(replies, tmp_path):
+    with restored(tmp_path / "new", tmp_path / "archive", *EXTENSION, serve=EXTENSION) as client:
+        assert_replies(client, replies)
