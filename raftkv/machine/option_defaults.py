@@ -6,15 +6,18 @@ secret cannot be taken out of logs and archives again.
 
 from __future__ import annotations
 
+import dis
 import inspect
 import typing
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from enum import Enum
-from types import CodeType, NoneType, UnionType
-from typing import Any, Final, Literal
+from types import CodeType, FunctionType, NoneType, UnionType
+from typing import Any, Final, Literal, NamedTuple
 
-from raftkv.machine.declared.decorators import EFFECT_METHOD
+from raftkv.commands.command import Kind
+from raftkv.machine.declared.decorators import EFFECT_METHOD, CommandMark, marked_methods
+from raftkv.machine.interface import StateMachine
 
 _LOCAL_WORDS: Final = frozenset({"fd", "key", "passcode", "password", "pid", "pin", "port", "salt", "secret", "token"})
 _LOCAL_NAMES: Final = frozenset({"id", "member", "member_id", "node", "node_id"})
@@ -39,19 +42,66 @@ def has_local_name(option: str) -> bool:
 def is_used_locally(kind: type, option: str) -> bool:
     """Whether the attribute named after an option is used, and only by effects and other callbacks outside the log."""
     attributes = {option, f"_{option}"}
-    uses = [is_local for code, is_local in _methods(kind) if attributes.intersection(_names_in(code))]
+    uses = [each.is_local for each in _methods(kind) if attributes.intersection(_names_in(each.function.__code__))]
     return bool(uses) and all(uses)
 
 
-def _methods(kind: type) -> Iterator[tuple[CodeType, bool]]:
-    """Yield the code of each method but `__init__`, and whether it runs outside the log."""
+def is_unused_by_writes(kind: type, option: str) -> bool:
+    """Whether the attribute named after an option is used, and only by reads, local callbacks and their helpers."""
+    attributes, methods = {option, f"_{option}"}, list(_methods(kind))
+    kinds = {name: mark.kind for name, (mark, _) in marked_methods(kind).items() if isinstance(mark, CommandMark)}
+    reads = {"handle_read", *(name for name, each in kinds.items() if each is not Kind.WRITE)}
+    outside = [each for each in methods if each.is_local or each.name in reads]
+    used_outside = _reached_from(outside, methods)
+    helpers = used_outside - kinds.keys() - set(dir(StateMachine))
+    inside = [each for each in methods if each not in outside and each.name not in helpers]
+    used_inside = _reached_from(inside, [each for each in methods if not each.is_local])
+    return bool(attributes & used_outside) and not attributes & used_inside and _is_only_stored(kind, attributes)
+
+
+def _is_only_stored(kind: type[Any], names: set[str]) -> bool:
+    """Whether no `__init__` derives a second value from an option, which a write might use."""
+    constructors = (inspect.unwrap(vars(owner).get("__init__", len)) for owner in kind.__mro__)
+    return all(_count_loads(each, names) <= 1 for each in constructors if inspect.isfunction(each))
+
+
+def _count_loads(function: FunctionType, names: set[str]) -> int:
+    loads = [each.argval for each in dis.get_instructions(function) if "LOAD" in each.opname]
+    return sum(name in names for each in loads for name in (each if isinstance(each, tuple) else [each]))
+
+
+class _Method(NamedTuple):
+    name: str
+    function: FunctionType
+    is_local: bool
+
+
+def _methods(kind: type) -> Iterator[_Method]:
+    """Yield each method but `__init__`. A local one runs outside the log."""
     for owner in kind.__mro__:
         for name, member in vars(owner).items():
             function = member.fget if isinstance(member, property) else member
             if name != "__init__" and inspect.isfunction(function):
                 effect = getattr(function, EFFECT_METHOD, None)
-                code = getattr(inspect.unwrap(effect or function), "__code__", function.__code__)
-                yield code, effect is not None or name in _LOCAL_METHODS
+                inner = inspect.unwrap(effect or function)
+                is_local = effect is not None or name in _LOCAL_METHODS
+                yield _Method(name, inner if inspect.isfunction(inner) else function, is_local)
+
+
+def _reached_from(callers: Iterable[_Method], methods: list[_Method]) -> set[str]:
+    """Return the names that the callers use, also through `methods` and global functions."""
+    names: set[str] = set()
+    pending = {each.function for each in callers}
+    seen = set()
+    while pending:
+        function = pending.pop()
+        seen.add(function)
+        used = set(_names_in(function.__code__))
+        names |= used
+        pending |= {each.function for each in methods if each.name in used}
+        pending |= set(filter(inspect.isfunction, map(function.__globals__.get, used)))
+        pending -= seen
+    return names
 
 
 def _names_in(code: CodeType) -> Iterator[str]:

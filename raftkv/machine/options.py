@@ -19,7 +19,7 @@ import msgspec
 from raftkv.errors import ConfigError, MemberFailed, Unsupported
 from raftkv.machine.construction import arguments_of
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.option_defaults import has_local_name, is_replicable, is_used_locally
+from raftkv.machine.option_defaults import has_local_name, is_replicable, is_unused_by_writes, is_used_locally
 
 Values = dict[str, bytes]
 """Option -> its value as MessagePack."""
@@ -37,10 +37,13 @@ class Options:
     def __init__(self, machine: StateMachine, fixed: Container[str] = ()) -> None:
         """Call this before `machine.init`. `fixed`: see `Lineage.fixed_options`. Raises ConfigError."""
         self.in_use: Values = {}
-        """All replicated options."""
+        """All options that follow the log."""
 
         self.configured: Values = {}
         """Those that this member was given explicitly."""
+
+        self._local_unless_recorded: set[str] = set()
+        """Those that no write uses. Release 0.5.0 has recorded them, and a recorded value stays in force."""
 
         self.undecided: list[str] = []
         """Options that are local by default, although entries may read them."""
@@ -77,7 +80,9 @@ class Options:
         if is_replicable(self._type_of(name)) and not has_local_name(name):
             with suppress(ConfigError):
                 self.in_use[name] = self._encoded(name)
-        if name not in self.in_use and self._has_value(name):
+        if is_unused_by_writes(type(self._machine), name):
+            self._local_unless_recorded.add(name)
+        elif name not in self.in_use and self._has_value(name):
             self.undecided.append(name)
 
     def _has_value(self, name: str) -> bool:
@@ -108,6 +113,10 @@ class Options:
         is_plain = kind in (bool, int, float, str, type(None))
         return msgspec.msgpack.decode(encoded, type=Any if is_plain else kind)
 
+    def to_record(self, values: Values) -> Values:
+        """Return those of `values` that belong in the log."""
+        return {name: value for name, value in values.items() if name not in self._local_unless_recorded}
+
     def changes_in(self, values: Values) -> Values:
         """Return the values that differ from those in use. Options that this machine does not replicate are ignored."""
         return {name: value for name, value in values.items() if self.in_use.get(name, value) != value}
@@ -115,6 +124,7 @@ class Options:
     def use(self, values: Values, *, keeps_state: bool) -> None:
         """Run the machine with these values. `keeps_state` is False if `init` or `restore` follows. Raises
         MemberFailed."""
+        self._local_unless_recorded -= values.keys()
         changes = self.changes_in(values)
         if not changes:
             return

@@ -86,6 +86,34 @@ def test_local_options_stay_out_of_log_and_snapshots():
         assert [word for word in (b"limit", b"sesame", b"smtp_port", b"worker") if word in stored] == [b"limit"]
 
 
+class Zoned(Seats):
+    def __init__(self, limit: int = 5, zone: int = 0):
+        super().__init__(limit)
+        self._zone = zone
+
+    @raftkv.dirty
+    def zone(self) -> int:
+        return self._zone
+
+
+def test_an_option_that_only_reads_use_stays_local():
+    with started(f"{__name__}:Zoned", "zone=1", voters=3) as cluster:
+        for member in (1, 2, 3):
+            restart(cluster, member, machine_options=f"zone={member},limit=7")
+        assert [ask(cluster, "ZONE", at) for at in (1, 2, 3)] == [1, 2, 3]
+        assert ask(cluster, "SEATS")[1] == 7
+        assert b"zone" not in log_bytes(cluster)
+
+
+def test_a_recorded_option_stays_recorded_although_only_reads_use_it(monkeypatch):
+    monkeypatch.setattr(Zoned, "replicated_options", ("zone",), raising=False)
+    with started(f"{__name__}:Zoned", "zone=1") as cluster:
+        monkeypatch.undo()
+        for options, zone in (("", 1), ("zone=2", 2), ("", 2)):
+            restart(cluster, 1, machine_options=options)
+            assert ask(cluster, "ZONE") == zone
+
+
 class Greeter(raftkv.Machine):
     replicated_options = ("greeting",)
     text: str = ""

@@ -114,13 +114,13 @@ class MachineConfig(Part):
         return version, min(version, self._offers.get(member, self._own).base_version)
 
     def _wanted_options(self) -> Values:
-        group, recorded = self.group, self._system.recorded_options
-        present = self._system.options.in_use | recorded
+        group, options, recorded = self.group, self._system.options, self._system.recorded_options
+        present = options.to_record(options.in_use) | recorded
         if present != recorded:
             return present
-        wanted = present | self._own.options
+        wanted = present | options.to_record(self._own.options)
         for peer in group.node.members - {group.node.id}:
             offer = self._offers.get(peer) if peer in group.links.connected else None
-            if offer is None or present | offer.options != wanted:
+            if offer is None or present | options.to_record(offer.options) != wanted:
                 return present
         return wanted
