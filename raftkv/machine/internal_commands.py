@@ -145,7 +145,10 @@ ON_SHARD: Final = b"ONSHARD"
 AS_REPLICA: Final = b"ASREPLICA"
 """Marks a script whose writes get -READONLY. Its argument is empty."""
 
-WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT)
+PUT_BACK: Final = b"PUTBACK"
+"""Marks a write that requeues what was popped for a client that is gone. Its argument is the client's ticket."""
+
+WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT, PUT_BACK)
 """Each has one argument, followed by a command. They nest in this order."""
 
 

@@ -64,6 +64,7 @@ from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
+from raftkv.redis.put_back import put_back
 from raftkv.redis.read_deadlines import ReadDeadlines
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.scripting.calls import ScriptCommand, rights_reader, script_commands
@@ -295,7 +296,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
         keyspace = self.keyspace
-        for record in catalog_records(keyspace):
+        for record in (*catalog_records(keyspace), *keyspace.deliveries.records()):
             digest.update(msgspec.msgpack.encode(record))
         for number, database in enumerate(keyspace.with_hidden if keyspace.hidden.values else keyspace.databases):
             for part in _digest_parts(number, database):
@@ -520,7 +521,7 @@ def _table(registry: Registry, use: Use) -> _Handlers:
     """Return the whole table. An internal command may have those inside it that were added before it."""
     handlers = _with_exec(_commands_for(registry, use), is_read=not use.is_entry)
     handlers |= _internal(internal_commands.READ_CATALOG, read_catalog, 2)
-    return _with_origins(_LOG_ONLY | handlers) if use.is_entry else _READS_ONLY | handlers
+    return _with_put_back(_with_origins(_LOG_ONLY | handlers)) if use.is_entry else _READS_ONLY | handlers
 
 
 @cache
@@ -642,6 +643,16 @@ def _with_origins(handlers: _Handlers) -> _Handlers:
             entry.origin = 0
 
     return handlers | _internal(internal_commands.ON_BEHALF, on_behalf, -3)
+
+
+def _with_put_back(handlers: _Handlers) -> _Handlers:
+    """Add the internal command PUTBACK to a table. The command inside uses the same table."""
+
+    def execute(db: Database, argv: list[bytes]) -> Reply:
+        push = argv[2:]
+        return put_back(db, int(argv[1]), push[1], lambda: _run(handlers, db.keyspace, [push], {0: db.number})[0])
+
+    return handlers | _internal(internal_commands.PUT_BACK, execute, -5)
 
 
 def work_of(keyspace: Keyspace, argv: list[bytes], units_max: int) -> int | None:

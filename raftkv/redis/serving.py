@@ -24,8 +24,9 @@ from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context, Waiter
 from raftkv.machine.internal_commands import AWAIT
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.deliveries import Delivery
 from raftkv.redis.engine.locks import KeySet
-from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, OLDEST_FIRST_SINCE
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, OLDEST_FIRST_SINCE, PUT_BACK_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
 
@@ -95,6 +96,9 @@ class Serving:
 
     def _serve(self, waiter: Waiter, wait: Wait, key: bytes) -> None:
         self._served.add(waiter.ticket)
+        if wait.gives_back and not self._keyspace.is_before(PUT_BACK_SINCE):
+            deadline_ms = self._keyspace.databases[waiter.database].expires.get(key)
+            self._keyspace.deliveries.add(Delivery(waiter.ticket, waiter.database, key, deadline_ms))
         self._context.serve(waiter.ticket, self._reply(waiter, wait, key))
 
     def _reply(self, waiter: Waiter, wait: Wait, key: bytes) -> Reply:

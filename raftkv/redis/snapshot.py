@@ -55,6 +55,7 @@ from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.deliveries import Delivery
 from raftkv.redis.engine.extension_settings import ExtensionSettings
 from raftkv.redis.engine.notifier import StreamSetting
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, StoredScript
@@ -153,6 +154,7 @@ Record = (
     | StreamSetting
     | ExtensionSettings
     | WatchedKeys
+    | Delivery
     | Scripts
     | StoredCatalog
     | ShortStrings
@@ -202,11 +204,13 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     )
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     catalogs = catalog_records(keyspace)
+    deliveries = _delivery_records(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
         next(walk)
         yield head
         yield from map(_encode, _watched_records(watched))
         yield from map(_encode, scripts.records())
+        yield from map(_encode, deliveries)
         yield from (_encode([record]) for record in catalogs)
         yield from walk
     yield _encode([SnapshotEnd(keys)])
@@ -217,11 +221,13 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
     head = sum(part_hash(_encode(record)) for record in (_head(keyspace), *_settings(keyspace)))
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     catalogs = catalog_records(keyspace)
+    deliveries = _delivery_records(keyspace)
     with closing(_walk(keyspace, _digests_of, 0)) as walk:
         next(walk)
         yield head
         yield from (part_hash(_encode(records)) for records in _watched_records(watched))
         yield from (part_hash(_encode(records)) for records in scripts.records())
+        yield from (part_hash(_encode(records)) for records in deliveries)
         yield from (part_hash(_encode(record)) for record in catalogs)
         yield from walk
 
@@ -246,6 +252,11 @@ def catalog_records(keyspace: Keyspace) -> list[StoredCatalog]:
 def _watched_records(entries: list[WatchEntry]) -> Iterator[list[WatchedKeys]]:
     for at in range(0, len(entries), SLICE_KEYS_MAX):
         yield [WatchedKeys(entries[at : at + SLICE_KEYS_MAX])]
+
+
+def _delivery_records(keyspace: Keyspace) -> list[list[Delivery]]:
+    records = keyspace.deliveries.records()
+    return [records[at : at + SLICE_KEYS_MAX] for at in range(0, len(records), SLICE_KEYS_MAX)]
 
 
 class _ScriptTexts:
@@ -460,6 +471,7 @@ class _Reader:
 
         self._catalogs = [EMPTY_CATALOG for _ in keyspace.with_hidden]
         self._watched: list[WatchEntry] = []
+        self._deliveries: list[Delivery] = []
         self._unfinished: dict[tuple[int, bytes], list[bytes]] = {}
         self._head: SnapshotHead | None = None
         self._end: SnapshotEnd | None = None
@@ -475,6 +487,8 @@ class _Reader:
             self._space.extension_settings = record.values
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
+        elif isinstance(record, Delivery):
+            self._deliveries.append(record)
         elif isinstance(record, Scripts):
             self._space.scripts.restore_steps_max(record.steps_max)
             for script in record.scripts:
@@ -501,6 +515,8 @@ class _Reader:
         for number, database in enumerate(self._space.with_hidden):
             database.load(self._values[number], self._expires[number], self._hashes[number])
             database.catalog = self._catalogs[number]
+        for delivery in self._deliveries:  # last, because `Database.load` counts as a purge
+            self._space.deliveries.add(delivery)
 
     def _grow(self, number: int) -> None:
         self._values[number], self._expires[number] = grown(self._values[number]), grown(self._expires[number])

@@ -47,6 +47,7 @@ from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
+from raftkv.redis.engine.deliveries import Deliveries
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
@@ -148,6 +149,7 @@ class Keyspace:
         "configured_thresholds",
         "databases",
         "date_ahead_ms",
+        "deliveries",
         "elsewhere",
         "entry",
         "entry_budget",
@@ -228,6 +230,7 @@ class Keyspace:
         self.entry: Context | None = None
         self.budget = self.entry_budget = self.reading_budget = Budget()
         self.watches = Watches(databases)
+        self.deliveries = Deliveries()
         self.databases = [Database(self, number) for number in range(databases)]
         self.with_hidden = [*self.databases, HiddenDatabase(self, databases)]
 
@@ -485,6 +488,7 @@ class Database:
         self._reset()
 
     def clear(self) -> None:
+        self.keyspace.deliveries.purge_all(self.number)
         for key in self.watched:
             if key in self.values:
                 self.touch(key)
@@ -540,6 +544,8 @@ class Database:
             if mine is not None or theirs is not None:
                 self.touch(key)
                 other.touch(key)
+        self.keyspace.deliveries.purge_all(self.number)
+        self.keyspace.deliveries.purge_all(other.number)
         self.exchange(other)
         self.catalog, other.catalog = other.catalog, self.catalog
 
@@ -703,7 +709,7 @@ class Database:
         if collection:
             self.touch(key)
         else:
-            self.remove(key)
+            self.remove(key, is_drained=True)
 
     def put_or_touch(self, key: bytes, collection: Collection) -> None:
         """Call this after a collection from `fetch_to_add` was changed. It stores a new one, or notes the change."""
@@ -741,8 +747,12 @@ class Database:
         if key in self.expires:
             self.persist(key)
 
-    def remove(self, key: bytes) -> bool:
-        """Remove the key. Return whether it was there, overdue or not."""
+    def remove(self, key: bytes, *, is_drained: bool = False) -> bool:
+        """Remove the key. Return whether it was there, overdue or not.
+
+        is_drained: consumers have taken its last elements, which does not count as a purge (deliveries.py)."""
+        if not is_drained:
+            self.keyspace.deliveries.purge(self.number, key)
         if self.has_observers:
             self._preserve(key)
             if key in self.values:

@@ -108,5 +108,8 @@ CROSS_SLOT_SINCE: Final = 13
 COMPACT_CHUNKS_SINCE: Final = 13
 """The target of a move takes short strings in bulk, and builds a stream chunk by chunk."""
 
+PUT_BACK_SINCE: Final = 14
+"""Pops for blocked clients are recorded (`deliveries.py`), and the internal command PUTBACK exists."""
+
 NEWEST: Final = 14
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, and 13 that of 0.5.0. No release has version 14 yet."""

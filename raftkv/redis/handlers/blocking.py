@@ -64,11 +64,13 @@ class Wait(ABC):
     value_type: the type that a key must hold.
     nothing: the reply of a command that must not wait.
     needs_growth: whether a key that has elements may still have too few.
+    gives_back: whether `give_back` returns a command.
     """
 
     value_type: ClassVar[type[Collection]]
     nothing: ClassVar[Reply] = NULL_ARRAY
     needs_growth = False
+    gives_back: ClassVar[bool] = False
 
     def __init__(self, keys: list[bytes], timeout_ms: int) -> None:
         self.keys = keys
@@ -110,6 +112,7 @@ class _Elements(Wait):
     """Elements from one end of a list. `count`: how many at most; None for one element without an array around it."""
 
     value_type = List
+    gives_back = True
 
     def __init__(self, keys: list[bytes], timeout_ms: int, *, left: bool, count: int | None = None) -> None:
         super().__init__(keys, timeout_ms)
@@ -173,6 +176,7 @@ class _Scored(Wait):
     """Members of a sorted set with the lowest or the highest scores. `count`: as for `_Elements`."""
 
     value_type = SortedSet
+    gives_back = True
 
     def __init__(self, keys: list[bytes], timeout_ms: int, *, lowest: bool, count: int | None = None) -> None:
         super().__init__(keys, timeout_ms)

@@ -49,6 +49,8 @@ def del_(db: Database, argv: list[bytes]) -> Reply:
         if db.fetch_stored(name) is not None:
             db.remove(name)
             removed += 1
+        else:  # a queue whose last element may still be put back
+            db.keyspace.deliveries.purge(db.number, name)
     return removed
 
 

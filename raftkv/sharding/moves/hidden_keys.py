@@ -20,6 +20,7 @@ def give_up(keyspace: Keyspace, number: int, leaving: Share, names: Iterable[byt
     """
     database = keyspace.databases[number]
     keyspace.watches.drop(database.watched, [key for key in database.watched if key in leaving])
+    keyspace.deliveries.purge_all(number, leaving)
     database.forget_unchanged()
     keyspace.hidden.clear()
     if CATALOG_KEY in leaving:

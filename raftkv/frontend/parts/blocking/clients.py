@@ -10,8 +10,8 @@ A client that stops waiting may still be served by an entry that is in flight. S
 WaitEnded, which comes when this is certain.
 
 **A client that is gone.** An entry may serve a client that has closed its connection. The element is then put back at
-the end that it came from, by an ordinary write. This is only done if the client certainly never got the reply. If the
-write fails, the element is lost, as it would be in Redis.
+the end that it came from, by a later write (`redis/put_back.py`). This is only done if the client certainly never got
+the reply. If the queue was purged meanwhile or the write fails, the element is lost, as it would be in Redis.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.machine.internal_commands import PUT_BACK
 from raftkv.net.rate_limit import RateLimit
+from raftkv.redis.engine.versions import PUT_BACK_SINCE
+from raftkv.redis.handlers.blocking import wait_of
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 
@@ -219,7 +222,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if waiting.is_denied and waiting.client is not None:  # -NOPERM would say that nothing was done
             waiting.client.close("the user has lost the right to a command that was executed meanwhile")
         if waiting.client is None:
-            self.give_back(waiting.argv, waiting.database, reply)
+            self._give_back(waiting, reply)
         self._answer(waiting, reply, was_served=True)
 
     def _answer(self, waiting: WaitingClient, reply: Reply, *, was_served: bool) -> None:
@@ -264,22 +267,25 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     # ---- elements that nobody got
 
-    def give_back(self, argv: list[bytes], database: int, reply: Reply) -> None:
-        """Put back what `argv` has taken for a client that is gone."""
+    def _give_back(self, waiting: WaitingClient, reply: Reply) -> None:
+        """Put back what was taken for a client that is gone."""
         replica = self.member.replica
-        command = replica.machine_view.give_back(argv, reply)
-        if command is not None:
-            databases = {0: database} if database else IN_DATABASE_0
-            replica.router.submit(
-                Request(
-                    Kind.WRITE,
-                    [command],
-                    databases,
-                    sum(map(len, command)),
-                    ErrorResponder(self._report_return),
-                    INTERNAL,
-                )
-            )
+        command = replica.machine_view.give_back(waiting.argv, reply)
+        if command is None:
+            return
+        is_built_in = replica.machine_view.can_have_groups and wait_of(waiting.argv) is not None
+        if is_built_in and self._all_record_deliveries:
+            command = [PUT_BACK, b"%d" % waiting.ticket, *command]
+        databases = {0: waiting.database} if waiting.database else IN_DATABASE_0
+        responder = ErrorResponder(self._report_return)
+        replica.router.submit(Request(Kind.WRITE, [command], databases, sum(map(len, command)), responder, INTERNAL))
+
+    @property
+    def _all_record_deliveries(self) -> bool:
+        replica = self.member.replica
+        table = replica.groups.table
+        version = replica.machine_view.version if table is None else table.cluster_version
+        return version >= PUT_BACK_SINCE
 
     def _report_return(self, error: Error | None) -> None:
         """Log that an element was put back, or is lost."""

@@ -102,7 +102,7 @@ def _remove_many(db: Database, name: bytes, target: List, count: int, *, left: b
     elements, length = target.elements, len(target)
     taken = elements.part(0, count) if left else elements.part(length - count, length)
     if count == length:
-        db.remove(name)
+        db.remove(name, is_drained=True)
     else:
         elements.trim(*((count, length) if left else (0, length - count)))
         db.touch(name)

@@ -300,6 +300,8 @@ def _remove_range(db: Database, key_name: bytes, places: Places) -> int:
     if target is None:
         return 0
     first, end = places(target)
+    if end - first == len(target):
+        db.keyspace.deliveries.purge(db.number, key_name)
     remove_places(db, key_name, target, first, end)
     return end - first
 
@@ -307,7 +309,7 @@ def _remove_range(db: Database, key_name: bytes, places: Places) -> int:
 def remove_places(db: Database, key_name: bytes, target: SortedSet, first: int, end: int) -> None:
     """Remove the members from place `first` up to `end`, which is not included."""
     if end - first == len(target):
-        db.remove(key_name)
+        db.remove(key_name, is_drained=True)
     elif first < end:
         target.discard_at(first, end)
         db.touch(key_name)

@@ -1,0 +1,67 @@
+"""The latest pops for blocked clients, and whether their queues were purged since.
+
+A member puts an element back if its client is gone (`redis/put_back.py`), which may be seconds after the pop. The key
+alone cannot tell whether that is right: a queue is missing both after its last pop and after DEL. This table is part of
+the replicated state, so that no purge can come between the check and the write.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, defaultdict
+from collections.abc import Container
+from typing import Final
+
+import msgspec
+
+DELIVERIES_MAX: Final = 10_000
+KEY_BYTES_MAX: Final = 1024
+"""Pops from longer keys are not recorded."""
+
+
+class Delivery(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="delivery"):
+    """It is also a snapshot record. ticket: the client's. deadline_ms: that of the key before the pop."""
+
+    ticket: int
+    database: int
+    key: bytes
+    deadline_ms: int | None
+    is_purged: bool = False
+
+
+class Deliveries:
+    def __init__(self) -> None:
+        self._by_ticket: OrderedDict[int, Delivery] = OrderedDict()
+        self._unpurged: defaultdict[int, dict[bytes, set[int]]] = defaultdict(dict)
+        """Database -> key -> tickets."""
+
+    def records(self) -> list[Delivery]:
+        """The oldest first."""
+        return list(self._by_ticket.values())
+
+    def add(self, delivery: Delivery) -> None:
+        if len(delivery.key) > KEY_BYTES_MAX or delivery.ticket in self._by_ticket:
+            return
+        self._by_ticket[delivery.ticket] = delivery
+        if not delivery.is_purged:
+            self._unpurged[delivery.database].setdefault(delivery.key, set()).add(delivery.ticket)
+        if len(self._by_ticket) > DELIVERIES_MAX:
+            self.pop(next(iter(self._by_ticket)))
+
+    def pop(self, ticket: int) -> Delivery | None:
+        delivery = self._by_ticket.pop(ticket, None)
+        if delivery is not None and not delivery.is_purged:
+            queues = self._unpurged[delivery.database]
+            queues[delivery.key].remove(ticket)
+            if not queues[delivery.key]:
+                del queues[delivery.key]
+        return delivery
+
+    def purge(self, database: int, key: bytes) -> None:
+        """The key's name is dropped too, so that later backups do not reveal it."""
+        for ticket in self._unpurged[database].pop(key, ()):
+            self._by_ticket[ticket] = Delivery(ticket, database, b"", None, is_purged=True)
+
+    def purge_all(self, database: int, among: Container[bytes] | None = None) -> None:
+        for key in list(self._unpurged[database]):
+            if among is None or key in among:
+                self.purge(database, key)
