@@ -190,8 +190,7 @@ class Frontend(Member):
         Raises the exception again if the whole member must stop."""
         if isinstance(error, Fatal):
             raise error
-        self.stats.internal_errors += 1
-        if count := self._logged["client_failed"].count(self.now_ms()):
+        if count := self.log.internal_errors.add("client"):
             self.log.error("client_failed", client=client.address, command=command, failures=count, exc_info=error)
 
     def complain(self, event: str, address: str, **more: object) -> None:

@@ -368,6 +368,7 @@ class BackupWriter:
     def _fail(self, reason: BaseException | str, *, is_able: bool = False) -> None:
         unexpected = None if isinstance(reason, str | OSError | RaftkvError) else reason
         if unexpected is not None:
+            self._log.internal_errors.add("archive")
             reason = f"internal error: {unexpected!r}"
         elif isinstance(reason, OSError):  # without the name of the file, which differs at each attempt
             reason = f"{self._settings.directory}: {reason.strerror}"

@@ -20,6 +20,7 @@ from collections.abc import MutableMapping
 from typing import Any, Final
 
 from raftkv.runtime.clock import iso_date
+from raftkv.runtime.internal_errors import InternalErrors
 from raftkv.runtime.recent_events import RecentEvents
 from raftkv.settings import LogSettings
 from raftkv.wording import counted
@@ -50,12 +51,18 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
     def __init__(self, logger: logging.Logger, member_id: int) -> None:
         super().__init__(logger)
         self.member_id = member_id
+        self.internal_errors = InternalErrors()
         self.recent = RecentEvents()
         """For the dashboard, whatever the level of the log is."""
 
     def log(self, level: int, msg: object, *args: object, **fields: Any) -> None:
         self.recent.add(str(msg), {"member": self.member_id, **fields})
         super().log(level, msg, *args, **fields)
+
+    def machine_raised(self, machine: str, work: str, error: Exception) -> None:
+        """Count and log an exception that the state machine or the group has contained."""
+        if count := self.internal_errors.add(work):
+            self.error("machine_raised", asked=work, machine=machine, left_out=count - 1, exc_info=error)
 
     def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
         exc_info = fields.pop("exc_info", None)

@@ -10,7 +10,6 @@ the listening ports stay open.
 from __future__ import annotations
 
 import contextlib
-from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 from random import Random
@@ -46,7 +45,6 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
-from raftkv.net.rate_limit import RateLimit
 from raftkv.raft.state import Role
 from raftkv.runtime import clock as clock
 from raftkv.runtime.auto_joining import AutoJoiner, ask_for_vote, keep_place
@@ -188,9 +186,7 @@ class Incarnation:
         self._store = store
         self._accepting = trio.CancelScope()
         self.event_loop = event_loop
-        self._reported: defaultdict[str, RateLimit] = defaultdict(RateLimit)
-        """The command at which the machine raised -> how often this is logged."""
-
+        self._report = partial(plan.log.machine_raised, type(machine).__name__)
         self._skipped = SkippedEntries(Files(), None if plan.waits else plan.settings.node.data_dir)
         noted = self._open_applying(machine)
         self.applying = noted or Applying()
@@ -467,13 +463,6 @@ class Incarnation:
         except OSError as error:
             self._plan.log.warning("not_quarantined", data_dir=data_dir, reason=str(error))
         return StateDiffers(reason)
-
-    def _report(self, what: str, error: Exception) -> None:
-        """Log an exception of the machine that does not stop the member. A client can cause the same exception again
-        and again, so the log gets one line in ten seconds. The next line says how many were left out."""
-        if count := self._reported[what].count(clock.now_ms()):
-            machine = type(self._machine).__name__
-            self._plan.log.error("machine_raised", asked=what, machine=machine, left_out=count - 1, exc_info=error)
 
     def _log_voters(self) -> None:
         voters = self.replica.node.membership.voters

@@ -258,6 +258,7 @@ class Supervisor:
             return
         if isinstance(failure, Fatal | ConfigError) or (isinstance(failure, RaftkvError) and not was_started):
             raise failure
+        log.internal_errors.add("member")
         log.error("member_failed", reason=repr(failure), applied=self._applied, exc_info=failure)
         if not was_started:
             raise MemberFailed(f"member {member_id} could not start: {failure!r}") from failure

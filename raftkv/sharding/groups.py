@@ -210,7 +210,7 @@ class Groups(Part):
 
     def pass_on_slow(self, argv: list[bytes], duration_ns: int) -> bool:
         """Return whether a foreign member has sent this slow command, and logs it instead of this one."""
-        if not self.group.executing or not self.all_have_version(SLOW_COMMANDS_SINCE):
+        if self.routing is None or not self.group.executing or not self.all_have_version(SLOW_COMMANDS_SINCE):
             return False
         return self._slow_commands.pass_on(argv, duration_ns)
 

@@ -171,7 +171,8 @@ class HttpServer(abc.ABC):
             except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError):
                 pass  # the other side is gone
             except Exception as error:
-                self._log.exception("http_failed", exc_info=error)
+                if self._log.internal_errors.add("http"):
+                    self._log.exception("http_failed", exc_info=error)
             finally:
                 self._places.pop(place, None)
 

@@ -101,7 +101,7 @@ _COUNTERS: Final = """
     commands_not_done commands_not_done_total  Commands that the cluster could not carry out
     commands_outcome_unknown commands_unknown_total  Commands of which nobody knows whether they were carried out
     acl_access_denied_auth logins_failed_total  Wrong passwords
-    internal_errors internal_errors_total  Unexpected exceptions. Each one is a defect, and the log has the details
+    internal_errors internal_errors_total  Unexpected exceptions in raftkv or your code. The log has the details
 """
 _OF_A_MOVE: Final = {
     b"slots": "The slots of the move that is under way",

@@ -200,6 +200,7 @@ def test_a_command_stays_within_its_declaration(client):
 
 
 @pytest.mark.parametrize("how", ["bug", "recursion", "memory", "exit", "field", "reply"])
+@pytest.mark.internal_errors("write probe.fail", "asked='read'")
 def test_an_exception_stops_no_member(client, how):
     write, read, after = client.pipeline(f"PROBE.FAIL k {how}", f"PROBE.FAILREAD k {how}", "INCR k")
     assert "probe.fail" in write.text

@@ -171,6 +171,7 @@ def test_a_query_waits_until_overdue_keys_are_removed(cluster, monkeypatch):
     assert ask(client, FIND) == []
 
 
+@pytest.mark.internal_errors("ZeroDivisionError")
 def test_a_view_that_raises_is_rebuilt_with_backoff(cluster, monkeypatch):
     client = cluster.connect()
     with monkeypatch.context() as patch:
@@ -181,6 +182,7 @@ def test_a_view_that_raises_is_rebuilt_with_backoff(cluster, monkeypatch):
     assert ask(client, FIND) == [b"u:2"]
 
 
+@pytest.mark.internal_errors("a query of the extension lookup", "lookup.drop")
 def test_an_exception_in_a_query_or_procedure_costs_only_that_command(cluster):
     before = views_at(cluster, 1)
     query, procedure, found = pipeline(cluster.connect(), "LOOKUP.FIND u: bug", "LOOKUP.DROP missing", FIND)

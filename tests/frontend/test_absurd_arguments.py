@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -101,7 +100,7 @@ def test_absurd_arguments(make_cluster: Callable[..., Cluster], name: str) -> No
         client = login(cluster)
         client.send(*([[b"MULTI"], argv, [b"EXEC"]] if number % 2 else [argv]))
         cluster.advance(600, step_ms=200)
-        assert cluster.frontend.stats.internal_errors == 0, argv
+        assert cluster.frontend.log.internal_errors.count == 0, argv
         assert client.connection.closed or client.connection.busy or not client.is_silent or name == "client|reply", (
             argv
         )
@@ -116,14 +115,14 @@ def test_absurd_values_of_settings(cluster: Cluster, value: bytes) -> None:
     client = cluster.connect()
     for name in NAMES:
         assert client.call(b"config", b"set", name.encode(), value) is not None
-        assert cluster.frontend.stats.internal_errors == 0, name
+        assert cluster.frontend.log.internal_errors.count == 0, name
     assert client.ask("ping") == Simple("PONG")
 
 
 def test_an_unexpected_exception_costs_one_command(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client that sent the command can go on, and so can all others."""
     logged: list[dict[str, Any]] = []
-    monkeypatch.setattr(cluster.frontend, "log", SimpleNamespace(error=lambda event, **fields: logged.append(fields)))
+    monkeypatch.setattr(cluster.frontend.log, "error", lambda event, **fields: logged.append(fields))
     for failure in (ValueError("oops"), MemoryError(), RecursionError()):
 
         def fail(connection: ClientConnection, argv: list[bytes], failure: Exception = failure) -> Reply:
@@ -134,7 +133,7 @@ def test_an_unexpected_exception_costs_one_command(cluster: Cluster, monkeypatch
         client = cluster.connect()
         assert client.pipeline("set a 1", "echo x", "get a") == [Simple("OK"), INTERNAL_ERROR, b"1"]
         assert client.pipeline("multi", "echo x", "get a", "exec")[-1] == [INTERNAL_ERROR, b"1"]
-    assert cluster.frontend.stats.internal_errors == 6
+    assert cluster.frontend.log.internal_errors.count == 6
     [line] = logged
     assert line["command"] == "echo"
     assert isinstance(line["exc_info"], ValueError)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK
@@ -198,3 +200,13 @@ def test_a_watch_loop_follows_its_keys_to_another_shard(make_cluster) -> None:
             assert ask(client, "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
         assert ask(client, "WATCH a b") == OK
         assert commit(client) == [number]
+
+
+def test_a_slow_script_is_in_one_slow_log(cluster, client) -> None:
+    call = load(client, GET)
+    members = [cluster.connect(at=member) for member in cluster.replicas]
+    cluster.owner.meter._clock_ns = count(0, 11_000_000).__next__
+    assert ask(client, call) == b"1"
+    cluster.advance(500)
+    logged = [entry[3] for member in members for entry in member.ask("SLOWLOG GET")]
+    assert logged.count(call.encode().split()) == 1

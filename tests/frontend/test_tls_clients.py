@@ -294,4 +294,4 @@ def test_absurd_files_are_refused_at_once(make: Any, path: bytes) -> None:
     cluster = make("optional")
     refused = cluster.connect().call(b"CONFIG", b"SET", b"tls-ca-cert-file", path)
     assert "argument 'tls-ca-cert-file'" in refused.text
-    assert cluster.frontend.stats.internal_errors == 0
+    assert cluster.frontend.log.internal_errors.count == 0

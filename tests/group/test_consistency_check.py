@@ -186,6 +186,7 @@ def test_the_wait_for_a_silent_member_has_a_time_limit() -> None:
     cluster.close()
 
 
+@pytest.mark.internal_errors("ZeroDivisionError")
 def test_an_exception_in_digests_does_not_stop_the_member(
     three: Cluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

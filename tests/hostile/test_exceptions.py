@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support import hazards
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.internal_errors("in _getdel")]
 
 
 def test_an_exception_of_a_command_costs_that_command(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from typing import Any, Self
 import hiredis
 
 from raftkv.wire.peer import FrameParser, Knock
+from tests.support import internal_errors
 from tests.support.forked import ForkedProcess, can_fork
 from tests.support.ports import free_ports as free_ports
 from tests.support.waiting import TIMEOUT_S
@@ -104,6 +105,10 @@ class Member:
     def start(self, *more: str) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as log:
+            if self.checkout is None:
+                internal_errors.watch(self.log)
+            else:
+                internal_errors.unwatch(self.log)  # the bugs of an old release cannot be fixed
             # The members must not see settings of the person who runs the tests.
             env = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
             # Each member reserves the space of whole segments. With the default size, the tests would take 25 GB.
@@ -126,6 +131,7 @@ class Member:
         if self.process is not None:
             self.process.kill()
             self.process.wait()
+            internal_errors.unwatch(self.log)
 
     def pause(self) -> None:
         os.kill(self.pid, signal.SIGSTOP)

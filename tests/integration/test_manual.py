@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import internal_errors
 from tests.support.ports import adjacent_ports
 from tests.support.waiting import wait_until
 
@@ -32,6 +33,7 @@ def dev_cluster(directory: Path, machine: str) -> Iterator[int]:
     command += ["--peer-base-port", str(first + 3), "--http-base-port", str(first + 6)]
     log = directory / "log.txt"
     with log.open("wb") as output:
+        internal_errors.watch(log)
         process = subprocess.Popen(command, cwd=directory, env=ENVIRONMENT, stdout=output, stderr=output)
     try:
         wait_until("it is ready or exits", lambda: "raftkv is ready" in log.read_text() or process.poll(), 90)

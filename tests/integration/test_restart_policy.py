@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, wait_until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.internal_errors("ZeroDivisionError: boom")]
 BOOMS = ("--machine-class", "tests.support.machines:AlwaysBooms", "--supervision-backoff-ms", "0")
 
 

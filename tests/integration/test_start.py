@@ -19,6 +19,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.integration.workload import Load
+from tests.support import internal_errors
 from tests.support.forked import run_raftkv
 from tests.support.ports import adjacent_ports
 
@@ -370,6 +371,7 @@ def test_dev(tmp_path: Path) -> None:
     log = tmp_path / "log.txt"
     members = [Member(number, first + number - 1, 0, tmp_path, []) for number in (1, 2, 3)]
     with log.open("wb") as output:
+        internal_errors.watch(log)
         process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
     try:
         wait_until("it tells how to connect", lambda: f"redis-cli -p {first}" in log.read_text(), 60)

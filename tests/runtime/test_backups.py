@@ -119,6 +119,7 @@ async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch
         copying.set()
 
 
+@pytest.mark.internal_errors("ZeroDivisionError")
 async def test_an_unexpected_exception_of_the_archive_does_not_stop_the_member(tmp_path, disk, monkeypatch):
     async with member(tmp_path) as server:
         await archived(server)

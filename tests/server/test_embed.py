@@ -457,6 +457,7 @@ async def test_a_directory_in_use_is_refused(opened: Callable[..., Any]) -> None
                 pytest.fail("started")
 
 
+@pytest.mark.internal_errors("ValueError: no such file")
 async def test_a_machine_that_cannot_be_made_stops_the_start(opened: Callable[..., Any]) -> None:
     def make() -> raftkv.StateMachine:
         raise ValueError("no such file")

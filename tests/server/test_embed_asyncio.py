@@ -81,6 +81,7 @@ async def test_a_cancelled_block_has_released_its_directory(opened):
 
 
 @under_asyncio
+@pytest.mark.internal_errors("MemoryError")
 async def test_a_failed_member_cancels_the_body(opened):
     calls = []
 

@@ -21,6 +21,8 @@ from tests.integration.cluster import Client
 from tests.machine.declared_examples import Counter
 from tests.support.machines import Recorder, Watched, Words
 
+pytestmark = pytest.mark.internal_errors("ZeroDivisionError", "no more machines")
+
 FAST = {
     "storage.fsync": "off",
     "storage.segment_bytes": 65536,

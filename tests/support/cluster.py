@@ -13,9 +13,11 @@ Other members get their `Frontend` when the first client connects to them: `clus
 
 from __future__ import annotations
 
+import logging
 import socket
 from collections import defaultdict
 from collections.abc import Sequence
+from functools import partial
 from itertools import combinations
 from random import Random
 from types import SimpleNamespace
@@ -33,8 +35,8 @@ from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
 from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.logs import LIBRARY_LOGGER, MemberLogger
 from raftkv.runtime.peers.links import LinkUser
-from raftkv.runtime.recent_events import RecentEvents
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
@@ -55,13 +57,11 @@ def has_work(replica: ShardedReplica) -> bool:
     return replica.needs_turn or replica.can_answer
 
 
-class Log:
-    """Replaces a `MemberLogger`, and writes nothing."""
+class Log(MemberLogger):
+    """The log of a member. Tests may replace its methods."""
 
-    recent = RecentEvents()
-
-    def __getattr__(self, name: str) -> Any:
-        return lambda *args, **fields: None
+    def __init__(self, member_id: int = 1) -> None:
+        super().__init__(logging.getLogger(LIBRARY_LOGGER), member_id)
 
 
 class FakeLinks:
@@ -110,6 +110,7 @@ class Cluster:
         """Member of another group than 1 -> its group, and the first members of this group."""
 
         self.clients: list[Client] = []
+        self._logs: dict[int, Log] = {}
         members = {number: f"127.0.0.1:{8000 + number}" for number in range(1, voters + 1)}
         self._flags = {name.replace("_", "-"): text for name, text in flags.items()}
         self._flags["members"] = ",".join(f"{number}={address}" for number, address in members.items())
@@ -201,8 +202,8 @@ class Cluster:
             cluster_id=f"id{self._group_of(member)}" if member in self.groups else self._cluster_id,
             founders=settings.cluster.members,
             commands=commands_of(self.replicas[member], has_cluster=bool(self._cluster_id)),
-            certificates=Certificates(settings, Log()),
-            log=Log(),
+            certificates=Certificates(settings, self._logs[member]),
+            log=self._logs[member],
         )
         server.now_ms = lambda: self.now_ms
         server.shared.passwords.run = lambda work: work()
@@ -238,6 +239,7 @@ class Cluster:
     def _make_replica(
         self, number: int, settings: Settings, store: MemoryLogStore, snapshots: MemorySnapshotStore | None = None
     ) -> ShardedReplica:
+        log = self._logs.setdefault(number, Log(number))
         return ShardedReplica(
             number,
             Membership.founding(self.groups[number][1] if number in self.groups else settings.cluster.members),
@@ -247,6 +249,7 @@ class Cluster:
             settings=group_settings(settings),
             random=Random(number),
             now_ms=self.now_ms,
+            report=partial(log.machine_raised, settings.machine.class_),
         )
 
     def replayed(self, number: int) -> ShardedReplica:

@@ -282,6 +282,7 @@ def _text(arg: bytes) -> str:
 def reset_statistics(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.frontend.stats.reset()
     client.frontend.meter.reset()
+    client.frontend.log.internal_errors.count = 0
     client.frontend.usage.slots.clear()
     client.frontend.links.traffic.reset()
     return OK

@@ -307,7 +307,7 @@ def _stats(frontend: Frontend) -> Fields:
         "eventloop_cycles": frontend.event_loop.passes,
         "acl_access_denied_auth": stats.rejected_logins,
         **{f"acl_access_denied_{name}": stats.denials[reason] for name, reason in _DENIALS.items()},
-        "internal_errors": stats.internal_errors,
+        "internal_errors": frontend.log.internal_errors.count,
         "pubsub_channels": len(audiences[CHANNEL]),
         "pubsub_patterns": len(audiences[PATTERN]),
         "pubsubshard_channels": len(audiences[SHARD_CHANNEL]),

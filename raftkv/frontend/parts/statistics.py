@@ -70,7 +70,6 @@ class Stats(FrontendPart[PartClient]):
         self.denials: Counter[str] = Counter()
         """`Denial.reason` -> how many commands were refused for it."""
 
-        self.internal_errors = 0
         self.traffic.reset()
         self._samples: deque[tuple[int, Rates]] = deque(maxlen=SAMPLES)
         """(time, counters at that time)"""

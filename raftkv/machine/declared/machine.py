@@ -57,8 +57,12 @@ from raftkv.machine.digests import part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
 from raftkv.machine.lineage import BaseVersion
+from raftkv.machine.meter import Meter
 
 _log = logging.getLogger("raftkv.machine")
+
+_OPTIONAL_HOOKS: Final = ("use_meter",)
+"""Methods of `Machine` whose names a command may take: see `_machine_with_all_methods`."""
 
 if TYPE_CHECKING:
 
@@ -114,6 +118,7 @@ class Machine(StateMachine):
 
     commands: Mapping[bytes, Command] = {}
     _undo_log: UndoLog
+    _member_meter: Meter | None = None
     _position: int
     """Position of the present command in its batch."""
 
@@ -200,6 +205,9 @@ class Machine(StateMachine):
             self._undo_log.forget()
             self._undo_log.is_open = False
 
+    def use_meter(self, meter: Meter) -> None:
+        self._member_meter = meter
+
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         put = object.__setattr__
         put(self, "context", context)
@@ -259,6 +267,8 @@ class Machine(StateMachine):
             context = typing.cast(Context | ReadContext, self.context)
             if isinstance(context, Context):
                 context.exceptions.append((handler.signature.name, error))
+            elif self._member_meter is not None:
+                self._member_meter.on_raised(f"read {handler.signature.name}", error)
             else:
                 _log.exception("%s: %r raised", type(self).__name__, handler.signature.name)
             return Error(
@@ -405,7 +415,7 @@ def _declared_command(
     """Return the spec and the handler for one decorated method."""
     where = f"{cls.__name__}.{attribute}"
     # With a command `restore`, a restart would not load the snapshot.
-    if attribute in vars(Machine) or attribute == "deadline_ms":
+    if (attribute in vars(Machine) and attribute not in _OPTIONAL_HOOKS) or attribute == "deadline_ms":
         raise DeclarationError(
             f"{where}: raftkv needs {attribute!r} itself. Give the method another name, and the command this one:"
             f" name={mark.name or attribute!r}"
