@@ -8,10 +8,11 @@ the replicated state, so that no purge can come between the check and the write.
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
-from collections.abc import Container
 from typing import Final
 
 import msgspec
+
+from raftkv.commands.shares import Share
 
 DELIVERIES_MAX: Final = 10_000
 KEY_BYTES_MAX: Final = 1024
@@ -61,7 +62,7 @@ class Deliveries:
         for ticket in self._unpurged[database].pop(key, ()):
             self._by_ticket[ticket] = Delivery(ticket, database, b"", None, is_purged=True)
 
-    def purge_all(self, database: int, among: Container[bytes] | None = None) -> None:
+    def purge_all(self, database: int, among: Share | None = None) -> None:
         for key in list(self._unpurged[database]):
             if among is None or key in among:
                 self.purge(database, key)
