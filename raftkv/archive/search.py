@@ -14,7 +14,7 @@ from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.moments import US_PER_MS
-from raftkv.group.system.commands import inner_of
+from raftkv.machine.envelope import inside_once
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.sharding.entries import is_change
@@ -66,7 +66,7 @@ def writes_of(archived: ArchivedEntry, position: int, machine: StateMachine, bra
     assert archived.batch is not None
     whole = branch.command if branch else archived.batch.commands[position]
     database = branch.used.database if branch else archived.batch.databases.get(position, 0)
-    inner = inner_of(whole) if whole and whole[0].lower() == b"raft.once" else whole
+    inner = inside_once(whole)
     if inner and inner[0] == ADD_LIBRARIES:
         inner = [b"FUNCTION", b"RESTORE", *reversed(inner[1:])]
     for argv in machine.commands_in(inner) if inner else ():

@@ -19,8 +19,9 @@ from raftkv.archive.replay import NEVER, ArchivedEntry, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
+from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.internal_commands import GROUPS, commands_in, exec_command
+from raftkv.machine.internal_commands import GROUPS, exec_command
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.entries import decode_change

@@ -25,6 +25,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.shares import longest_prefix
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.errors import RaftkvError
+from raftkv.machine.envelope import decode_envelope, inside_once
 from raftkv.migration.layout import databases_named
 from raftkv.migration.registry import REGISTRY
 from raftkv.redis.engine.reach import Reach, common_slot
@@ -106,8 +107,8 @@ class MonitorReader:
         head, _, quoted = line.partition(b'] "')
         _, number, client = head.split(b" ", 2)
         argv, database = _unquoted(quoted), int(number[1:])
-        if is_numbered := argv[0].lower() == b"raft.once" and len(argv) > 3:
-            del argv[:3]
+        if is_numbered := decode_envelope(argv).session is not None:
+            argv = inside_once(argv)
         name, transaction = argv[0].lower(), self._transactions.get(client)
         if transaction is None and name in (b"watch", b"multi"):
             transaction = self._begin(client)

@@ -22,6 +22,7 @@ from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
 from raftkv.frontend.handlers.unused_names import value_of
 from raftkv.frontend.shards import DATABASE
+from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import Settings, is_on_this_machine, split_address
 from raftkv.wire.resp_parse import TooLarge
@@ -65,10 +66,11 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         return Error(f"ERR '{spec.name}' takes at most {ARGS_MAX} words here, its name included")
     if not client.authenticated and not spec.before_login:
         return NOAUTH
-    if spec.is_system and spec.name == "raft.once":
-        inner = client.frontend.commands.lookup(argv[3])
+    if spec.is_system and is_once(argv):
+        numbered = inside_once(argv)
+        inner = client.frontend.commands.lookup(numbered[0])
         if inner is None or inner.is_system:  # a thousand nested RAFT.ONCE would be too deep for the checks below
-            return unknown_command(argv[3:])
+            return unknown_command(numbered)
     if client.account.rights is not None and (denied := _denial(client, client.account.rights, spec, argv)) is not None:
         return denied
     if client.subscriptions and not client.resp3 and not spec.while_subscribed:

@@ -18,7 +18,6 @@ from raftkv.frontend.cluster_view import is_cluster
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.shards import DATABASE
 from raftkv.group.request import names_of
-from raftkv.machine.internal_commands import AS_REPLICA, shard_mark
 from raftkv.redis.engine.versions import NODE_MARKS_SINCE
 from raftkv.settings import OWN_CLIENT_NAME
 
@@ -70,7 +69,7 @@ def is_served_by_replica(client: ClientState, spec: Command, argv: list[bytes]) 
     frontend = client.frontend
     if not (is_cluster_client(client) and _is_replica(frontend)) or spec.is_system or spec.kind not in (READ, WRITE):
         return False
-    if argv[0].lower() in _WRITING_SCRIPTS:
+    if is_writing_script(argv):
         return _knows_marks(frontend) and (is_keyless_script(argv) or _is_read_from_replica(client, argv))
     meant = spec.meant(argv)
     return is_keyless_script(argv) or not (meant.key_specs or "write" in meant.flags)
@@ -91,20 +90,20 @@ def _knows_marks(frontend: Frontend) -> bool:
     return table is not None and table.cluster_version >= NODE_MARKS_SINCE
 
 
-def replica_marks(argv: list[bytes]) -> list[bytes]:
-    """Return the marks of a command that `is_served_by_replica`."""
-    return [AS_REPLICA, b""] if argv[0].lower() in _WRITING_SCRIPTS else []
+def is_writing_script(argv: list[bytes]) -> bool:
+    """If such a command `is_served_by_replica`, it needs `Envelope.is_at_replica`."""
+    return argv[0].lower() in _WRITING_SCRIPTS
 
 
-def shard_marks(client: ClientState, spec: Command, argv: list[bytes]) -> list[bytes]:
-    """Return the mark that limits a command to this member's shard, if it needs one."""
+def covered_shard(client: ClientState, spec: Command, argv: list[bytes]) -> int | None:
+    """Return this member's shard, if the command has to be limited to it by `Envelope.shard`."""
     groups = client.frontend.replica.groups
     if groups.routing is None or not is_cluster_client(client):
-        return []
+        return None
     if is_keyless_script(argv):
         is_limited = groups.owner_of(DATABASE).is_spread and _knows_marks(client.frontend)
     elif spec.scope in ("database", "all databases") and any(tip.startswith("request_policy:") for tip in spec.tips):
         is_limited = client.transaction is None or _knows_marks(client.frontend)  # `gathering.py` removes the mark
     else:
         is_limited = False
-    return shard_mark(groups.number) if is_limited else []
+    return groups.number if is_limited else None

@@ -32,17 +32,18 @@ from itertools import repeat
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.command import DIRTY, LOCAL, Command, Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
 from raftkv.frontend import first_try, function_restore
 from raftkv.frontend.access import is_quick, moved_if_writing, refusal
 from raftkv.frontend.cluster_node import (
+    covered_shard,
     is_cluster_client,
     is_keyless_script,
     is_served_by_replica,
-    replica_marks,
-    shard_marks,
+    is_writing_script,
 )
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
@@ -50,8 +51,8 @@ from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
 from raftkv.group.request import BYTES_PER_COST
+from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import as_sent, with_marks
 from raftkv.settings import HttpSettings, join_address
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
@@ -286,9 +287,9 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _take_for_node(self, spec: Command, argv: list[bytes]) -> None:
         """Collect the command of a cluster client."""
         client = self.client
-        marks = shard_marks(client, spec, argv)
+        shard = covered_shard(client, spec, argv)
         if not is_served_by_replica(client, spec, argv):
-            self._take_for_machine(spec, argv, marks)
+            self._take_for_machine(spec, argv, shard)
             return
         self.is_over = True
         if self.position:  # a request is redirected as a whole
@@ -296,13 +297,15 @@ class Dispatcher(msgspec.Struct, eq=False):
         self.may_redirect = False
         if spec.key_specs and not is_keyless_script(argv):
             self.slots.translations[0] = partial(moved_if_writing, client.frontend, argv)
-        self._take_for_machine(spec, argv, marks + replica_marks(argv))
+        self._take_for_machine(spec, argv, shard, is_at_replica=is_writing_script(argv))
 
-    def _take_for_machine(self, spec: Command, argv: list[bytes], marks: list[bytes] | None = None) -> None:
+    def _take_for_machine(
+        self, spec: Command, argv: list[bytes], shard: int | None = None, *, is_at_replica: bool = False
+    ) -> None:
         """Collect a command, unless the pipeline would take too long with it."""
         client, frontend = self.client, self.client.frontend
         noted = None if frontend.audit is None else self._audited(spec, argv)
-        cost = frontend.replica.keys.cost_of(argv[3:] if spec.name == "raft.once" else argv, client.db) or 0
+        cost = frontend.replica.keys.cost_of(inside_once(argv) if spec.is_system else argv, client.db) or 0
         if (self.cost or self.added_bytes) and self._load + cost > PIPELINE_COST_MAX:
             self.is_over = True
             return
@@ -315,8 +318,9 @@ class Dispatcher(msgspec.Struct, eq=False):
         if noted is not None:
             self.slots.translations[len(self.commands)] = noted
         self._collect(spec.kind, argv, system=spec.is_system)
-        if marks:
-            self.commands[-1] = with_marks(self.commands[-1], marks)
+        if shard is not None or is_at_replica:
+            envelope = decode_envelope(self.commands[-1])
+            self.commands[-1] = replace(envelope, shard=shard, is_at_replica=is_at_replica).encode()
         self.position += 1
 
     # ---- helpers
@@ -335,8 +339,9 @@ class Dispatcher(msgspec.Struct, eq=False):
                 noted = self._audited(*queued)
                 if noted is not None:
                     noted.end("sent in a transaction")
-        if spec.name == "raft.once":
-            return self._audited(client.frontend.commands[argv[3].lower()], argv[3:])
+        if is_once(argv):
+            inner = inside_once(argv)
+            return self._audited(client.frontend.commands[inner[0].lower()], inner)
         return client.frontend.auditing.begin(client.account.name, client.address, spec, argv)
 
     @property
@@ -387,7 +392,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _collect(self, kind: Kind, argv: list[bytes], *, system: bool) -> None:
         """Add a command for the machine."""
         client = self.client
-        client.last_command = as_sent(argv)[0]
+        client.last_command = argv[0] if system else unwrap(argv)[0]
         if client.db:
             self.databases[len(self.commands)] = client.db
         entry, account = argv, client.account

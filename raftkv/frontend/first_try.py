@@ -21,6 +21,7 @@ from raftkv.frontend.access import redirection
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NoReply
+from raftkv.machine.envelope import inside_once, is_once
 from raftkv.wire.resp_encode import NULLS
 
 _FEW_ARGS: Final = 16
@@ -35,9 +36,9 @@ def wait_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | E
 
     If the command in a RAFT.ONCE may have to wait, so may the whole. Its reply is kept, so that a repeated command gets
     the same element again."""
-    if spec.name == "raft.once":
-        inner = client.frontend.commands.lookup(argv[3])
-        argv = argv[3:]
+    if is_once(argv):
+        argv = inside_once(argv)
+        inner = client.frontend.commands.lookup(argv[0])
         if inner is None or not inner.takes(len(argv)):
             return None
         spec = inner

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.machine.internal_commands import as_sent
+from msgspec.structs import replace
+
+from raftkv.machine.envelope import decode_envelope, is_once
 
 REDACTED: Final = b"(redacted)"
 
@@ -28,10 +30,11 @@ _SECRET_SETTINGS: Final = (b"pass", b"auth", b"secret")
 
 def redacted(argv: list[bytes]) -> list[bytes]:
     """Return a command as its client has sent it, with `REDACTED` for each secret argument."""
-    argv = as_sent(argv)
-    if argv[0].lower() == b"raft.once" and len(argv) > 3:
-        return [argv[0], REDACTED, argv[2], *_without_secrets(as_sent(argv[3:]))]
-    return _without_secrets(argv)
+    envelope = decode_envelope(argv)
+    envelope.argv = _without_secrets(envelope.argv)
+    if envelope.session is not None:
+        envelope.session = replace(envelope.session, session_id=REDACTED)
+    return envelope.sent
 
 
 def _without_secrets(argv: list[bytes]) -> list[bytes]:
@@ -41,7 +44,7 @@ def _without_secrets(argv: list[bytes]) -> list[bytes]:
         args = [b"", b"", *(arg.lower() for arg in argv)]
         return [REDACTED if b"auth" in args[place : place + 2] else arg for place, arg in enumerate(argv)]
     first = _SECRET_FROM.get(beginning) or _SECRET_FROM.get((name,))
-    if name == b"raft.once":  # malformed, or inside another one
+    if is_once(argv):  # malformed, or inside another one
         first = 1
     elif name == b"config" and any(part in arg.lower() for arg in argv[2::2] for part in _SECRET_SETTINGS):
         first = 2

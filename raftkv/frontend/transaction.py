@@ -17,17 +17,20 @@ from itertools import chain, islice, repeat
 from operator import itemgetter
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
-from raftkv.frontend.cluster_node import is_cluster_client, is_served_by_replica, replica_marks, shard_marks
+from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_served_by_replica, is_writing_script
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, as_sent, exec_command, keeping_watches
+from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -124,7 +127,7 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
 
     def note(reply: Reply) -> Reply:
         stamps = value_of(reply)
-        if isinstance(stamps, int) and stamps < 0:  # see `rewatch_command`
+        if isinstance(stamps, int) and stamps < 0:  # see REWATCH
             stamps = -stamps
         else:
             client.frontend.ended_watches.release(reused)
@@ -143,7 +146,7 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
 def outcome_unknown(argv: list[bytes], error: Error) -> Error:
     """The reply to `argv` when nobody knows whether the machine has executed it. A WATCH without a stamp has no
     effect, so the client can safely repeat it."""
-    return LEADERSHIP_LOST if argv[0] in (WATCH, REWATCH) else error
+    return LEADERSHIP_LOST if unwrap(argv)[0] == WATCH else error
 
 
 # ---- EXEC
@@ -198,10 +201,11 @@ def _for_own_shard(
     """Return an EXEC whose commands without keys cover this member's shard. None: it has none, or it needs other
     shards."""
     routing = client.frontend.replica.groups.routing
-    marks = [shard_marks(client, spec, argv) for spec, argv in _node_commands(client, transaction)]
-    if routing is None or not any(marks):
+    shards = [covered_shard(client, spec, argv) for spec, argv in _node_commands(client, transaction)]
+    if routing is None or not any(shards):
         return None
-    argv = exec_command([own + command for own, command in zip(marks, commands, strict=True)], {}, stamps)
+    pairs = zip(map(decode_envelope, commands), shards, strict=True)
+    argv = exec_command([replace(envelope, shard=shard).encode() for envelope, shard in pairs], {}, stamps)
     return argv if routing.placement.group_of(argv, client.db) == routing.number else None
 
 
@@ -222,7 +226,8 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     stamps = keeping_watches(watched) if kept else watched
     limited = list(map(client.account.limited, commands))
     if is_for_replica := _is_for_replica(client, transaction):
-        limited = [replica_marks(as_sent(command)) + command for command in limited]
+        envelopes = map(decode_envelope, limited)
+        limited = [replace(each, is_at_replica=is_writing_script(each.argv)).encode() for each in envelopes]
     argv = _for_own_shard(client, transaction, limited, stamps) or exec_command(limited, databases, stamps)
     if len(argv[1]) > frontend.commands.bytes_max:
         frontend.ended_watches.release(watched)

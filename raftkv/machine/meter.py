@@ -26,7 +26,7 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.compiled import has_compiled
 from raftkv.errors import Fatal
-from raftkv.machine.internal_commands import EFFECTS, as_sent
+from raftkv.machine.envelope import decode_envelope, name_in_effects
 
 T = TypeVar("T")
 
@@ -347,7 +347,7 @@ class Meter:
 
     def figures_of(self, argv: list[bytes]) -> CommandFigures:
         """Return the figures of the command `argv`."""
-        argv = argv[2:] if argv[0] == EFFECTS and len(argv) > 2 else as_sent(argv)
+        argv = [inner] if (inner := name_in_effects(argv)) else decode_envelope(argv).sent
         spelled = argv[0]
         spec = self._specs.get(spelled) or self._specs.get(spelled.lower())
         name = spelled.lower().decode("utf-8", "replace") if spec is None else spec.meant(argv).name

@@ -30,8 +30,9 @@ import msgspec
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
+from raftkv.machine.envelope import ENVELOPE_NAMES, commands_in
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
-from raftkv.machine.internal_commands import EXEC, MALFORMED, ON_BEHALF, commands_in, decode_evicted, evict_command
+from raftkv.machine.internal_commands import MALFORMED, decode_evicted, evict_command
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine import tables
 from raftkv.redis.engine.database import Database, Keyspace
@@ -378,7 +379,7 @@ def _hashes_of(
         elif isinstance(spec, Command):
             if spec.takes(len(argv)):
                 hashes += [crc32(key) for key, _ in keys_of(spec, argv) or ()]
-        elif argv and argv[0] in (EXEC, ON_BEHALF) and not are_inner:
+        elif argv and argv[0] in ENVELOPE_NAMES and not are_inner:
             hashes += _hashes_of(commands_in(argv), specs, are_inner=True)
     return hashes
 

@@ -5,7 +5,7 @@ A command uses the keys that it names. A script or SORT may also use their slot 
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from itertools import pairwise
 from typing import Final
 
@@ -15,18 +15,15 @@ from raftkv.commands.command import WRITE, Command, Scope
 from raftkv.commands.keys import keys_of
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.compiled import has_compiled
+from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
 from raftkv.machine.internal_commands import (
     CHANGE_CATALOG,
     COPY_KEYS,
-    EXEC,
     INTERNAL_SCOPES,
     LATER_READS,
-    ON_COPIES,
     READ_CATALOG,
-    as_sent,
+    WatchedTransaction,
     decode_needs,
-    decode_transaction,
-    marked_shard,
 )
 from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.locks import KeySet
@@ -39,9 +36,23 @@ KeySteps = dict[bytes, int]
 _REACHING: Final = frozenset(b"eval eval_ro evalsha evalsha_ro fcall fcall_ro sort sort_ro".split())
 
 
-def unwrapped(argv: list[bytes]) -> list[bytes]:
-    """Return the command inside ONBEHALF, LIMITED and RAFT.ONCE."""
-    return as_sent(argv[3:] if len(argv) > 3 and argv[0].lower() == b"raft.once" else argv)
+_RESOLVED_BYTES_MAX: Final = 1024 * 1024
+_ARG_BYTES: Final = 100
+"""About how much memory a resolved command takes for each argument, beside its content."""
+
+
+class ResolvedCommand(msgspec.Struct, frozen=True, gc=False):
+    """What routing, locking and splitting ask about a command. They share it, and must not change its parts.
+
+    spec: None for an internal or unknown command. keys: those that it names. transaction: that of an internal EXEC.
+    """
+
+    command: list[bytes]
+    envelope: Envelope
+    spec: Command | None
+    scope: Scope
+    keys: list[bytes]
+    transaction: WatchedTransaction | None
 
 
 def simple_keys_of(argv: list[bytes], steps: KeySteps) -> list[bytes]:
@@ -76,6 +87,30 @@ class CommandKeys:
             name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key" and spec.keys[1] == -1
         }
         self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
+        self._resolved: dict[int, ResolvedCommand] = {}
+        """By the `id` of the command. Each entry keeps its command alive, so no other list can get this id."""
+
+        self._resolved_bytes = 0
+
+    def resolve(self, command: list[bytes]) -> ResolvedCommand:
+        """Work out the envelope, the spec and the keys of a command. The result is cached for the next steps on its
+        way, since a command's list never changes."""
+        resolved = self._resolved.get(id(command))
+        if resolved is not None:
+            return resolved
+        envelope = decode_envelope(command)
+        argv = envelope.argv
+        spec = self.spec_of(argv)
+        keys = argv[1:2] if argv[0] in self.with_one_key else self._keys_named_in(argv, spec)
+        resolved = ResolvedCommand(command, envelope, spec, _scope_of(argv, spec), keys, envelope.transaction())
+        size_bytes = sum(map(len, command)) + _ARG_BYTES * len(command)
+        if self._resolved_bytes + size_bytes > _RESOLVED_BYTES_MAX:
+            self._resolved = {}
+            self._resolved_bytes = 0
+        if size_bytes <= _RESOLVED_BYTES_MAX:
+            self._resolved[id(command)] = resolved
+            self._resolved_bytes += size_bytes
+        return resolved
 
     def spec_of(self, argv: list[bytes]) -> Command | None:
         """Return the spec of a command, or that of its subcommand."""
@@ -83,52 +118,52 @@ class CommandKeys:
         return None if spec is None else spec.meant(argv)
 
     def scope_of(self, argv: list[bytes]) -> Scope:
-        spec = self.spec_of(argv)
-        return INTERNAL_SCOPES.get(argv[0].upper(), "keys") if spec is None else spec.scope
+        return _scope_of(argv, self.spec_of(argv))
 
     def split_step(self, argv: list[bytes]) -> int:
         """Return how many arguments belong to each key, if the command can be split by its keys. Otherwise 0."""
-        if (spec := self.spec_of(argv)) is None:
-            return int(self.scope_of(argv) == "each key")
-        return spec.keys[2] if spec.scope == "each key" else 0
+        return _split_step(argv, self.spec_of(argv))
 
     def cut_after_keys(self, argv: list[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Return the part of a command that can be split, and the last arguments, which each piece needs."""
-        spec = self.spec_of(argv)
-        end = len(argv) if spec is None else max(1, len(argv) + 1 + spec.keys[1])
+        end = _end_of_keys(argv, self.spec_of(argv))
         return argv[:end], argv[end:]
 
     def writes_all_keys(self, argv: list[bytes]) -> bool:
-        spec = self.spec_of(argv)
-        return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
+        return _writes_all_keys(self.spec_of(argv))
 
     def named_keys(self, argv: list[bytes]) -> list[bytes]:
         """A command whose arguments make no sense has none: it fails before it looks at a key."""
         if argv[0] in self.with_one_key:
             return argv[1:2]
+        return self._keys_named_in(argv, self.spec_of(argv))
+
+    def _keys_named_in(self, argv: list[bytes], spec: Command | None) -> list[bytes]:
         if argv[0] == COPY_KEYS:
             return argv[2:]
         if argv[0] in (READ_CATALOG, CHANGE_CATALOG):
             return [CATALOG_KEY]
         if argv[0] == LATER_READS and len(argv) > 1:
             return self.named_keys(argv[1:])
-        if step := self.split_step(argv):
-            argv, _ = self.cut_after_keys(argv)
-            return argv[1::step] if (len(argv) - 1) % step == 0 else []
-        spec = self.spec_of(argv)
+        if step := _split_step(argv, spec):
+            end = _end_of_keys(argv, spec)
+            return argv[1:end:step] if (min(end, len(argv)) - 1) % step == 0 else []
         return _keys_by_spec(spec, argv) if spec is not None and spec.takes(len(argv)) else []
 
     def add_keys_of(self, command: list[bytes], used: KeySet, owner: DatabaseOwner) -> None:
         """Add what a command uses."""
-        if command[0] == ON_COPIES:
-            used.keys += decode_needs(command[1]).keys
+        if command[0] in self.with_one_key:
+            used.keys += command[1:2]
             return
-        argv = unwrapped(command)
-        keys = self.named_keys(argv)
+        resolved = self.resolve(command)
+        envelope, keys = resolved.envelope, resolved.keys
+        if envelope.needs is not None:
+            used.keys += decode_needs(envelope.needs).keys
+            return
         used.keys += keys
-        if marked_shard(command) is not None:
+        if envelope.shard is not None:
             used.slots = [*range(WHOLE_SLOT + 1)]
-        elif argv[0].lower() in _REACHING and (slot := common_slot(owner, keys)) is not None:
+        elif envelope.argv[0].lower() in _REACHING and (slot := common_slot(owner, keys)) is not None:
             used.slots.append(slot)
             used.keys += [] if keys else [b""]  # it stands for the empty prefix
 
@@ -145,7 +180,7 @@ class CommandKeys:
         used = {number: KeySet(number) for number in spread}
         if 0 in used and not databases and not only_written and (keys := simple_keys(commands, self.key_steps)):
             return [KeySet(0, keys)]
-        self._add_all(commands, databases, spread, used, (EXEC,), only_written)
+        self._add_all(commands, databases, spread, used, only_written)
         return [each for each in used.values() if each.keys or each.slots]
 
     def _add_all(
@@ -154,38 +189,57 @@ class CommandKeys:
         databases: Mapping[int, int],
         spread: Mapping[int, DatabaseOwner],
         used: Mapping[int, KeySet],
-        opened: Container[bytes],
         only_written: bool,
+        *,
+        are_queued: bool = False,
     ) -> None:
         for position, command in enumerate(commands):
             own = used.get(databases.get(position, 0))
-            if not command or (only_written and as_sent(command)[0] in self.only_reading):
+            if not command or (only_written and unwrap(command)[0] in self.only_reading):
                 continue
             if command[0] in self.with_one_key:
                 if own is not None:
                     own.keys += command[1:2]
                 continue
-            argv = unwrapped(command)
-            if argv[0] in opened and len(argv) == 2:
-                self._add_transaction(argv[1], spread, used, only_written)
-            elif self.writes_all_keys(argv):
+            resolved = self.resolve(command)
+            if resolved.transaction is not None and not are_queued:
+                self._add_transaction(resolved.transaction, spread, used, only_written)
+            elif _writes_all_keys(resolved.spec):
                 for each in used.values():
-                    if each is own or self.scope_of(argv) == "all databases":
+                    if each is own or resolved.scope == "all databases":
                         each.slots = [*range(WHOLE_SLOT + 1)]
             elif own is not None:
                 self.add_keys_of(command, own, spread[own.database])
 
     def _add_transaction(
-        self, packed: bytes, spread: Mapping[int, DatabaseOwner], used: Mapping[int, KeySet], only_written: bool
+        self,
+        transaction: WatchedTransaction,
+        spread: Mapping[int, DatabaseOwner],
+        used: Mapping[int, KeySet],
+        only_written: bool,
     ) -> None:
-        try:
-            transaction = decode_transaction(packed)
-        except msgspec.DecodeError:
-            return
         for database, key, _ in transaction.watched:
             if database in used and not only_written:
                 used[database].keys.append(key)
-        self._add_all(transaction.commands, transaction.databases, spread, used, (), only_written)
+        self._add_all(transaction.commands, transaction.databases, spread, used, only_written, are_queued=True)
+
+
+def _scope_of(argv: list[bytes], spec: Command | None) -> Scope:
+    return INTERNAL_SCOPES.get(argv[0].upper(), "keys") if spec is None else spec.scope
+
+
+def _split_step(argv: list[bytes], spec: Command | None) -> int:
+    if _scope_of(argv, spec) != "each key":
+        return 0
+    return 1 if spec is None else spec.keys[2]
+
+
+def _end_of_keys(argv: list[bytes], spec: Command | None) -> int:
+    return len(argv) if spec is None else max(1, len(argv) + 1 + spec.keys[1])
+
+
+def _writes_all_keys(spec: Command | None) -> bool:
+    return spec is not None and spec.kind is WRITE and spec.scope in ("database", "all databases")
 
 
 def _keys_by_spec(spec: Command, argv: list[bytes]) -> list[bytes]:

@@ -14,7 +14,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import INTERNAL, Request
 from raftkv.group.system.commands import opens_session
-from raftkv.redis.used_keys import unwrapped
+from raftkv.machine.envelope import decode_envelope, unwrap
 from raftkv.sharding.entries import OpenSession, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of, system_request
 from raftkv.wire.resp_values import error_in, is_unknown, value_of
@@ -31,7 +31,7 @@ def to_all_groups(routes: Routes, request: Request, left_out: Sequence[int] = ()
     [reply] = (yield {first: step_of(request, Step(group=first))})[first]
     if error_in(reply) is not None:
         return give_replies(request.responder, [reply])
-    argv = unwrapped(request.commands[0])
+    argv = unwrap(request.commands[0])
     is_opening = opens_session(argv)
     copy = _opening(argv, value_of(reply)) if is_opening else replace(request, senders=INTERNAL)
     asked = {first, *left_out}
@@ -59,8 +59,8 @@ class SessionRenewals:
 
     def on_request(self, request: Request) -> None:
         for argv in request.commands:
-            if len(argv) > 3 and argv[0].lower() == b"raft.once":
-                self._renew(parse_integer(argv[1]) or 0)
+            if (session := decode_envelope(argv).session) is not None:
+                self._renew(parse_integer(session.session_id) or 0)
 
     def _renew(self, session_id: int) -> None:
         routes = self._routes

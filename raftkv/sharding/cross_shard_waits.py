@@ -24,7 +24,7 @@ from raftkv.group.events import ClientServed, WaitEnded, WaitLost
 from raftkv.group.part import Part
 from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX, WaitEvent, WaitingClients
 from raftkv.group.request import INTERNAL, ErrorResponder, Request, refusal_to_wait, waiting_bytes
-from raftkv.machine.internal_commands import AWAIT
+from raftkv.machine.envelope import Envelope
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.wire.limits import command_bytes
@@ -78,7 +78,7 @@ class CrossShardWaits:
             self._end(client, WaitEnded(ticket, refusal))
             return
         for key in dict.fromkeys(wait.keys):
-            name = database, (AWAIT, b"", *wait.probe(key))
+            name = database, tuple(Envelope(wait.probe(key), is_probe=True).encode())
             queue = self._queues.setdefault(name, _Queue(*name))
             queue.clients[client] = None
             client.queues.append(queue)

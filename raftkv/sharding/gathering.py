@@ -13,12 +13,15 @@ newest placement. These shares have each slot once, so no key is missed or count
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from raftkv.commands.failures import NO_LEADER, OUTDATED, PARTLY_EXECUTED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import QUERY_VIEW, marked_shard, with_marks
-from raftkv.redis.used_keys import CommandKeys, unwrapped
+from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.machine.internal_commands import QUERY_VIEW
+from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.merging import merge
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import error_in, is_unknown
@@ -26,7 +29,7 @@ from raftkv.wire.resp_values import error_in, is_unknown
 
 def gather(routes: Routes, request: Request) -> Plan[None]:
     """`request` has one such command, and no other."""
-    argv, keys = unwrapped(request.commands[0]), routes.placement.keys
+    argv, keys = unwrap(request.commands[0]), routes.placement.keys
     replies: dict[tuple[int, bytes], Reply] = {}  # by group and share
     while True:
         shares = {group: routes.placement.share_of(group, request) for group in routes.placement.owners_for(request)}
@@ -42,8 +45,9 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
                 return give_replies(request.responder, [list(current.values())])
             return give_replies(request.responder, [merge(keys.spec_of(argv), current, routes.group.random)])
         steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
+        unmarked = replace(decode_envelope(request.commands[0]), shard=None, is_at_replica=False).encode()
         for step in steps.values():
-            step.commands = [with_marks(request.commands[0], [])]  # members of older releases do not know ONSHARD
+            step.commands = [unmarked]  # members of older releases do not know ONSHARD
             step.since_ms = request.since_ms  # one deadline for all rounds: slots may move again and again
         for group, [reply] in (yield steps).items():
             if reply is not OUTDATED:
@@ -52,10 +56,11 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
 
 def needs_round(routes: Routes, request: Request) -> bool:
     """Whether this is a flush that could cut a transaction across groups. It then has to be one itself."""
-    if marked_shard(request.commands[0]) is not None:  # a cluster client flushes one master after the other anyway
+    envelope = decode_envelope(request.commands[0])
+    if envelope.shard is not None:  # a cluster client flushes one master after the other anyway
         return False
     placement = routes.placement
-    is_flush = placement.keys.writes_all_keys(unwrapped(request.commands[0]))
+    is_flush = placement.keys.writes_all_keys(envelope.argv)
     return is_flush and bool(placement.spread) and len(placement.owners_for(request)) > 1
 
 

@@ -17,7 +17,6 @@ from raftkv.commands.failures import EARLIER_FAILED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, apart, names_of
-from raftkv.machine.internal_commands import as_sent
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
@@ -106,5 +105,5 @@ def client_by_client(routes: Routes, request: Request) -> Plan[None]:
 def _only_reads(part: Request, keys: CommandKeys) -> bool:
     if part.kind is READ:
         return True
-    specs = (keys.spec_of(as_sent(argv)) for argv in part.commands)
+    specs = (keys.resolve(argv).spec for argv in part.commands)
     return all(spec is not None and spec.kind is not WRITE for spec in specs)

@@ -13,8 +13,6 @@ from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import Final
 
-import msgspec
-
 from raftkv.commands.command import Command, Scope
 from raftkv.commands.keys import hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
@@ -23,19 +21,15 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, WHOLE_SLOT, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
+from raftkv.machine.envelope import ROUTED_BY_CONTENT, decode_envelope, unwrap
 from raftkv.machine.internal_commands import (
-    EXEC,
     INTERNAL_SCOPES,
     LAST_CHANGE,
-    ON_BEHALF,
-    ON_SHARD,
-    as_sent,
-    decode_transaction,
-    marked_shard,
+    WatchedTransaction,
 )
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.reach import common_slot
-from raftkv.redis.used_keys import CommandKeys, unwrapped
+from raftkv.redis.used_keys import CommandKeys, ResolvedCommand
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
 from raftkv.sharding.partition import groups_of_commands
@@ -63,7 +57,7 @@ _FIXED_GROUPS: Final[Mapping[Scope, int]] = {
 
 def _special_names(commands: Mapping[bytes, Command]) -> Iterator[bytes]:
     """Yield the commands whose group may not be that of their client's database, even if the database is whole."""
-    yield from (EXEC, ON_BEHALF, ON_SHARD, b"raft.once")  # they contain other commands
+    yield from ROUTED_BY_CONTENT
     yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_GROUPS)
     for name, spec in chain(commands.items(), SYSTEM_COMMANDS.items()):
         if any(each.scope in (*_FIXED_GROUPS, "named database") for each in (spec, *spec.subcommands)):
@@ -92,13 +86,9 @@ class Placement:
         self.with_databases = sorted({group for groups in self.holders.values() for group in groups})
         self._shares: dict[tuple[int, int | None], bytes] = {}
 
-    def fixed_group(self, argv: list[bytes]) -> int | None:
+    def fixed_group(self, command: list[bytes]) -> int | None:
         """Return FIRST_GROUP, ALL_GROUPS or ALL_OWNERS if the group of a command depends on no database."""
-        return _FIXED_GROUPS.get(self._scope_of(argv))
-
-    def _scope_of(self, argv: list[bytes]) -> Scope:
-        system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
-        return self.keys.scope_of(argv) if system_spec is None else system_spec.meant(argv).scope
+        return _FIXED_GROUPS.get(_scope_of(self.keys.resolve(command)))
 
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
@@ -140,31 +130,32 @@ class Placement:
 
     def group_of(self, command: list[bytes], database: int) -> int | Error:
         """Return the group of a command, one of the constants above, or the error if no group can execute it."""
-        argv = unwrapped(command)
-        scope = self._scope_of(argv)
-        if (marked := self._marked_group(command, database)) is not None:
+        resolved = self.keys.resolve(command)
+        argv = resolved.envelope.argv
+        scope = _scope_of(resolved)
+        if (marked := self._marked_group(resolved, database)) is not None:
             return marked if scope == "keys" else ALL_OWNERS
         group = _FIXED_GROUPS.get(scope)
         if scope == "named database" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
             return self._group_of_keys(KeySet(first or 0))
-        if argv[0] == EXEC and len(argv) == 2:
-            return self._group_of_transaction(argv[1], database)
+        if resolved.transaction is not None:
+            return self._group_of_transaction(resolved.transaction, database)
         if (change := change_with_branch(argv)) is not None:
             used = change.branch.used
             return self._group_of_keys(used) if used.database in self.spread else needs_whole(used.database)
         if group is None and database in self.spread:
             if scope not in ("database", "database groups"):
-                return self._group_in_spread(command, argv, database)
+                return self._group_in_spread(resolved, database)
             group = ALL_OWNERS
-        if group == ALL_OWNERS and command[0].lower() == b"raft.once":
+        if group == ALL_OWNERS and resolved.envelope.session is not None:
             # A move brings the source's numbers to the target, which would then take its own share for done.
             return _one_of(self.with_databases) if scope == "all databases" else needs_whole(database)
         return self.groups.get(database, FIRST_GROUP) if group is None else group
 
-    def _marked_group(self, command: list[bytes], database: int) -> int | None:
+    def _marked_group(self, resolved: ResolvedCommand, database: int) -> int | None:
         """Return the group of an ONSHARD. A script runs there only while that group has a part of its database."""
-        group = marked_shard(command)
-        if group is None or self._scope_of(as_sent(command)) != "keys":
+        group = resolved.envelope.shard
+        if group is None or _scope_of(resolved) != "keys":
             return group
         return group if group in self.holders.get(database, ()) else None
 
@@ -182,7 +173,7 @@ class Placement:
     # ---- commands for ALL_OWNERS. Their request has only this command
 
     def owners_for(self, request: Request) -> list[int]:
-        if (marked := marked_shard(request.commands[0])) is not None:
+        if (marked := decode_envelope(request.commands[0]).shard) is not None:
             return self._owners[0].covered_by(marked)
         database = self._database_of(request)
         return self.with_databases if database is None else self.holders.get(database, [FIRST_GROUP])
@@ -200,9 +191,7 @@ class Placement:
     def _database_of(self, request: Request) -> int | None:
         """None: all of them."""
         return (
-            None
-            if self.keys.scope_of(unwrapped(request.commands[0])) == "all databases"
-            else request.databases.get(0, 0)
+            None if self.keys.scope_of(unwrap(request.commands[0])) == "all databases" else request.databases.get(0, 0)
         )
 
     # ---- commands with several keys
@@ -219,9 +208,10 @@ class Placement:
         first = next(groups, None) or owner.group_of(b"")
         return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
 
-    def _group_in_spread(self, command: list[bytes], argv: list[bytes], database: int) -> int | Error:
-        keys = argv[2:] if argv[0] == LAST_CHANGE else self.keys.named_keys(argv)  # it does not wait for locks
-        is_numbered = command[0].lower() == b"raft.once"  # its number moves with one slot
+    def _group_in_spread(self, resolved: ResolvedCommand, database: int) -> int | Error:
+        argv = resolved.envelope.argv
+        keys = argv[2:] if argv[0] == LAST_CHANGE else resolved.keys  # it does not wait for locks
+        is_numbered = resolved.envelope.session is not None  # its number moves with one slot
         if is_numbered and keys and common_slot(self.spread[database], keys) is None:
             return CROSS_SLOT
         return CROSS_SLOT if self._is_refused_in_upgrade(argv) else self._group_of_keys(KeySet(database, keys))
@@ -231,35 +221,47 @@ class Placement:
             return False
         return len(slots_of_keys(self.keys.named_keys(argv))) > 1
 
-    def _group_of_transaction(self, packed: bytes, selected: int) -> int | Error:
-        try:
-            transaction = decode_transaction(packed)
-        except msgspec.DecodeError:
-            return self._group_of_keys(KeySet(selected))
+    def _group_of_transaction(self, transaction: WatchedTransaction, selected: int) -> int | Error:
         used = {database: KeySet(database) for database, _, _ in transaction.watched}
         for database, key, _ in transaction.watched:
             used[database].keys.append(key)
         groups: set[int] = set()
-        for position, argv in enumerate(map(as_sent, transaction.commands)):
-            database, fixed = transaction.databases.get(position, 0), self.fixed_group(argv) if argv else None
-            if (marked := self._marked_group(transaction.commands[position], database)) is not None:
-                groups.add(marked)
-                continue
-            if fixed in (ALL_OWNERS, FIRST_GROUP):
-                groups.update(self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP])
-                continue
+        for position, command in enumerate(transaction.commands):
+            database = transaction.databases.get(position, 0)
+            if command and command[0] not in self.keys.with_one_key:
+                needed = self._groups_beside_keys(self.keys.resolve(command), database)
+                if isinstance(needed, Error):
+                    return needed
+                if needed is not None:
+                    groups.update(needed)
+                    continue
             own = used.get(database) or used.setdefault(database, KeySet(database))
-            if argv and database in self.spread:
-                if self.keys.scope_of(argv) == "database":
-                    return needs_whole(database)
-                if self._is_refused_in_upgrade(argv):
-                    return CROSS_SLOT
-                self.keys.add_keys_of(argv, own, self.spread[database])
+            if command and database in self.spread:
+                self.keys.add_keys_of(unwrap(command), own, self.spread[database])
         groups.update(map(self._group_of_keys, used.values() if used or groups else [KeySet(selected)]))
         spread = used.keys() & self.spread.keys()
         if spread and (len(used) > 1 or (SEVERAL_GROUPS in groups and len(groups) > 1)):
             return needs_whole(min(spread))
         return _one_of(sorted(groups))
+
+    def _groups_beside_keys(self, queued: ResolvedCommand, database: int) -> list[int] | Error | None:
+        """Return the groups of a command in a transaction. None: its keys decide."""
+        if (marked := self._marked_group(queued, database)) is not None:
+            return [marked]
+        fixed = _FIXED_GROUPS.get(_scope_of(queued))
+        if fixed in (ALL_OWNERS, FIRST_GROUP):
+            return self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP]
+        if database not in self.spread:
+            return None
+        if queued.scope == "database":
+            return needs_whole(database)
+        return CROSS_SLOT if self._is_refused_in_upgrade(queued.envelope.argv) else None
+
+
+def _scope_of(resolved: ResolvedCommand) -> Scope:
+    argv = resolved.envelope.argv
+    system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
+    return resolved.scope if system_spec is None else system_spec.meant(argv).scope
 
 
 def _one_of(groups: list[int]) -> int | Error:

@@ -23,8 +23,8 @@ from raftkv.group.replica import Replica
 from raftkv.group.request import Request, apart, by_age, databases_of
 from raftkv.group.system.machine import PASSWORD
 from raftkv.machine.changes import EVERY_KEY
+from raftkv.machine.envelope import unwrap
 from raftkv.machine.internal_commands import GROUPS, WATCH
-from raftkv.redis.used_keys import unwrapped
 from raftkv.settings import FIRST_GROUP, OWN_CLIENT_NAME
 from raftkv.sharding.broadcast import SessionRenewals, to_all_groups
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
@@ -266,7 +266,7 @@ class Routing(Part):
 
     def _route_part(self, group: int, request: Request) -> None:
         """`group`: what `Placement.group_of` says of each of the commands."""
-        name = unwrapped(request.commands[0])[0]
+        name = unwrap(request.commands[0])[0]
         if request.system:
             self._renewals.on_request(request)
         if group == SEVERAL_GROUPS and name == WATCH:
@@ -277,9 +277,7 @@ class Routing(Part):
             self.batches.add(SplitRequest(self, request))
         elif group == ALL_OWNERS:
             run_plan(self, gather(self, request))
-        elif name == GROUPS or any(
-            self.placement.fixed_group(unwrapped(argv)) == FIRST_GROUP for argv in request.commands
-        ):
+        elif name == GROUPS or any(self.placement.fixed_group(argv) == FIRST_GROUP for argv in request.commands):
             self._change_shared(request)
         elif group == ALL_GROUPS:
             run_plan(self, to_all_groups(self, request))

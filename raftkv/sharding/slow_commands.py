@@ -12,7 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, Requester, apart
-from raftkv.machine.internal_commands import GROUPS, commands_in
+from raftkv.machine.envelope import commands_in
+from raftkv.machine.internal_commands import GROUPS
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.wire.peer import SlowCommand
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.machine.internal_commands import on_behalf_command
+from raftkv.machine.envelope import Envelope
 from raftkv.machine.meter import ERROR_KINDS_MAX, LONG_MAX, LONG_NS_MIN, OTHER_ERRORS, Durations, Meter
 
 
@@ -156,7 +156,7 @@ def test_an_exception_leaves_no_growing_list(bench: Bench) -> None:
 
 def test_commands_on_behalf_of_a_client_have_their_own_name(bench: Bench) -> None:
     mark = bench.meter.begin()
-    bench.meter.end(mark, [on_behalf_command(7, [b"SET", b"a", b"1"])])
+    bench.meter.end(mark, [Envelope([b"SET", b"a", b"1"], origin=7).encode()])
     assert bench.figures() == {"set": (1, 0)}
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.machine.internal_commands import limited_command
+from raftkv.machine.envelope import Envelope
 from raftkv.redis.engine import database
 from raftkv.redis.engine.database import SWEEP_FIELDS_MAX
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
@@ -499,6 +499,8 @@ def test_scripts_in_older_entries_do_not_know_the_commands(rights: bytes | None,
     """A script can store an error text, so it must be the one that older members give."""
     script = f"{head}return {{pcall({function}, ARGV[1], 'h', 'fields', 1, 'a', 1)}}".encode()
     lines = [[b"EVAL", script, b"0", name] for name in (b"hsetex", b"nosuch")]
-    new, unknown = (in_version_10(*(argv if rights is None else limited_command(rights, argv))) for argv in lines)
+    new, unknown = (
+        in_version_10(*(argv if rights is None else Envelope(argv, permissions=rights).encode())) for argv in lines
+    )
     assert new == unknown
     assert new[0] is None, "the call has failed"

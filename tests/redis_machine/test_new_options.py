@@ -13,7 +13,7 @@ import pytest
 
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import Error, unknown_command
-from raftkv.machine.internal_commands import limited_command
+from raftkv.machine.envelope import Envelope
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
@@ -117,7 +117,7 @@ def test_a_script_in_an_old_entry_gets_the_old_error(line: str) -> None:
 def test_old_entries_find_no_keys_in_lines_with_new_options(line: str) -> None:
     """A script can store what the rules of its user say, so all members must say the same."""
     script = f"return tostring(redis.acl_check_cmd({line}))".encode()
-    argv = limited_command(b"on ~other +@all", [b"EVAL", script, b"0"])
+    argv = Envelope([b"EVAL", script, b"0"], permissions=b"on ~other +@all").encode()
     assert [executed(argv, version)[0] for version in (SECOND_RELEASE, NEWEST)] == [b"true", b"false"]
 
 

@@ -8,8 +8,9 @@ import pytest
 
 from raftkv.commands.numbers import shortest_text
 from raftkv.commands.replies import OK, Error, SpelledDouble
+from raftkv.machine.envelope import Envelope
 from raftkv.machine.interface import Context, changes_of
-from raftkv.machine.internal_commands import configure_command, limited_command
+from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types.stream.importing import commands_for_stream
 from tests.redis_machine.casework import NOT_INTEGER, START_MS, SYNTAX, context, error, words
@@ -138,7 +139,9 @@ def test_the_limit_of_ids_is_named(line: str) -> None:
 
 
 def test_a_script_needs_the_right_to_read_for_delifeq() -> None:
-    script = limited_command(b"on %W~k +@all", [b"EVAL", b"return redis.call('DELIFEQ', 'k', 'guess')", b"0"])
+    script = Envelope(
+        [b"EVAL", b"return redis.call('DELIFEQ', 'k', 'guess')", b"0"], permissions=b"on %W~k +@all"
+    ).encode()
     older, newer = (RedisMachine().handle_write(entry_of(each), [script])[0] for each in (11, 12))
     assert older == 0
     assert "access" in newer.text

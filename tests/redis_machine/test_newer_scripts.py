@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.machine.internal_commands import limited_command
+from raftkv.machine.envelope import Envelope
 from raftkv.redis.engine.versions import NEWER_SCRIPTS_SINCE
 from tests.redis_machine.casework import NOT_INTEGER, Case, MachineClient, cases, context, error, run_on_machine
 from tests.redis_machine.test_scripts import load, script
@@ -188,7 +188,9 @@ def test_memory_usage_follows_the_data_and_not_its_form(add: str, members: int) 
 @pytest.mark.parametrize("words", ["'INFO'", "'PUBSUB', 'NUMPAT'", "'WAIT', 0, 0", "'CLUSTER', 'KEYSLOT', 'k'"])
 def test_the_rules_of_users_hold_for_commands_about_the_server(words: str) -> None:
     client, argv = MachineClient(), [b"EVAL", f"return redis.call({words})".encode(), b"0"]
-    denied = limited_command(b"+eval", argv)
+    denied = Envelope(argv, permissions=b"+eval").encode()
     assert "executing the script" in client.call(*denied).text
     assert "executing the script" not in in_version(client, NEWER_SCRIPTS_SINCE - 1, *denied).text
-    assert not isinstance(client.call(*limited_command(b"+eval +info +@pubsub +wait +cluster|keyslot", argv)), Error)
+    assert not isinstance(
+        client.call(*Envelope(argv, permissions=b"+eval +info +@pubsub +wait +cluster|keyslot").encode()), Error
+    )

@@ -28,6 +28,7 @@ from raftkv.commands.replies import Error
 from raftkv.group.system.commands import SPECS as SYSTEM_SPECS
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
+from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import Batch, Context
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.engine import limits
@@ -197,7 +198,7 @@ def test_transactions_have_the_form_of_old_logs() -> None:
         "Old logs and older members have another form of transactions: add a new field only at the end, with a default"
         " that keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
-    assert internal_commands.commands_in([b"EXEC", encoded]) == [[b"INCR", b"a"]]
+    assert commands_in([b"EXEC", encoded]) == [[b"INCR", b"a"]]
 
 
 def test_internal_commands_have_their_names() -> None:

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
+from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import ReadContext
-from raftkv.machine.internal_commands import MALFORMED, WatchStamp, commands_in, exec_command
+from raftkv.machine.internal_commands import MALFORMED, WatchStamp, exec_command
 from raftkv.redis import snapshot
 from raftkv.redis.engine import watches
 from raftkv.redis.machine import RedisMachine

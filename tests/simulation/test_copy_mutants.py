@@ -60,7 +60,7 @@ MUTANTS = {
         "",
         copies.test_a_round_with_copies_takes_no_other_batch,
     ),
-    "copied keys are not locked": (Branches._add_on_copies, "*command], needs)", "*command], ())", LOCKED),
+    "copied keys are not locked": (Branches._add_on_copies, "encode(), needs)", "encode(), ())", LOCKED),
     "a watch ignores effects": (effects._write, "if write.is_noticed:", "if False:", LOCKED),
     "unchanged keys are written": (Scratch.write, "{key for key, _ in context.changed}", "{*groups}", LOCKED),
     "copies have no limit": (Copier._check, "> self._bytes_max", "< 0", LIMIT),

@@ -186,13 +186,13 @@ MUTANTS = {
     ),
     "WATCH has no slot": (
         Placement._group_in_spread,
-        "self.keys.named_keys(argv)",
-        "[] if argv[0] == b'WATCH' else self.keys.named_keys(argv)",
+        "resolved.keys",
+        "[] if argv[0] == b'WATCH' else resolved.keys",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "a transaction has no slot": (
         Placement._group_of_transaction,
-        "self.keys.add_keys_of(argv, own, self.spread[database])",
+        "self.keys.add_keys_of(unwrap(command), own, self.spread[database])",
         "pass",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),

@@ -29,7 +29,7 @@ from raftkv.frontend.handlers.cluster_keys import slot_in
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.shards import DATABASE, own_slots
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.machine.internal_commands import shard_mark
+from raftkv.machine.envelope import Envelope
 from raftkv.redis.handlers.arguments import integer, option_pairs
 from raftkv.wire.resp_values import value_of
 
@@ -81,8 +81,8 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     scan = [b"SCAN", position, *options]
     owner = groups.owner_of(DATABASE)
     has_whole_range = client.db == DATABASE and owner.is_spread and not owner.prefixes  # prefixes put a slot anywhere
-    marks = shard_mark(groups.number) if has_whole_range else []
-    return ForMachine(READ, marks + scan, translate, frontend.replica.keys.cost_of(scan, client.db) or 0)
+    envelope = Envelope(scan, shard=groups.number if has_whole_range else None)
+    return ForMachine(READ, envelope.encode(), translate, frontend.replica.keys.cost_of(scan, client.db) or 0)
 
 
 def _read_options(args: list[bytes]) -> tuple[list[bytes], int | None]:

@@ -5,7 +5,7 @@ disconnect, or a transaction that only reads. It releases them in batches, each 
 client waits.
 
 A transaction also leaves its watches to this part if the keys are watched again and again. The next WATCH takes them
-out of the batch, and needs only a new stamp, which the leader gives without a log entry (`rewatch_command`).
+out of the batch, and needs only a new stamp, which the leader gives without a log entry (REWATCH).
 
 A batch is never retried. A watch that is released twice would abort another client's transaction, whereas one that is
 not released only stays until it times out.
@@ -20,8 +20,9 @@ from typing import Final, Protocol
 from raftkv.commands.command import WRITE, Kind
 from raftkv.frontend.part import FrontendPart
 from raftkv.group.request import INTERNAL, NOBODY, Request
+from raftkv.machine.envelope import Envelope
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import WatchStamp, exec_command, rewatch_command, watch_command
+from raftkv.machine.internal_commands import WatchStamp, exec_command, watch_command
 from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE
 from raftkv.runtime.member import Member
 
@@ -55,12 +56,12 @@ class EndedWatches(FrontendPart[WatchingClient]):
             return watch_command(keys), []
         newest = {key: stamp for number, key, stamp in self._batch if number == database}
         if not all(key in newest for key in keys):
-            return rewatch_command(0, keys), []
+            return Envelope(watch_command(keys), held_stamp=0).encode(), []
         reused = [(database, key, newest[key]) for key in keys]
         for each in reused:
             self._batch.remove(each)
         self._batch_bytes -= sum(map(len, keys))
-        return rewatch_command(min(newest[key] for key in keys), keys), reused
+        return Envelope(watch_command(keys), held_stamp=min(newest[key] for key in keys)).encode(), reused
 
     def _note_recent(self, database: int, keys: list[bytes]) -> bool:
         """Return whether all of these keys were watched lately."""

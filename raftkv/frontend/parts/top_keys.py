@@ -16,8 +16,8 @@ from raftkv.commands.command import Command
 from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.parts.usage import COUNTED_KEYS_MAX, KEY_BYTES_MAX
+from raftkv.machine.envelope import client_commands
 from raftkv.machine.inspection import KeySize
-from raftkv.machine.internal_commands import as_sent, prepared_in
 from raftkv.machine.meter import Meter
 from raftkv.runtime.member import Member
 
@@ -58,9 +58,10 @@ class KeySampler:
 
     def on_batch(self, commands: Sequence[list[bytes]], databases: Mapping[int, int], is_entry: bool) -> None:
         for position, weight in self._sample(len(commands), 1):
-            inner, inner_databases = prepared_in(commands[position], databases.get(position, 0))
+            inner = list(client_commands(commands[position], databases.get(position, 0)))
             for at, inner_weight in self._sample(len(inner), weight):
-                self._count(as_sent(inner[at]), inner_databases.get(at, 0), inner_weight, is_entry)
+                envelope, database = inner[at]
+                self._count(envelope.argv, database, inner_weight, is_entry)
         if len(self.accesses) >= COUNTED_KEYS_MAX:
             self.accesses = Counter(dict(self.accesses.most_common(COUNTED_KEYS_MAX // 2)))
             self.logged &= self.accesses

@@ -42,6 +42,7 @@ from raftkv.frontend.parts.pubsub.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.group.events import KeysChanged
 from raftkv.machine.changes import EVERY_KEY
+from raftkv.machine.envelope import inside_once, is_once
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.tables import grown
 from raftkv.runtime import clock
@@ -142,8 +143,9 @@ class Tracking(msgspec.Struct, eq=False):
             if spec.kind is not Kind.LOCAL:
                 self._expect_answers()
                 self._note(spec, argv)
-                if spec.name == "raft.once":  # a repeat gets the first reply, however old that is
-                    self.on_untracked(self.table.member.replica.machine_view.commands.get(argv[3].lower()), argv[3:])
+                if is_once(argv):  # a repeat gets the first reply, however old that is
+                    inner = inside_once(argv)
+                    self.on_untracked(self.table.member.replica.machine_view.commands.get(inner[0].lower()), inner)
             elif spec.name == "exec":
                 self._expect_answers()
                 for command in queued:

@@ -21,7 +21,7 @@ from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.commands.replies import Encoded, LazyItems, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.parts.latency import CommandLog, Latency
-from raftkv.machine.internal_commands import as_sent
+from raftkv.machine.envelope import unwrap
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import HugeReply, encode_together
 
@@ -171,7 +171,7 @@ class Usage(FrontendPart[PartClient]):
             run.add(what, keys, amount)
 
     def _keys_of(self, argv: list[bytes]) -> list[bytes]:
-        argv = as_sent(argv[3:] if argv[0].lower() == b"raft.once" and len(argv) > 3 else argv)
+        argv = unwrap(argv)
         spec = self._find(argv)
         found = keys_of(spec, argv) if spec is not None and spec.takes(len(argv)) else None
         return [key for key, flags in found or () if "not_key" not in flags]

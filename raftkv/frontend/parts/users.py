@@ -28,7 +28,7 @@ from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.pubsub.subscriptions import PATTERN
 from raftkv.frontend.parts.tracking import TrackingClient
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import as_sent, limited_command, prepared_in, with_marks
+from raftkv.machine.envelope import client_commands, decode_envelope, unwrap
 from raftkv.runtime import users_file
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
@@ -49,7 +49,7 @@ class Account(msgspec.Struct, eq=False):
     """A user, and what its clients share.
 
     rights: None if the user may do everything.
-    limits: the same as text, for scripts (`limited_command`).
+    limits: the same as text, for scripts (`Envelope.permissions`).
     is_deleted: whether the cluster has no such user any more.
     fast_paths: (RESP3, READONLY) -> the fast path of this user's clients, if the user has restrictions.
     """
@@ -84,12 +84,11 @@ class Account(msgspec.Struct, eq=False):
 
     def limited(self, argv: list[bytes]) -> list[bytes]:
         """Return a command for the machine as it enters the log. A script takes the rights of its user along."""
-        if self.rights is None:
+        if self.rights is None or not _is_script(unwrap(argv)):
             return argv
-        name = argv[0].lower()
-        if name == b"raft.once":
-            return [*argv[:3], *self.limited(argv[3:])]
-        return limited_command(self.limits, argv) if name.decode("latin-1") in SCRIPTS else argv
+        envelope = decode_envelope(argv)
+        envelope.permissions = self.limits
+        return envelope.encode()
 
     def still_allows(self, argv: list[bytes], db: int) -> bool:
         """Whether a command for the machine, which was prepared by older rules, fits the present ones, too. A script
@@ -97,12 +96,9 @@ class Account(msgspec.Struct, eq=False):
         rights = self.rights
         if rights is None:
             return True
-        commands, databases = prepared_in(argv, db)
-        for position, prepared in enumerate(commands):
-            is_numbered = prepared[0].lower() == b"raft.once"
-            sent = [*prepared[:3], *as_sent(prepared[3:])] if is_numbered else as_sent(prepared)
-            has_same_limits = self.limited(sent) == with_marks(prepared, [])
-            if rights.denial(sent, databases.get(position, 0)) is not None or not has_same_limits:
+        for envelope, database in client_commands(argv, db):
+            has_same_limits = envelope.permissions == (self.limits if _is_script(envelope.argv) else None)
+            if rights.denial(envelope.sent, database) is not None or not has_same_limits:
                 return False
         return True
 
@@ -318,3 +314,7 @@ class Accounts(FrontendPart[AccountHolder]):
         self.acl_log.appendleft(new)
         while len(self.acl_log) > min(length_max, LOG_MAX):
             self.acl_log.pop()
+
+
+def _is_script(argv: list[bytes]) -> bool:
+    return argv[0].lower().decode("latin-1") in SCRIPTS

@@ -15,8 +15,8 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_ari
 from raftkv.commands.specs import Specs
 from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
+from raftkv.machine.envelope import inside_once, unwrap
 from raftkv.machine.interface import DEFERRED, Context
-from raftkv.machine.internal_commands import as_sent
 
 command: Final = Specs("server", in_transaction="refused", is_system=True)
 
@@ -35,11 +35,6 @@ def number(text: bytes) -> int | None:
 # ---- RAFT.ONCE
 
 
-def inner_of(argv: list[bytes]) -> list[bytes]:
-    """The command inside a RAFT.ONCE."""
-    return argv[3:]
-
-
 def once_refusal(argv: list[bytes], machine_commands: Mapping[bytes, Command], *, may_be_limited: bool) -> Error | None:
     """Why this RAFT.ONCE can never be applied. None: it can. `may_be_limited`: whether the command may be a script
     with the rights of its user. In old logs this is so only after the first change of users."""
@@ -49,7 +44,7 @@ def once_refusal(argv: list[bytes], machine_commands: Mapping[bytes, Command], *
         return NOT_A_SESSION
     if number(argv[2]) is None:
         return NOT_A_SEQ
-    inner = as_sent(inner_of(argv)) if may_be_limited else inner_of(argv)
+    inner = unwrap(argv) if may_be_limited else inside_once(argv)
     spec = machine_commands.get(inner[0].lower())
     if spec is None:
         return unknown_command(inner)
@@ -76,7 +71,7 @@ def once(system: SystemState, context: Context, position: int, argv: list[bytes]
         return reply
     # Every member needs the reply, because it is kept, and so is part of the state.
     part = context.part(position, position + 1, session=session_id, wants_replies=True)
-    [reply] = system.machine.handle_write(part, [inner_of(argv)])
+    [reply] = system.machine.handle_write(part, [inside_once(argv)])
     return reply if reply is DEFERRED else system.sessions.keep(session, seq, reply)
 
 

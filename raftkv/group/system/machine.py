@@ -40,11 +40,12 @@ import msgspec
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
-from raftkv.group.system.commands import SYSTEM_COMMANDS, inner_of, once_refusal, opens_session, session_refusal
+from raftkv.group.system.commands import SYSTEM_COMMANDS, once_refusal, opens_session, session_refusal
 from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
+from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
 
@@ -100,9 +101,9 @@ class SystemMachine(SystemState):
 
     def refusal(self, argv: list[bytes]) -> Error | None:
         """Why this command of a client, for the system machine, may not enter the log. None: it may."""
+        if is_once(argv):
+            return once_refusal(argv, self.machine.commands, may_be_limited=self.users.index > 0)
         match argv[0].lower():
-            case b"raft.once":
-                return once_refusal(argv, self.machine.commands, may_be_limited=self.users.index > 0)
             case b"raft.session":
                 return session_refusal(argv)
             case b"raft.settings":
@@ -115,7 +116,7 @@ class SystemMachine(SystemState):
 
     def inner(self, argv: list[bytes]) -> list[bytes] | None:
         """The state machine's command inside a correct command for the system machine, if there is one."""
-        return inner_of(argv) if argv[0].lower() == b"raft.once" else None
+        return inside_once(argv) if is_once(argv) else None
 
     def opens_session(self, argv: list[bytes]) -> bool:
         return opens_session(argv) or self.extension.opens_session(argv)
@@ -220,7 +221,7 @@ class SystemMachine(SystemState):
         try:
             return handler(context, position, argv)
         except Exception as error:
-            if handler is self._handlers[b"raft.once"]:
+            if is_once(argv):
                 raise  # the machine has raised: see its contract
             return context.contain(argv, error)
 

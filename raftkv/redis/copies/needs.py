@@ -17,7 +17,7 @@ from raftkv.machine.internal_commands import KeyNeed
 from raftkv.redis.types.list import commands as lists
 from raftkv.redis.types.stream.reading import read_options
 from raftkv.redis.types.zset import commands as zsets
-from raftkv.redis.used_keys import CommandKeys
+from raftkv.redis.used_keys import ResolvedCommand
 
 _WHOLE: Final = KeyNeed(is_whole=True)
 
@@ -32,8 +32,8 @@ class PartialCommand(NamedTuple):
     effects: Callable[[Any], KeyCommands]
 
 
-def needs_of(argv: list[bytes], lookups: CommandKeys) -> dict[bytes, KeyNeed]:
-    keys, spec = lookups.named_keys(argv), lookups.spec_of(argv)
+def needs_of(resolved: ResolvedCommand) -> dict[bytes, KeyNeed]:
+    argv, keys, spec = resolved.envelope.argv, resolved.keys, resolved.spec
     if spec is None or not keys:
         return {}
     if (known := as_partial(argv)) is not None:

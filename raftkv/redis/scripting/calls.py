@@ -185,7 +185,7 @@ NO_RIGHTS: Final = {
 
 
 def rights_reader(commands: Mapping[bytes, Command]) -> Callable[[bytes], Rights]:
-    """Return the function that reads the rights in a `limited_command`. `commands`: those of the machine."""
+    """Return the function that reads `Envelope.permissions`. `commands`: those of the machine."""
     specs = {**commands, **_specs_for_rights(), **server_commands.specs_for_rights()}
 
     @lru_cache(maxsize=256)

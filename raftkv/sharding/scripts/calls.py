@@ -9,13 +9,14 @@ from operator import attrgetter
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.replies import Reply
 from raftkv.group.request import Request, names_of
-from raftkv.machine.internal_commands import EXEC, WRAPPERS, decode_transaction, exec_command, prepared_in
+from raftkv.machine.envelope import ENVELOPE_NAMES, Envelope, decode_envelope, unwrap
+from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
-from raftkv.redis.used_keys import unwrapped
 from raftkv.wire.resp_values import elements_of, is_array
 
 BY_SHA: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
@@ -25,9 +26,8 @@ QUERIES: Final = (b"script|exists", b"script|show")
 LOAD: Final = b"script|load"
 FLUSH: Final = b"script|flush"
 
-_ONCE: Final = b"raft.once"
 _NAMES: Final = frozenset({*BY_SHA, b"eval", b"eval_ro", b"fcall", b"script"})
-_OUTER_NAMES: Final = _NAMES | {name.lower() for name in (EXEC, _ONCE, *WRAPPERS)}
+_OUTER_NAMES: Final = _NAMES | ENVELOPE_NAMES
 _is_sha: Final = re.compile(rb"[0-9a-f]{40}").fullmatch
 
 
@@ -46,6 +46,10 @@ class ScriptCall(msgspec.Struct, eq=False, gc=False):
     inner: int | None
 
     @property
+    def envelope(self) -> Envelope:
+        return decode_envelope(self.command)
+
+    @property
     def shas(self) -> list[bytes]:
         """The scripts that it looks for in the cache."""
         if self.name in BY_SHA:
@@ -61,7 +65,7 @@ class ScriptCall(msgspec.Struct, eq=False, gc=False):
 
     def with_script(self, name: bytes, script: bytes) -> list[bytes]:
         """Return `command` with another name and first argument."""
-        return [*self.command[: -len(self.argv)], name, script, *self.argv[2:]]
+        return replace(self.envelope, argv=[name, script, *self.argv[2:]]).encode()
 
 
 def calls_in(request: Request) -> list[ScriptCall]:
@@ -70,13 +74,13 @@ def calls_in(request: Request) -> list[ScriptCall]:
     if _OUTER_NAMES.isdisjoint(names_of(request.commands)):
         return calls
     for position, command in enumerate(request.commands):
-        argv = unwrapped(command)
+        argv = unwrap(command)
         if name := _name_of(argv):
             calls.append(ScriptCall(name, argv, command, request.databases.get(position, 0), position, None))
-        elif argv[0] == EXEC:
-            commands, databases = prepared_in(argv)
-            for inner, queued in enumerate(commands):
-                if name := _name_of(sent := unwrapped(queued)):
+        elif (transaction := Envelope(argv).transaction()) is not None:
+            databases = transaction.databases
+            for inner, queued in enumerate(transaction.commands):
+                if name := _name_of(sent := unwrap(queued)):
                     calls.append(ScriptCall(name, sent, queued, databases.get(inner, 0), position, inner))
     return calls
 
@@ -87,10 +91,6 @@ def _name_of(argv: list[bytes]) -> bytes | None:
     if name != b"script":
         return name if len(argv) > 2 else None
     return b"script|" + argv[1].lower()
-
-
-def is_numbered(request: Request, call: ScriptCall) -> bool:
-    return request.commands[call.position][0].lower() == _ONCE
 
 
 def lacks_script(store: ScriptStore, request: Request) -> bool:
@@ -115,13 +115,15 @@ def with_commands(request: Request, changed: Mapping[ScriptCall, list[bytes]]) -
         before = commands[position]
         commands[position] = by_inner.get(None) or _with_queued(before, by_inner)
         size_bytes += max(0, sum(map(len, commands[position])) - sum(map(len, before)))
-    return msgspec.structs.replace(request, commands=commands, size_bytes=size_bytes)
+    return replace(request, commands=commands, size_bytes=size_bytes)
 
 
 def _with_queued(command: list[bytes], changed: Mapping[int | None, list[bytes]]) -> list[bytes]:
-    transaction = decode_transaction(command[-1])
+    envelope = decode_envelope(command)
+    transaction = envelope.transaction()
+    assert transaction is not None
     queued = [changed.get(inner, each) for inner, each in enumerate(transaction.commands)]
-    return command[:-2] + exec_command(queued, transaction.databases, transaction.watched)
+    return replace(envelope, argv=exec_command(queued, transaction.databases, transaction.watched)).encode()
 
 
 class Replies:

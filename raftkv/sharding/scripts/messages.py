@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Final
 
-from raftkv.machine.internal_commands import ON_BEHALF, with_messages_command
+from msgspec.structs import replace
+
+from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.sharding.scripts.calls import Replies, ScriptCall
 from raftkv.wire.resp_values import elements_of, is_array, value_of
@@ -39,8 +41,7 @@ def _names_publish(text: bytes) -> bool:
 
 
 def returning_messages(command: list[bytes]) -> list[bytes]:
-    outer = 2 if command[0] == ON_BEHALF else 0
-    return command[:outer] + with_messages_command(command[outer:])
+    return replace(decode_envelope(command), returns_messages=True).encode()
 
 
 def take_messages(replies: Replies, calls: Iterable[ScriptCall]) -> list[tuple[bytes, bytes, bool]]:

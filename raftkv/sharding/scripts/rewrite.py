@@ -7,7 +7,6 @@ from typing import Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
-from raftkv.machine.internal_commands import marked_shard
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX, SCRIPTS_BYTES_MAX
 from raftkv.redis.handlers.scripting import NOT_SHOWN, is_flush_mode, split_keys
 from raftkv.redis.scripting.host import ScriptHost, sha_of
@@ -100,7 +99,7 @@ class Rewrite:
     def _destination_of(self, call: ScriptCall) -> Hashable | None:
         """None: the call is invalid. A transaction counts by itself, because it may be aborted, and by keys, because a
         move may split it."""
-        command = call.argv if marked_shard(call.command) is None else call.command
+        command = call.argv if call.envelope.shard is None else call.command
         group = self._placement.group_of(command, call.database)
         if isinstance(group, Error):
             return None

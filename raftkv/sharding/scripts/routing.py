@@ -15,7 +15,7 @@ from raftkv.commands.failures import RIGHTS_CHANGED
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, apart
-from raftkv.machine.internal_commands import as_sent
+from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
 from raftkv.settings import FIRST_GROUP
@@ -31,7 +31,6 @@ from raftkv.sharding.scripts.calls import (
     Replies,
     ScriptCall,
     calls_in,
-    is_numbered,
     with_commands,
 )
 from raftkv.sharding.scripts.entries import FlushScripts, KeepScripts, shares_scripts
@@ -151,7 +150,7 @@ class ScriptRouting:
 
     def _publishers(self, request: Request, calls: list[ScriptCall], rewrite: Rewrite) -> list[ScriptCall]:
         """A session stores replies, so a repeat of RAFT.ONCE would publish again."""
-        unnumbered = (call for call in calls if not is_numbered(request, call))
+        unnumbered = (call for call in calls if call.envelope.session is None)
         return [call for call in unnumbered if may_publish(call, self._store, rewrite.texts.get(call))]
 
     # ---- after the request
@@ -159,7 +158,7 @@ class ScriptRouting:
     def confirm_libraries(self, request: Request, replies: list[Reply]) -> list[Reply]:
         """Return the replies for a cluster client, whose request has changed what all groups share."""
         pairs = zip(request.commands, replies, strict=True)
-        return [confirmed(self._store, as_sent(command), reply) for command, reply in pairs]
+        return [confirmed(self._store, decode_envelope(command).sent, reply) for command, reply in pairs]
 
     def _complete(
         self, request: Request, calls: list[ScriptCall], rewrite: Rewrite, publishers: list[ScriptCall]

@@ -12,10 +12,12 @@ from random import Random
 from typing import cast
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.system.stored_replies import unpack
-from raftkv.machine.internal_commands import COPY_KEYS, ON_COPIES, CommandNeeds, KeyNeed, WatchStamp, as_sent
+from raftkv.machine.envelope import unwrap
+from raftkv.machine.internal_commands import COPY_KEYS, CommandNeeds, KeyNeed, WatchStamp
 from raftkv.redis.copies.needs import by_stream, needs_of
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.sharding.merging import merge, merge_streams
@@ -111,7 +113,7 @@ class Branches:
         """Return the positions of the writes that cannot be split, and of the earlier writes to their keys."""
         positions, copied = set[int](), Locks()
         for position, command in reversed([*enumerate(commands)]):
-            argv = as_sent(command)
+            argv = unwrap(command)
             if argv[0].lower() in self._keys.only_reading or (not copied and argv[0] in self._keys.key_steps):
                 continue
             used = self._used_by(command)
@@ -124,10 +126,12 @@ class Branches:
     def _add_on_copies(self, position: int, command: list[bytes]) -> None:
         self.has_copies = True
         of_groups = defaultdict[int, dict[bytes, KeyNeed]](dict)
-        for key, need in (needs_of(as_sent(command), self._keys) or {b"": KeyNeed()}).items():
+        resolved = self._keys.resolve(command)
+        for key, need in (needs_of(resolved) or {b"": KeyNeed()}).items():
             of_groups[self._owner.group_of(key)][key] = need
         for group, needs in of_groups.items():
-            self._append(group, [ON_COPIES, msgspec.msgpack.encode(CommandNeeds(position, needs)), *command], needs)
+            marked = replace(resolved.envelope, needs=msgspec.msgpack.encode(CommandNeeds(position, needs)))
+            self._append(group, marked.encode(), needs)
         self._places.append(_Combined([*of_groups], partial(self._reply_in_effects, command, [*of_groups])))
 
     def _reply_in_effects(self, command: list[bytes], groups: list[int], replies: list[Reply]) -> Reply:

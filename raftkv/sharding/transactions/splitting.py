@@ -13,7 +13,8 @@ from raftkv.commands.failures import GROUP_SILENT, OUTDATED, REPLY_TOO_LARGE, Ce
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, names_of
-from raftkv.machine.internal_commands import EXEC, ON_BEHALF, WatchStamp, as_sent, decode_transaction, exec_command
+from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.sharding.state import keyspace_of
@@ -37,20 +38,22 @@ class SplitRequest:
         self.request, self.placement = request, routes.placement
         self._routes, self._one_by_one = routes, one_by_one
         commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
-        self.wrapper: list[bytes] = []
-        """The ONBEHALF that the member has put before the client's command."""
+        self.origin = 0
+        """The `Envelope.origin` of the client's command, which each branch takes along."""
 
         self._is_exec = False
         if one_by_one is None:
-            argv = as_sent(commands[0])
-            self.wrapper = commands[0][:2] if commands[0][0] == ON_BEHALF else []
-            commands, self._is_exec = [commands[0][len(self.wrapper) :]], argv[0] == EXEC
-            if self._is_exec:
-                transaction = decode_transaction(argv[1])
+            resolved = self.placement.keys.resolve(commands[0])
+            argv = resolved.envelope.argv
+            self.origin = resolved.envelope.origin
+            if self.origin:
+                commands = [replace(resolved.envelope, origin=0).encode()]
+            if (transaction := resolved.transaction) is not None:
+                self._is_exec = True
                 commands, watched = transaction.commands, transaction.watched
                 database = watched[0][0] if watched else transaction.databases.get(0, 0)
         self.database, self.has_watches = database, bool(watched)
-        self.names = names_of([*map(as_sent, commands)] if one_by_one is None else commands)
+        self.names = names_of([*map(unwrap, commands)] if one_by_one is None else commands)
         self.libraries = b""
         """See `RoundBranch.libraries`."""
 
@@ -87,7 +90,7 @@ class SplitRequest:
     def commands_for(self, group: int) -> list[list[bytes]]:
         """See `RoundBranch.commands`."""
         commands = [self.exec_for(group, [])] if self._sends_exec else self.of_group[group].commands
-        return [self.wrapper + commands[0]] if self.wrapper else commands
+        return [replace(decode_envelope(commands[0]), origin=self.origin).encode()] if self.origin else commands
 
     def count_for(self, group: int) -> int:
         """The length of `commands_for`."""
@@ -163,7 +166,7 @@ def _without_effect(failure: Failure) -> Failure:
 
 def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
-    argv, owner = as_sent(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
+    argv, owner = unwrap(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
     groups = [*map(owner.group_of, argv[1:])]
     steps = {
         number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()

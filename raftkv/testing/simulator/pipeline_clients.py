@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from raftkv.commands.command import Kind
 from raftkv.group.state import commands_of
-from raftkv.machine.internal_commands import commands_in
+from raftkv.machine.envelope import commands_in
 from raftkv.raft.messages import Entry
 from raftkv.sharding.transactions.entries import DecideRound, PrepareRound
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare

@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.machine.internal_commands import WatchStamp, rewatch_command
+from raftkv.machine.envelope import Envelope
+from raftkv.machine.internal_commands import WatchStamp, watch_command
 from raftkv.testing.simulator.history import Operation, Outcome
 from raftkv.testing.simulator.transaction_clients import TransactionClients
 
@@ -46,7 +47,7 @@ class SpeculatingClients(TransactionClients):
         self.ask(Kind.WRITE, [[b"EVAL", _SCRIPT, b"2", *self._pair, name]], on_answer, redirected_to, database)
 
     def _watch_command(self, database: int, key: bytes) -> list[bytes]:
-        return rewatch_command(self._stamps.get((database, key), 0), [key])
+        return Envelope(watch_command([key]), held_stamp=self._stamps.get((database, key), 0)).encode()
 
     def _watch_of(self, database: int, key: bytes, stamp: int) -> WatchStamp:
         """A few transactions release a watch that others still rely on. This may only abort those."""

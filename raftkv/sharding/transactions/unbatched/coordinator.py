@@ -26,9 +26,8 @@ from raftkv.commands.failures import (
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.group.request import INTERNAL, Request
-from raftkv.machine.internal_commands import (
-    last_change_command,
-)
+from raftkv.machine.envelope import Envelope
+from raftkv.machine.internal_commands import last_change_command
 from raftkv.sharding.entries import groups_command, is_change
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
 from raftkv.sharding.transactions.entries import Abort, Commit
@@ -97,7 +96,8 @@ class Coordinator:
     # ---- two-phase commit
 
     def _branch(self, number: int) -> Branch:
-        own, command = self._of_group[number], self._split.wrapper + self._split.exec_for(number, [])
+        own = self._of_group[number]
+        command = Envelope(self._split.exec_for(number, []), origin=self._split.origin).encode()
         return Branch(own.used, command, own.watched, self._request.kind is WRITE, self._split.is_pipeline)
 
     def _commit(self, *, may_wait: bool) -> _Rounds:
