@@ -150,9 +150,9 @@ def dev(
     nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members per shard.")] = 3,
     groups: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of shards (Raft groups).")] = 1,
     data: Annotated[
-        Path,
-        typer.Option(metavar="DIR", help="Data directory for all members. It is kept after exit."),
-    ] = Path("data"),
+        Path | None,
+        typer.Option(metavar="DIR", help="Data directory for all members. It is kept after exit. [default: data]"),
+    ] = None,
     base_port: Annotated[
         int,
         typer.Option(min=1, max=65535, metavar="PORT", help="Client port of member 1. Member 2 has the next one."),
@@ -170,6 +170,10 @@ def dev(
     ] = "redis",
     extensions: Extensions = None,
     verbose: Annotated[bool, typer.Option("--verbose", help="Show the whole log of each member.")] = False,
+    reload: Annotated[
+        bool, typer.Option("--reload", help="Restart the members when a Python file is saved. The data is kept.")
+    ] = False,
+    temp: Annotated[bool, typer.Option("--temp", help="Start with empty data, and delete it at exit.")] = False,
 ) -> None:
     """Run a local cluster until Ctrl-C.
 
@@ -180,16 +184,35 @@ def dev(
     \b
     Examples:
       raftkv dev
+      raftkv dev --reload --temp --base-port 7301
       raftkv dev --groups 2 --data two --base-port 7201
       raftkv dev --nodes 5 --data five --base-port 7101 -- --log-level debug
     """
+    from contextlib import nullcontext
+    from tempfile import TemporaryDirectory
+
     from raftkv.cli.dev import BasePorts, run_cluster
     from raftkv.config import with_values
 
     with_values({"redis.extensions": ",".join(extensions or ())}, "flag --extension")  # fail once, not in each member
     ports = BasePorts.from_client(base_port, peer_base_port, http_base_port)
     flags = [*_extension_flags(extensions), *(serve_flags or [])]
-    raise typer.Exit(run_cluster(nodes, data, ports, machine, flags, groups, is_verbose=verbose))
+    if temp and data is not None:
+        raise typer.BadParameter("give either --data or --temp")
+    reloaded = [machine, *",".join(extensions or ()).split(",")] if reload else []
+    with TemporaryDirectory(prefix="raftkv-") if temp else nullcontext(str(data or "data")) as directory:
+        code = run_cluster(
+            nodes,
+            Path(directory),
+            ports,
+            machine,
+            flags,
+            groups,
+            is_verbose=verbose,
+            is_temporary=temp,
+            reloaded=reloaded,
+        )
+    raise typer.Exit(code)
 
 
 def _extension_flags(extensions: list[str] | None) -> list[str]:

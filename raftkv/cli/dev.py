@@ -9,19 +9,23 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import socket
+from collections.abc import Sequence
+from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import trio
 from rich.console import Console
 
-from raftkv.cli.local_cluster import HOST, LocalCluster, LocalMember, raftkv_command
+from raftkv.cli.local_cluster import HOST, LocalCluster, LocalMember, SourceWatcher, raftkv_command
 from raftkv.cli.tables import escape
 from raftkv.config import with_home
 from raftkv.datadir import origin
 from raftkv.datadir.data_directory import REMOVED
-from raftkv.errors import YourFault
+from raftkv.errors import ConfigError, YourFault
 from raftkv.net.linux import require_linux
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
@@ -51,9 +55,11 @@ def run_cluster(
     groups: int = 1,
     *,
     is_verbose: bool,
+    is_temporary: bool = False,
+    reloaded: Sequence[str] = (),
 ) -> int:
     """Run a cluster until a signal, or until all members have ended. Returns the exit code. `nodes`: how many members
-    each group has."""
+    each group has. `reloaded`: the machine and the extensions, if the members restart when their files change."""
     require_linux()
     if groups > 1 and machine != "redis":
         raise YourFault(
@@ -63,7 +69,8 @@ def run_cluster(
     data = Path(with_home(str(data)))
     members = plan(nodes, data, base_ports, ["--machine", machine, *serve_flags], groups)
     check_directories(data, nodes, groups)
-    check_owner(data, members, machine)
+    with suppress(ConfigError) if reloaded else nullcontext():  # the next save may correct the code
+        check_owner(data, members, machine)
     check_ports(members)
     console = Console(highlight=False, soft_wrap=True)
     in_groups = f" in {groups} groups" if groups > 1 else ""
@@ -72,7 +79,18 @@ def run_cluster(
     is_verbose |= any(flag.startswith(("--log-level", "--log-format")) for flag in serve_flags)
     is_verbose |= "RAFTKV_LOG_LEVEL" in os.environ
     password = os.environ.get("RAFTKV_CLIENT_REQUIREPASS", "")
-    return trio.run(LocalCluster(members, console, password, greeting=_greeting(members), is_verbose=is_verbose).run)
+    greeting = _greeting(members, machine, is_temporary=is_temporary)
+    watcher = _source_watcher(reloaded, console) if reloaded else None
+    cluster = LocalCluster(members, console, password, greeting=greeting, is_verbose=is_verbose, watch_sources=watcher)
+    return trio.run(cluster.run)
+
+
+def _source_watcher(names: Sequence[str], console: Console) -> SourceWatcher:
+    from raftkv.cli.dev_reload import source_directories, watch_sources  # takes long
+
+    directories = source_directories(names)
+    console.print(f"Watching the Python files in {escape(', '.join(map(str, directories)))}")
+    return partial(watch_sources, directories)
 
 
 def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str], groups: int = 1) -> list[LocalMember]:
@@ -176,17 +194,32 @@ def _is_free(port: int) -> bool:
     return True
 
 
-def _greeting(members: list[LocalMember]) -> str:
+def _first_steps(machine: str, port: int) -> str:
+    """The lines of the greeting that depend on the machine's commands."""
+    call = f"  or write   {raftkv_command()} call --at :{port}"
+    if machine == "redis":
+        return f"{call} SET greeting hello\n"
+    from raftkv.cli.machine_commands import example_write  # takes long
+
+    listing = f"  commands   {raftkv_command()} help --machine {shlex.quote(machine)}\n"
+    with suppress(Exception):  # the members report what is wrong with the user's code
+        if example := example_write(machine):
+            return f"{call} {shlex.join(example)}\n{listing}"
+    return listing
+
+
+def _greeting(members: list[LocalMember], machine: str, *, is_temporary: bool) -> str:
     """How to connect, as markup for rich."""
     first, last = members[0], members[-1]
     others = f"   [dim](or any port up to {last.port})[/]" if last is not first else ""
     move = f"{escape(raftkv_command())} move --db 1 --to 2 --at :{first.port}   [dim](then redis-cli -n 1)[/]"
     spread = f"{escape(raftkv_command())} spread --db 0 --at :{first.port}"
+    first_steps = "".join(f"{escape(line)}\n" for line in _first_steps(machine, first.port).splitlines())
     return (
         f"  connect    [bold]redis-cli -p {first.port}[/]{others}\n"
-        f"  or write   {escape(raftkv_command())} call --at :{first.port} SET greeting hello\n"
+        f"{first_steps}"
         f"  dashboard  http://{HOST}:{first.http_port}/\n"
         f"  status     {escape(raftkv_command())} status :{first.port}\n"
         + (f"  group 2    {move}\n  all groups {spread}\n" if last.group > 1 else "")
-        + "  stop       Ctrl-C   [dim](the data stays)[/]\n"
+        + f"  stop       Ctrl-C   [dim](the data {'is deleted' if is_temporary else 'stays'})[/]\n"
     )

@@ -20,8 +20,15 @@ TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delay
 """All other members warn of a member that has ended. One line says that. Other groups wait for group 1 at first. And
 every member logs each problem that the dashboard shows."""
 
+COMMON: Final = ("wrong_setting", "stopped", "nondeterministic_call", "replay_with_changed_code")
+"""All members usually log these with the same text, which is shown once."""
+
 EXPLAINING: Final = ("reason", "hint", "to_do")
 """The fields of the log that have sentences."""
+
+
+def is_common(line: str) -> bool:
+    return any(f'"event": "{event}"' in line for event in COMMON)
 
 
 def plain_line(line: str) -> Text | None:

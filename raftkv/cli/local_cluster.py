@@ -17,7 +17,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
@@ -28,13 +28,17 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from raftkv.cli.dev_news import ClusterNews, is_busy, plain_line, summary_of_groups
+from raftkv.cli.dev_news import ClusterNews, is_busy, is_common, plain_line, summary_of_groups
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import Answers, MemberStatus, leader_of
+from raftkv.errors import YourFault
+from raftkv.wire.visible import visible
 
 HOST = "127.0.0.1"
 SERVE = (sys.executable, "-m", "raftkv", "serve")
-STOP_SECONDS = 10.0
+STOP_SECONDS = 30.0
+"""Longer than `snapshot.stop_timeout_ms`."""
+
 STOPPED_EARLY = -signal.SIGTERM
 """The return code of a member that was asked to stop before it could handle signals."""
 
@@ -44,6 +48,9 @@ START_SECONDS = 30.0
 POLL_SECONDS = 1.0
 STYLES = ("cyan", "magenta", "yellow", "blue", "green", "bright_cyan", "bright_magenta", "bright_yellow", "bright_blue")
 _PR_SET_PDEATHSIG = 1
+
+SourceWatcher = Callable[[Callable[[str], None]], Awaitable[None]]
+"""Runs until it is cancelled, and calls its argument with the name of each saved file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +77,7 @@ class LocalCluster:
     """Runs `members`. `command` starts a member when its flags are added. Tests use another program.
 
     greeting: printed when writes work. is_verbose: print the whole log of each member, not only its warnings.
+    watch_sources: with it, the members restart whenever a file is saved.
     """
 
     def __init__(
@@ -81,6 +89,7 @@ class LocalCluster:
         *,
         greeting: str = "",
         is_verbose: bool = False,
+        watch_sources: SourceWatcher | None = None,
     ) -> None:
         self._command = command
         self._members = members
@@ -91,13 +100,16 @@ class LocalCluster:
         self._live: Live | None = None
         self._greeting = greeting
         self._is_verbose = is_verbose
+        self._watch_sources = watch_sources
+        self._is_exiting = False
+        self._stop_wanted = trio.Event()
+        self._common_lines: set[str] = set()
 
     async def run(self) -> int:
         """Run until a signal, or until all members have ended. Returns 0 if this process stopped the members, and all
         of them ended well, and otherwise 1. Members that somebody has killed before do not count."""
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
             try:
-                self._start_all()
                 with self._live_line():
                     await self._run(signals)
             finally:
@@ -107,8 +119,40 @@ class LocalCluster:
 
     async def _run(self, signals: AsyncIterator[int]) -> None:
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._stop_on_signal, signals)
+            if self._watch_sources is not None:
+                nursery.start_soon(self._reload_on_save, self._watch_sources)
+            await self._run_members()
+            while self._watch_sources is not None and await self._wait_for_reload():
+                await self._run_members()
+            nursery.cancel_scope.cancel()
+
+    async def _reload_on_save(self, watch_sources: SourceWatcher) -> None:
+        def on_saved(name: str) -> None:
+            self._say(f"{visible(name)} has changed: reloading")
+            self._stop_wanted.set()
+
+        try:
+            await watch_sources(on_saved)
+        except YourFault as error:
+            self._say(str(error))
+
+    async def _wait_for_reload(self) -> bool:
+        """All members have ended. Return whether to start them again."""
+        if not self._stop_wanted.is_set():
+            self._say("waiting for the next save; the data is kept")
+            self._show_live("waiting for the next save", is_well=False)
+        await self._stop_wanted.wait()
+        self._stop_wanted = trio.Event()
+        return not self._is_exiting
+
+    async def _run_members(self) -> None:
+        self._stopping = False
+        self._common_lines.clear()
+        self._start_all()
+        async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch)
-            nursery.start_soon(self._stop_on_signal, signals, nursery)
+            nursery.start_soon(self._stop_when_wanted)
             async with trio.open_nursery() as members:
                 for member in self._members:
                     members.start_soon(self._follow, member)
@@ -130,19 +174,21 @@ class LocalCluster:
                 | {"PYTHONUNBUFFERED": "1", "RAFTKV_LOG_FORMAT": "plain" if self._is_verbose else "json"},
             )
 
-    async def _stop_on_signal(self, signals: AsyncIterator[int], nursery: trio.Nursery) -> None:
+    async def _stop_on_signal(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
-            if self._stopping:
+            if self._is_exiting:
                 self._say("killing all members")
                 self._kill_all()
                 return
-            self._stopping = True
+            self._is_exiting = True
             self._say(f"{signal.Signals(number).name}: stopping all members")
-            for process in self._processes.values():
-                process.send_signal(signal.SIGTERM)
-            nursery.start_soon(self._kill_late)
+            self._stop_wanted.set()
 
-    async def _kill_late(self) -> None:
+    async def _stop_when_wanted(self) -> None:
+        await self._stop_wanted.wait()
+        self._stopping = True
+        for process in self._processes.values():
+            process.send_signal(signal.SIGTERM)
         await trio.sleep(STOP_SECONDS)
         self._say(f"some members still run after {STOP_SECONDS:.0f} s: killing them")
         self._kill_all()
@@ -188,8 +234,11 @@ class LocalCluster:
         line = data.decode("utf-8", "replace")
         # Text.from_ansi keeps the colours of the member, and shows square brackets as they are.
         text = Text.from_ansi(line) if self._is_verbose else plain_line(line)
-        if text is not None:
-            self._print(member, text)
+        if text is None or text.plain in self._common_lines:
+            return
+        if is_common(line):
+            self._common_lines.add(text.plain)
+        self._print(member, text)
 
     def _print(self, member: LocalMember, line: Text) -> None:
         self._write(Text.assemble((f"{member.name} ", member.style), ("| ", "dim"), line))
@@ -203,7 +252,7 @@ class LocalCluster:
             self._console.print(line)
         except (OSError, SystemExit):  # rich turns a broken pipe into SystemExit
             self._console.quiet = True
-            if not self._stopping:  # a second signal would kill the members
+            if not self._is_exiting:  # a second signal would kill the members
                 signal.raise_signal(signal.SIGHUP)
 
     # ---- the state of the cluster
@@ -216,6 +265,7 @@ class LocalCluster:
         if not self._stopping:
             heading = "[yellow]raftkv is not ready yet" if patience.cancelled_caught else "[green]raftkv is ready"
             self._write(Text.from_markup(f"\n[bold]{heading}[/][/]\n{self._greeting}"))
+            self._greeting = ""
         news = {member.group: ClusterNews() for member in self._members}
         while True:
             answers = await trio.to_thread.run_sync(self._ask, abandon_on_cancel=True)

@@ -43,14 +43,31 @@ def show_commands(args: list[str], machine: str, extensions: Sequence[str] = ())
     _list(console, found)
 
 
+def example_write(machine: str) -> list[str]:
+    """Return the first write that a machine declares, with made-up arguments. Empty if it has none."""
+    spec = next((each for each in _table_of(machine).values() if each.kind is Kind.WRITE), None)
+    if spec is None:
+        return []
+    words = [spec.name.upper()]
+    for argument in spec.arguments:
+        if "optional" not in argument.get("flags", ()):
+            words += argument.get("token", "").split()
+            words.append(argument["name"] if argument["type"] in ("key", "string") else "1")
+    return words + ["1"] * (abs(spec.arity) - len(words))  # a low-level machine need not document its arguments
+
+
+def _table_of(machine: str) -> Any:
+    kind: Any = load_class(machine)
+    return getattr(kind, "commands", None) or kind().commands
+
+
 def _extension_specs(names: Sequence[str]) -> dict[str, Command]:
     return {spec.name: spec for name in names for spec in definitions_of(load_extension(name))[-1].all_specs}
 
 
 def _specs(machine: str) -> dict[str, Command]:
     """Return all commands by name. Subcommands have names such as "client list", and stand in the place of CLIENT."""
-    kind: Any = load_class(machine)
-    tables = [getattr(kind, "commands", None) or kind().commands]
+    tables = [_table_of(machine)]
     if machine == "redis":  # the commands of one's own machine would be lost among the others
         tables += [LOCAL_COMMANDS, SYSTEM_COMMANDS, _extension_specs(DEFAULTS)]
     specs = [spec for table in tables for whole in table.values() for spec in whole.subcommands or (whole,)]

@@ -1,0 +1,45 @@
+"""The file watcher of ``raftkv dev --reload``. `local_cluster.py` restarts the members."""
+
+from __future__ import annotations
+
+import importlib.util
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import watchfiles
+
+from raftkv.errors import YourFault
+
+
+def source_directories(names: Iterable[str]) -> list[Path]:
+    """Return the current directory, and those of the packages in `names` (``module:name``). Imports none of them."""
+    found = {Path.cwd()}
+    for name in names:
+        module, is_custom, _ = name.partition(":")
+        package = module.partition(".")[0]
+        spec = importlib.util.find_spec(package) if is_custom and package else None
+        if spec is not None and spec.submodule_search_locations:
+            found.update(map(Path, spec.submodule_search_locations))
+        elif spec is not None and spec.has_location and spec.origin:
+            found.add(Path(spec.origin).parent)
+    return sorted(each for each in found if each.is_dir() and found.isdisjoint(each.parents))
+
+
+async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], None]) -> None:
+    """Call `on_saved` with the name of a Python file whenever some have changed. Raises YourFault."""
+    python_files = watchfiles.PythonFilter()
+    try:
+        async for changes in watchfiles.awatch(*directories, watch_filter=python_files, ignore_permission_denied=True):
+            paths = sorted(path for _, path in changes)
+            for path in paths:
+                _drop_bytecode(path)
+            on_saved(Path(paths[0]).name)
+    except OSError as error:
+        raise YourFault(f"--reload cannot watch the files: {error}. Start it in a smaller directory") from error
+
+
+def _drop_bytecode(source: str) -> None:
+    """Python would take it for current after an edit that keeps the file's size, within the same second."""
+    with suppress(OSError):
+        Path(importlib.util.cache_from_source(source)).unlink()
