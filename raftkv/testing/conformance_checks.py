@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cached_property, partial
 from random import Random
 from typing import Any, Final
@@ -21,6 +22,7 @@ from typing import Any, Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Unsupported
+from raftkv.machine.declared.machine import Machine
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.strict import watch
@@ -106,7 +108,9 @@ class ConformanceChecks:
             return apply_entry(machine, entry, index)
         whole = context_of(entry, index)
         cut = [(whole.part(at, at + 1), [argv]) for at, argv in enumerate(entry.commands)]
-        replies = [reply for part, commands in cut for reply in call_write(machine, part, commands)]
+        replies = list(call_write(machine, *cut[0]))
+        with _timers_held(machine):
+            replies += [reply for part, commands in cut[1:] for reply in call_write(machine, part, commands)]
         return outcome_of(machine, replies, whole)
 
     def _errors_change_nothing(self) -> None:
@@ -120,7 +124,8 @@ class ConformanceChecks:
             call_write(machine, whole.part(0, 0), [])
             for at, argv in enumerate(entry.commands):
                 before = machine.state_hash()
-                [reply] = call_write(machine, whole.part(at, at + 1), [argv])
+                with _timers_held(machine):
+                    [reply] = call_write(machine, whole.part(at, at + 1), [argv])
                 if isinstance(reply, Error) and machine.state_hash() != before:
                     what = f"{argv} changed data and then failed with {reply.text!r}. Check before the first write"
                     raise ContractBroken("an error leaves the state as it was", index, what)
@@ -261,3 +266,17 @@ class ConformanceChecks:
 def _deadline_ms(machine: StateMachine, index: int) -> int | None:
     with must_not_raise("deadlines pass", index, "deadline_ms()"):
         return machine.deadline_ms()
+
+
+@contextmanager
+def _timers_held(machine: StateMachine) -> Iterator[None]:
+    """Timers fire at the start of an entry. One that a command sets for the present must not fire between its parts."""
+    declared = getattr(machine, "_declared_machine", machine)
+    if not isinstance(declared, Machine):
+        yield
+        return
+    vars(declared)["_is_time"] = lambda _context: False  # hides the method of `Machine`
+    try:
+        yield
+    finally:
+        del vars(declared)["_is_time"]
