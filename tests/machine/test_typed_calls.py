@@ -1,7 +1,7 @@
 """`invoke` passes arguments and results as a direct call of the method would."""
 
 import enum
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from typing import Annotated, Any, Literal, NamedTuple, NewType, TypedDict
 
 import pytest
@@ -155,3 +155,14 @@ def test_an_override_keeps_the_name_of_its_command():
     for command in (Closed.acquire, Locks.acquire):
         with pytest.raises(CommandError, match="closed"):
             Harness(Closed).invoke(command, "a", "b", ttl_ms=1)
+
+
+def test_the_result_of_a_procedure_has_the_type_that_its_generator_returns():
+    names = raftkv.Extension("names")
+
+    @names.procedure
+    def listed(client: raftkv.ClientHandle) -> Generator[None, None, list[str]]:
+        yield
+        return ["ann"]
+
+    assert Harness(extensions=[names]).invoke(listed) == ["ann"]

@@ -8,8 +8,8 @@ This is the inverse of `signatures.py` and `returned_values.py`.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast
+from collections.abc import Callable, Generator, Mapping, Sequence
+from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast, get_args, get_origin
 
 from raftkv.machine.declared.signatures import SIGNATURE, Signature, is_flag
 from raftkv.machine.declared.typed_replies import typed_reply
@@ -17,8 +17,9 @@ from raftkv.machine.declared.typed_replies import typed_reply
 P = ParamSpec("P")
 R = TypeVar("R")
 
-Declared = Callable[Concatenate[Any, P], R]
-"""The function of a command. Its first parameter is the machine, or the database of an extension."""
+Declared = Callable[Concatenate[Any, P], Generator[Any, Any, R] | R]
+"""The function of a command. Its first parameter is the machine, or the database of an extension. A procedure may
+be a generator, which returns the result."""
 
 _ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = {
     bytes: ((bytes,), bytes),
@@ -33,7 +34,7 @@ _ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = 
 class TypedCall(Generic[R]):
     """One call. `argv` is its command. Raises TypeError if the arguments do not fit the function."""
 
-    def __init__(self, function: Callable[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
+    def __init__(self, function: Declared[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
         signature = getattr(function, SIGNATURE, None)
         if signature is None or inspect.ismethod(function):
             raise TypeError(
@@ -49,7 +50,7 @@ class TypedCall(Generic[R]):
 
     def result(self, reply: Any) -> R:
         """Convert the command's reply. Raises TypeError if it does not have the declared type."""
-        returns = self._signature.returns
+        returns = _result_type(self._signature.returns)
         if returns is type(None):  # also without an annotation
             return cast(R, None if reply == b"OK" else reply)
         try:
@@ -59,6 +60,12 @@ class TypedCall(Generic[R]):
                 f"'{self._signature.name}' was executed, but its reply {reply!r:.200} is not of type"
                 f" {inspect.formatannotation(returns)}. Check the annotation, and the version that the members run"
             ) from None
+
+
+def _result_type(returns: Any) -> Any:
+    if get_origin(returns) is Generator and len(get_args(returns)) == 3:
+        return get_args(returns)[2] or type(None)
+    return returns
 
 
 def _encode_all(bound: inspect.BoundArguments) -> list[bytes]:
