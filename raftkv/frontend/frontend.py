@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.acl.rights import Rights
 from raftkv.commands.command import Command, Kind
@@ -48,7 +49,8 @@ from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
 from raftkv.frontend.table import CommandTable
 from raftkv.group.events import Event
-from raftkv.machine.internal_commands import REWATCH, WATCH, WatchStamp, on_behalf_command
+from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.machine.internal_commands import WATCH, WatchStamp
 from raftkv.net.event_loop import Transport
 from raftkv.net.rate_limit import RateLimit
 from raftkv.net.tls import TlsSocket
@@ -487,9 +489,9 @@ class ClientState(Transport, ABC):
         client may be at another member than the one that leads, so both must be in the log."""
         argv = self.account.limited(argv)
         tracking = self.tracking
-        if tracking is None or not tracking.signs or kind is not Kind.WRITE or argv[0] in (WATCH, REWATCH):
+        if tracking is None or not tracking.signs or kind is not Kind.WRITE or unwrap(argv)[0] == WATCH:
             return argv
-        return on_behalf_command(tracking.ticket, argv)
+        return replace(decode_envelope(argv), origin=tracking.ticket).encode()
 
     @property
     def gets_messages(self) -> bool:

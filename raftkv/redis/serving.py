@@ -21,8 +21,8 @@ from heapq import heapify, heappop, heapreplace
 from raftkv.commands.keys import slots_of_keys
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
+from raftkv.machine.envelope import decode_envelope
 from raftkv.machine.interface import Context, Waiter
-from raftkv.machine.internal_commands import AWAIT
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.deliveries import Delivery
 from raftkv.redis.engine.locks import KeySet
@@ -118,7 +118,7 @@ class Serving:
 
 def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
     """Whether a transaction across groups has locked a key that this client may use."""
-    if not keyspace.locks or waiter.database not in keyspace.spread or waiter.command[0] == AWAIT:
+    if not keyspace.locks or waiter.database not in keyspace.spread or decode_envelope(waiter.command).is_probe:
         return False
     keys = keyspace.registry.keys.named_keys(waiter.command)
     slots = [*slots_of_keys(keys)] if keyspace.is_before(CROSS_SLOT_SINCE) else []

@@ -21,7 +21,7 @@ from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.commands.specs import Specs
-from raftkv.machine.internal_commands import AWAIT
+from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
 from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE, SECOND_RELEASE
@@ -366,8 +366,9 @@ _WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_option
 def wait_of(command: list[bytes]) -> Wait | None:
     """Return what a waiting command wants. None: it is no correct blocking command. Each member asks this several times
     for a client that waits."""
-    if command[:1] == [AWAIT]:
-        return None if (inner := wait_of(command[2:])) is None else _Probe(inner)
+    envelope = decode_envelope(command)
+    if envelope.is_probe:
+        return None if (inner := wait_of(envelope.argv)) is None else _Probe(inner)
     found = _WAITS.get(command[0].lower()) if command else None
     if found is None or not fits(found[0], len(command)):
         return None
