@@ -124,6 +124,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     runs. "spent by handler": by the handler, which looks up the value anyway. "upper limit": the handler charges only
     what it uses, which is usually far less."""
 
+    cost_bound: Callable[[list[bytes], int], int | None] | None = None
+    """For a command of an extension: see `Extension`."""
+
     by_word: Mapping[bytes, Command] = {}
     """The subcommands by their own name, in lower and in upper case. Made from `subcommands`."""
 

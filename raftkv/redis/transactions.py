@@ -18,10 +18,12 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Reply, unknown_command
 from raftkv.machine.inspection import NeedsEntry
-from raftkv.machine.internal_commands import MALFORMED, WatchStamp, decode_transaction
+from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
+from raftkv.redis.admission.calls import scripts_in
+from raftkv.redis.admission.check import admits, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG
-from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE
+from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets
+from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.engine.watches import REUSE_MS, WATCH_MS
 
 Run = Callable[[Keyspace, list[list[bytes]], Mapping[int, int]], list[Reply]]
@@ -49,16 +51,33 @@ def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, 
     try:
         if not keyspace.is_committing:  # otherwise this group has checked it, and other groups execute their parts
             check_work(keyspace.databases, transaction.commands, transaction.databases)
+        budget, reading_budget = _admit(keyspace, transaction, is_read=is_read)
     except Refused:
         return TRANSACTION_TOO_LONG
     whole, whole_reading = keyspace.budget, keyspace.reading_budget
-    keyspace.budget, keyspace.reading_budget = whole.of_transaction(), whole_reading.of_transaction()
+    keyspace.budget, keyspace.reading_budget = budget, reading_budget
     try:
-        return run(keyspace, transaction.commands, transaction.databases)
+        replies = run(keyspace, transaction.commands, transaction.databases)
     finally:
-        whole.units += keyspace.budget.units + (keyspace.budget.script_steps or 0)
-        whole_reading.units += keyspace.reading_budget.units + (keyspace.reading_budget.script_steps or 0)
+        whole.include(keyspace.budget)
+        whole_reading.include(keyspace.reading_budget)
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
+    return TRANSACTION_TOO_LONG if is_read and budget.has_refused else replies
+
+
+def _admit(keyspace: Keyspace, transaction: WatchedTransaction, *, is_read: bool) -> tuple[Budget, Budget]:
+    """Return the budgets for the writes and the reads of a transaction. Raises Refused.
+
+    A read-only transaction needs no admission, because it can be refused at any point.
+    """
+    if is_read or keyspace.is_before(WHOLE_TRANSACTIONS_SINCE):
+        return keyspace.budget.of_transaction(), keyspace.reading_budget.of_transaction()
+    commands = transaction.commands
+    if not needs_admission(keyspace.registry.commands, commands):
+        return admitted_budgets(has_scripts=False)
+    if not keyspace.is_committing and not admits(keyspace, commands, transaction.databases):
+        raise Refused(TRANSACTION_TOO_LONG)
+    return admitted_budgets(has_scripts=any(scripts_in(keyspace, commands)))
 
 
 def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:

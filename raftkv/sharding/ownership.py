@@ -91,7 +91,7 @@ class Ownership:
         self.take_batches(requests)
         self._locking.hold_back_writes(requests)
         self.send_back(requests)
-        admit_rounds(self._group.admission, requests)
+        admit_rounds(self._group.admission, requests, self.table)
 
     def check_reads(self, requests: list[Request]) -> None:
         self.send_back(requests)

@@ -30,6 +30,7 @@ from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import MEMBERS, PREPARATION, Extremes
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
+from tests.support.limits import lower_transaction_limits
 
 pytestmark = pytest.mark.long
 
@@ -211,17 +212,6 @@ def test_a_transaction_of_many_long_commands_is_refused_as_a_whole() -> None:
 
 
 @pytest.mark.usefixtures("low_limits")
-def test_a_transaction_is_stopped_when_data_that_it_creates_makes_it_too_long() -> None:
-    """The check before a transaction knows only the sizes of data that exists at this time."""
-    client = prepared()
-    chain = [[b"SUNIONSTORE", b"d0", b"{k}set"], *([b"SUNIONSTORE", b"d%d" % n, b"d0"] for n in range(1, 50))]
-    replies = client.call(*exec_command(chain, {}, []))
-    done = replies.count(MEMBERS)
-    assert done == STEPS_MAX // (MEMBERS // 2)
-    assert all(isinstance(reply, Error) and "not carried out" in reply.text for reply in replies[done:])
-
-
-@pytest.mark.usefixtures("low_limits")
 def test_reads_do_not_use_the_work_limit_of_writes() -> None:
     """Only the member that replies executes reads. If they counted, this member would refuse a write that the others
     accept."""
@@ -237,13 +227,10 @@ def test_reads_do_not_use_the_work_limit_of_writes() -> None:
 
 
 @pytest.mark.usefixtures("low_limits")
-def test_reads_beside_writes_in_a_transaction_have_its_limit() -> None:
-    """Once, they had the limit of a whole log entry, which is eight times higher."""
+def test_reads_beside_writes_in_a_transaction_have_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    lower_transaction_limits(monkeypatch)
     search = b"GEOSEARCH {k}geo FROMLONLAT 1 1 BYRADIUS 30000 km COUNT 1".split()
-    replies = prepared().call(*exec_command([[b"SET", b"a", b"1"], *[search] * 50, [b"INCR", b"a"]], {}, []))
-    done = STEPS_MAX // (2 * MEMBERS)
-    assert [type(reply) for reply in replies[1:-1]] == [list] * done + [Error] * (50 - done)
-    assert replies[-1] == 2
+    assert prepared().call(*exec_command([[b"SET", b"a", b"1"], *[search] * 50], {}, [])) == TRANSACTION_TOO_LONG
 
 
 @pytest.mark.usefixtures("low_limits")
@@ -506,7 +493,7 @@ def test_reads_are_skipped_if_nobody_needs_the_replies() -> None:
     reads = [[b"SORT_RO", b"{k}set", b"ALPHA"], [b"srandmember", b"{k}set", b"-10000"], [b"GET", b"{k}string"]] * 50
     for commands in (reads, [exec_command(reads, {}, [])]):
         _, lines = lines_run(lambda commands=commands: machine.handle_write(entry, commands), LINES_MAX)
-        assert lines < 40 * len(reads)
+        assert lines < 200 * len(reads)  # admission looks at each, but one SORT would take thousands
     machine.handle_write(
         entry, [[b"GET", b"a"], [b"SET", b"a", b"1"], exec_command([[b"GET", b"a"], [b"INCR", b"a"]], {}, [])]
     )

@@ -23,7 +23,7 @@ from raftkv.extensions.json.text import INTEGERS, Formatter, check_library, pars
 
 check_library()
 
-json: Final = Extension("json", module=("ReJSON", 20819))
+json: Final = Extension("json", module=("ReJSON", 20819), cost_bound=limits.cost_bound)
 json.type(redis_name="ReJSON-RL")(Document)
 json.setting(limits.BYTES_SETTING, default=limits.BYTES_DEFAULT, maximum=limits.BYTES_MAX)
 json.setting(limits.VALUES_SETTING, default=limits.VALUES_DEFAULT, maximum=limits.VALUES_MAX)

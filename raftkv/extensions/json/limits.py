@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final
 
@@ -20,6 +21,25 @@ COMMAND_COST_MAX: Final = 2_000_000
 
 BYTES_PER_UNIT: Final = 64
 CONTAINERS_PER_UNIT: Final = 4
+
+_UNITS_PER_ARGUMENT: Final = 10
+_UNITS_PER_PATH_BYTE: Final = 4
+_may_have_many_matches: Final = re.compile(rb"[*?:,]|\.\.").search
+
+
+def cost_bound(argv: list[bytes], value_bytes: int) -> int | None:
+    """See `Extension`. If a path has one match, a pass over a text or a document costs at most a unit per byte."""
+    name = argv[0].lower()
+    if name in (b"json.arrindex", b"json.mget", b"json.mset") or (name == b"json.get" and len(argv) > 3):
+        return None
+    path = argv[2] if len(argv) > 2 else b"."
+    if _may_have_many_matches(path):
+        return None
+    argument_bytes = sum(map(len, argv))
+    parsing = _UNITS_PER_ARGUMENT * len(argv) + _UNITS_PER_PATH_BYTE * len(path) + argument_bytes
+    if name == b"json.set" and path in (b"$", b"."):  # it does not decode the old document
+        return parsing + value_bytes // 16
+    return parsing + argument_bytes + value_bytes
 
 
 class Allowance:

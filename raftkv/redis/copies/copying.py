@@ -17,6 +17,7 @@ from raftkv.redis.engine.values import Stored
 from raftkv.redis.types.codec import ChunkSize, ValueChunk
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.list.value import List
+from raftkv.redis.types.module.value import ModuleValue
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.stream.value import Stream
@@ -44,6 +45,11 @@ class KeyCopy(msgspec.Struct, array_like=True):
     chunks: list[ValueChunk] = []
     excerpt: list[list[bytes]] = []
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the whole value, or 0 for an excerpt."""
+        return sum(_size_of(chunk.pieces) for chunk in self.chunks)
+
     def value(self, registry: Registry, time_ms: int) -> Stored:
         """Return the whole value, with its times counted from `time_ms`."""
         codec, value = registry.type_named(self.type_name).codec, None
@@ -54,6 +60,10 @@ class KeyCopy(msgspec.Struct, array_like=True):
 
 
 decode_copies: Final = msgspec.msgpack.Decoder(list[KeyCopy]).decode
+
+
+def _size_of(pieces: Sequence[bytes]) -> int:
+    return sum(map(len, pieces)) + PIECE_BYTES * len(pieces)
 
 
 class Copier:
@@ -75,7 +85,9 @@ class Copier:
             time_ms = keyspace.clock_ms
         codec = keyspace.registry.type_of(value).codec
         copy = KeyCopy(key, codec.type_name, time_ms, None if deadline_ms is None else max(1, deadline_ms - time_ms))
-        if not need.is_whole:
+        if not need.is_whole and isinstance(value, ModuleValue):
+            value = ModuleValue(value.type_name, value.version, ())  # only its type matters
+        elif not need.is_whole:
             copy.excerpt = self._excerpt(key, need)
             self.count(key, [*chain.from_iterable(copy.excerpt)])
             return copy
@@ -87,7 +99,7 @@ class Copier:
         return copy
 
     def count(self, key: bytes, pieces: Sequence[bytes]) -> None:
-        self.size_bytes += sum(map(len, pieces)) + PIECE_BYTES * len(pieces)
+        self.size_bytes += _size_of(pieces)
         self._check(key)
 
     def _check(self, key: bytes, more_bytes: int = 0) -> None:
@@ -130,4 +142,4 @@ def copy_keys(db: Database, argv: list[bytes]) -> Reply:
     try:
         return msgspec.msgpack.encode(copier.copies(dict.fromkeys(argv[2:], KeyNeed(is_whole=True))))
     finally:
-        (keyspace.budget if keyspace.entry is None else keyspace.reading_budget).add(copier.size_bytes // PIECE_BYTES)
+        keyspace.reply_budget.add(copier.size_bytes // PIECE_BYTES)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import count
 
 from msgspec.structs import replace
 
+from raftkv.commands.failures import MEMORY_FULL
+from raftkv.commands.refusals import Refused, undeclared_key
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.machine.changes import EVERY_KEY
@@ -19,6 +21,7 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.notifier import KeyEvent, Notifier
 from raftkv.redis.engine.values import Stored, later
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.scripting.growth import has_allow_oom_flag
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.sharing import Libraries
 from raftkv.redis.types.registry import Registry
@@ -51,10 +54,12 @@ class Scratch:
         keyspace.notify(self._recorder)
         keyspace.track(EVERY_KEY)
         # It is no group and owns no slot, so scripts reach only their declared keys.
-        keyspace.group, keyspace.spread = SPREAD, dict.fromkeys(range(databases), DatabaseOwner(1, 0))
+        keyspace.group = SPREAD
         self._indexes = count(-1, -1)
         self._copied_ms: dict[bytes, int] = {}
         self._excerpts: set[bytes] = set()
+        self._latest: dict[bytes, KeyCopy] = {}
+        """The last copy of each key, for `check_memory`."""
 
     def begin(
         self, model: Keyspace, libraries: Libraries, database: int, copies: Iterable[KeyCopy], now: Context
@@ -62,6 +67,8 @@ class Scratch:
         """model: has the settings. now: has the times, the version and a seed."""
         keyspace = self._keyspace
         keyspace.configure_thresholds(model.configured_thresholds)
+        keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
+        keyspace.missed_keys = []
         keyspace.extension_settings = model.extension_settings
         keyspace.scripts.steps_max = model.scripts.steps_max
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
@@ -74,9 +81,11 @@ class Scratch:
             value = self._db.values[copy.name] if copy.excerpt else copy.value(self.registry, time_ms)
             self._db.put_in(copy.name, value, None if copy.ttl_ms is None else later(time_ms, copy.ttl_ms))
             self._copied_ms[copy.name] = copy.time_ms
+            self._latest[copy.name] = copy
 
     def end(self) -> None:
         self._db.clear()
+        self._latest.clear()
         self._keyspace.scripts.flush()
         self._copied_ms, self._excerpts, self._recorder.events = {}, set(), []
 
@@ -105,13 +114,18 @@ class Scratch:
     def write(
         self, command: list[bytes], groups: Mapping[bytes, int], copiers: Mapping[int, Copier]
     ) -> tuple[Reply, dict[int, GroupEffects]]:
-        """Return the reply and the effects. `groups`: that of each key. Raises Refused if a group's copier is full."""
+        """Return the reply and the effects. `groups`: that of each key.
+
+        Raises Refused if a group's copier is full, or if the command lacks a key that it would reach in its own group.
+        """
         db, argv = self._db, as_sent(command)
         effects = {group: GroupEffects() for group in groups.values()}
         before = {key: (db.values.get(key), db.expires.get(key)) for key in groups}
         fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []
         reply, context = self._execute(command, next(self._indexes))
         self.units += self._keyspace.budget.units
+        if self._keyspace.missed_keys:
+            raise Refused(undeclared_key(self._keyspace.missed_keys[0]))
         if (known := as_partial(argv)) is not None:
             for key, each in () if isinstance(reply, Error) else known.effects(reply):
                 copiers[groups[key]].count(key, each)
@@ -136,6 +150,30 @@ class Scratch:
         if argv[0].lower() == b"eval":
             effects[first_group].script = self._keyspace.scripts.find(sha_of(argv[1]))
         return reply, effects
+
+    def check_memory(self, argv: list[bytes], effects: Mapping[int, GroupEffects], full_groups: Container[int]) -> None:
+        """Raise Refused if the effects of `argv` add data to a full group. Call this after each `write`."""
+        for group, own in effects.items():
+            if group not in full_groups:
+                continue
+            grows = sum(map(self._note_growth, own.writes)) > 0 or any(map(self._machine.may_grow, own.commands))
+            if grows and self._obeys_maxmemory(argv, crosses_groups=len(effects) > 1):
+                raise Refused(MEMORY_FULL.in_group(group))
+
+    def _note_growth(self, write: KeyWrite) -> int:
+        """Return by how many bytes a key grows."""
+        old = self._latest.pop(write.name, None)
+        old_bytes = 0 if old is None else old.size_bytes
+        if write.copy is None:
+            return -old_bytes
+        self._latest[write.name] = write.copy
+        return write.copy.size_bytes - old_bytes
+
+    def _obeys_maxmemory(self, argv: list[bytes], *, crosses_groups: bool) -> bool:
+        """A command such as RENAME needs no memory within one group. Consumers must be able to drain a full one."""
+        if not crosses_groups:
+            return self._machine.may_grow(argv)
+        return argv[0].lower() != b"xreadgroup" and not has_allow_oom_flag(self._keyspace, argv)
 
     def _may_have_changed(self, key: bytes, old: Stored | None) -> bool:
         """As in Redis, changes of consumer groups are not signaled, and neither is a string that BITFIELD extends."""

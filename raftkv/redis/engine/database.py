@@ -122,6 +122,7 @@ class Keyspace:
     catalog_copies: see `sharding/catalog_copies.py`.
     query_view: executes QUERYVIEW. It belongs to the machine, and is None unless an extension has views.
     is_committing: whether the commands of a prepared round are being executed.
+    missed_keys: on copies, the undeclared keys that commands would have reached in their own group. Otherwise None.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
     entry: the entry that is being executed, or None while reads are answered.
@@ -164,6 +165,7 @@ class Keyspace:
         "locks",
         "log_time_ms",
         "meter",
+        "missed_keys",
         "notifier",
         "on_stream_setting",
         "prepared_writes",
@@ -210,6 +212,7 @@ class Keyspace:
         self.catalog_copies: dict[int, Catalog] = {}
         self.query_view: Handler | None = None
         self.is_committing = False
+        self.missed_keys: list[bytes] | None = None
         self.read_index = self.asked_ms = 0
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
@@ -283,7 +286,7 @@ class Keyspace:
             return None
         if self.is_before(CROSS_SLOT_SINCE) and len(slots_of_keys(keys)) > 1:
             raise Refused(CROSS_SLOT)
-        return Reach(self.spread[number], self.group, keys)
+        return Reach(self.spread[number], self.group, keys, self.missed_keys)
 
     def configure_thresholds(self, thresholds: Thresholds) -> None:
         self.configured_thresholds, self._capped_thresholds = thresholds, capped(thresholds)
@@ -400,8 +403,12 @@ class Keyspace:
         each member that it gets.
         """
         if not self.is_scripting:
-            budget = self.budget if self.entry is None else self.reading_budget
-            budget.spend(units)
+            self.reply_budget.spend(units)
+
+    @property
+    def reply_budget(self) -> Budget:
+        budget = self.budget if self.entry is None else self.reading_budget
+        return budget.replies or budget
 
     def spend_on_read(self, units: int) -> None:
         """Like `spend_on_reply`, for work that a script has to pay for, too."""

@@ -9,7 +9,8 @@ A single command may do as much work as its data needs. A SUNIONSTORE of ten mil
 Redis. The limits are for work that a client can multiply:
 
 - by arguments: SORT with 40,000 GETs, ZUNIONSTORE with the same key 10,000 times (`REPEATED_COST_MAX`);
-- by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_COST_MAX`).
+- by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_COST_MAX`, `ADMITTED_COST_MAX`). It is refused
+  before its first write (`redis/admission/`).
 
 A pipeline of long commands needs no limit. Members cut it into several entries, with the commands of other clients in
 between (`frontend/dispatcher.py`). If an entry is much more work than they have expected, the machine defers its
@@ -33,7 +34,12 @@ from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE
 REPEATED_COST_MAX: Final = 2_000_000
 """The most cost units that one command may do only because its arguments repeat work."""
 TRANSACTION_COST_MAX: Final = 2_000_000
-"""The most cost units of one transaction, without its scripts."""
+"""The most cost units of one transaction without its scripts, judged by the sizes of its keys before it begins. It also
+limits the replies of a transaction, and the work of a read-only one."""
+ADMITTED_COST_MAX: Final = 5_000_000
+"""The most cost units of one transaction, including the work on data that it creates itself."""
+UNFORESEEN_COST_MAX: Final = 16_000_000
+"""Admission runs no scripts and few reads. This limits the reads of a transaction, and its writes if it has scripts."""
 SCRIPT_COST_MAX: Final = 1_000_000
 """The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
 script (`scripting/runner.py`)."""
@@ -66,6 +72,14 @@ TRANSACTION_TOO_LONG: Final = Error(
     f"ERR the transaction is too much work: more than {TRANSACTION_COST_MAX} steps. Split it into smaller ones"
 )
 COMMAND_TOO_LATE: Final = Error(BUDGET_SPENT.text)
+REPLY_DROPPED: Final = Error(
+    "ERR the replies of this transaction are too large, so this one was dropped. Its writes were executed. Read less in"
+    " one transaction"
+)
+SCRIPTS_CAUSED_TOO_MUCH: Final = Error(
+    f"ERR the scripts of this transaction have caused more than {UNFORESEEN_COST_MAX} steps of other work; this command"
+    " was not executed, but others were. Do not repeat the transaction"
+)
 
 
 def edit_cost(string: String, end: int, edits: int = 1) -> int:
@@ -88,6 +102,8 @@ class Budget(msgspec.Struct, gc=False):
     defer_after: after more cost units than this, no further command begins.
     script_steps: the steps of the scripts of a transaction. They share the limit of one script. None: this is no
         transaction, and scripts count as `units`.
+    refusal: the reply to a command beyond `units_max`. has_refused: whether one has got it.
+    replies: a separate budget for long replies. None: they count here.
     """
 
     units_max: float = BATCH_COST_MAX
@@ -95,6 +111,9 @@ class Budget(msgspec.Struct, gc=False):
     units: int = 0
     defer_after: float = inf
     script_steps: int | None = None
+    refusal: Error = COMMAND_TOO_LATE
+    has_refused: bool = False
+    replies: Budget | None = None
 
     def spend(self, units: int, repeated: int = 0) -> None:
         """Count the cost units of a command. Call this before the work is done. `repeated`: how many of these cost
@@ -102,7 +121,8 @@ class Budget(msgspec.Struct, gc=False):
         if repeated > REPEATED_COST_MAX and self.refuses_repeated:
             raise Refused(REPEATED_TOO_OFTEN)
         if self.units and self.units + units > self.units_max:
-            raise Refused(COMMAND_TOO_LATE)
+            self.has_refused = True
+            raise Refused(self.refusal)
         self.units += max(0, units)  # a negative count must not give work back
 
     def add(self, units: int, repeated: int = 0) -> None:
@@ -117,9 +137,23 @@ class Budget(msgspec.Struct, gc=False):
         """Return how many members a payload for RESTORE may have."""
         return RESTORED_MEMBERS_MAX + payload_bytes // 4 if self.refuses_repeated else inf
 
+    def include(self, transaction: Budget) -> None:
+        """Count the work of a transaction that has ended."""
+        self.units += transaction.units + (transaction.script_steps or 0)
+        if transaction.replies is not None:
+            self.units += transaction.replies.units
+
     def of_transaction(self) -> Budget:
         """Return a new budget for the commands of one transaction."""
         return Budget(TRANSACTION_COST_MAX, script_steps=0) if self.refuses_repeated else unlimited()
+
+
+def admitted_budgets(*, has_scripts: bool) -> tuple[Budget, Budget]:
+    """Return the budgets for the writes and for the reads of a transaction that was admitted."""
+    writes = Budget(UNFORESEEN_COST_MAX if has_scripts else inf, script_steps=0, refusal=SCRIPTS_CAUSED_TOO_MUCH)
+    replies = Budget(TRANSACTION_COST_MAX, refusal=REPLY_DROPPED)
+    reads = Budget(UNFORESEEN_COST_MAX, script_steps=0, refusal=REPLY_DROPPED, replies=replies)
+    return writes, reads
 
 
 def unlimited() -> Budget:

@@ -29,11 +29,14 @@ def common_slot(owner: DatabaseOwner, keys: Sequence[bytes]) -> int | None:
 
 
 class Reach:
-    """`group`: the one that executes the command."""
+    """`group`: the one that executes the command. `missed`: collects keys of its slot that this group lacks."""
 
-    __slots__ = ("_declared", "_group", "_owner", "_slot")
+    __slots__ = ("_declared", "_group", "_missed", "_owner", "_slot")
 
-    def __init__(self, owner: DatabaseOwner, group: int, declared: Sequence[bytes]) -> None:
+    def __init__(
+        self, owner: DatabaseOwner, group: int, declared: Sequence[bytes], missed: list[bytes] | None = None
+    ) -> None:
+        self._missed = missed
         self._owner, self._group = owner, group
         self._declared = set(declared)
         self._slot = common_slot(owner, declared)
@@ -49,7 +52,12 @@ class Reach:
         return self._owner.group_of(key) == self._group
 
     def _is_in_slot(self, key: bytes) -> bool:
-        return self._owner.slot_of(key) == self._slot and self.is_in_group(key)
+        if self._owner.slot_of(key) != self._slot:
+            return False
+        is_here = self.is_in_group(key)
+        if not is_here and self._missed is not None:
+            self._missed.append(key)
+        return is_here
 
     def has_all_from(self, start: bytes) -> bool:
         """Whether it has every key that begins with `start`."""

@@ -111,5 +111,11 @@ COMPACT_CHUNKS_SINCE: Final = 13
 PUT_BACK_SINCE: Final = 14
 """Pops for blocked clients are recorded (`deliveries.py`), and the internal command PUTBACK exists."""
 
+WHOLE_TRANSACTIONS_SINCE: Final = 14
+"""A transaction is admitted before its first write, instead of being cut short when its budget is spent."""
+
+EFFECTS_CHECK_MEMORY_SINCE: Final = 14
+"""Once this is the `cluster_version`, a full group leaves it to the sequencer to refuse commands on copies."""
+
 NEWEST: Final = 14
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, and 13 that of 0.5.0. No release has version 14 yet."""

@@ -19,9 +19,11 @@ from raftkv.redis.engine.limits import Budget
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
 from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
 from raftkv.redis.handlers.costs import Cost
-from raftkv.redis.types.module.value import MODULE
+from raftkv.redis.types.module.value import MODULE, processed_bytes
 
 _COMMAND_COST: Final = Cost(5)
+
+CostBound = Callable[[list[bytes], int], int | None]
 
 
 class DeclaredCommand:
@@ -60,7 +62,7 @@ class DeclaredCommand:
         layout = (self._key_step, self._split) if self._key_step > 1 or self._split else ()
         return self.writes, self._first_key, self._last_key, *layout
 
-    def spec(self, extension: str, types: Mapping[type, ValueType]) -> Spec:
+    def spec(self, extension: str, types: Mapping[type, ValueType], cost_bound: CostBound | None) -> Spec:
         access = "RW access update" if self.writes else "RO access"
         command = Specs(MODULE, acl=extension, in_redis=False)
         add = command(
@@ -74,13 +76,14 @@ class DeclaredCommand:
             since=f"{self._since}.0.0",
             arguments=tuple(map(self._documented, self._signature.arguments)),
             cost=self._cost,
+            cost_bound=cost_bound or expected_cost,
             cost_use="upper limit",  # so each call is timed for SLOWLOG
         )
         add(self._handler(types))
         return command.specs[0]
 
     def _cost(self, db: Database, argv: list[bytes]) -> Cost:
-        return Cost(_COMMAND_COST.units + expected_cost(db, argv, argv[self._key_places]))
+        return Cost(_COMMAND_COST.units + expected_cost(argv, processed_bytes(db.values, argv[self._key_places])))
 
     def _documented(self, argument: Mapping[str, Any]) -> Mapping[str, Any]:
         if argument["name"] == "keys" and self._signature.arity != self.arity:

@@ -29,12 +29,9 @@ _EXPECTED_PASSES: Final = 3
 """A command is expected to read, process and write its data."""
 
 
-def expected_cost(db: Database, argv: list[bytes], keys: list[bytes]) -> int:
+def expected_cost(argv: list[bytes], value_bytes: int) -> int:
     """Estimate a command's cost by size, so that long pipelines are split and long transactions refused whole."""
-    size_bytes = sum(map(len, argv))
-    for key in keys:
-        if type(stored := db.values.get(key)) is ModuleValue and (chunks := stored.chunks):
-            size_bytes += len(chunks[-1])
+    size_bytes = sum(map(len, argv)) + value_bytes
     return _EXPECTED_PASSES * size_bytes // _CHUNK_BYTES_PER_UNIT
 
 

@@ -15,7 +15,7 @@ from raftkv.commands.specs import CATEGORIES, Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ExtensionVersion
 from raftkv.redis.engine.extension_settings import SettingRange
-from raftkv.redis.extensions.commands import DeclaredCommand
+from raftkv.redis.extensions.commands import CostBound, DeclaredCommand
 from raftkv.redis.extensions.procedures import DeclaredProcedure
 from raftkv.redis.extensions.value_types import ValueType, value_type
 from raftkv.redis.extensions.views.interface import OpenView, ViewFactory
@@ -60,10 +60,19 @@ class Extension:
     previous: the version before this one, whose commands and types this one inherits. It executes the log entries from
         before the upgrade. Without it, a member refuses data of earlier versions.
     module: another name and version for MODULE LIST, for clients that look for a Redis module.
+    cost_bound: takes a command as a list of bytes, and the size that its stored values may have. It returns the most
+        units that the command can `charge`, or None if only a dry run can tell. Transactions are admitted by it, so
+        it is part of the version's behavior. The default is three units for 64 bytes of arguments and values.
     """
 
     def __init__(
-        self, name: str, *, version: int = 1, previous: Extension | None = None, module: tuple[str, int] | None = None
+        self,
+        name: str,
+        *,
+        version: int = 1,
+        previous: Extension | None = None,
+        module: tuple[str, int] | None = None,
+        cost_bound: CostBound | None = None,
     ) -> None:
         if not _is_name(name):
             raise DeclarationError(f"{name!r} cannot name an extension: use a letter and up to 31 of a-z, 0-9, _ and -")
@@ -77,9 +86,11 @@ class Extension:
         self.version: Final = version
         self._previous = previous
         self._module = module
+        self._cost_bound = cost_bound
         self._settings: dict[str, SettingRange] = {}
         if previous is not None:
             self._module = module or previous._module
+            self._cost_bound = cost_bound or previous._cost_bound
         self._commands: dict[str, DeclaredCommand] = {}
         self._types: dict[type, ValueType] = {}
         self._procedures: dict[str, DeclaredProcedure] = {}
@@ -289,7 +300,7 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
         raise DeclarationError(f"{extension!r} has {min(both)!r} both as a procedure and as a read or write")
     if not commands and not procedures:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
-    specs = tuple(command.spec(extension.name, types) for command in commands.values())
+    specs = tuple(command.spec(extension.name, types, extension._cost_bound) for command in commands.values())
     version = extension.version, _checksum(extension, commands)
     module = extension._module or (extension.name, extension.version)
     settings = {**previous.settings, **extension._settings} if previous else extension._settings

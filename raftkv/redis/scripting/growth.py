@@ -19,7 +19,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.scripting.host import ScriptHost
-from raftkv.redis.scripting.shebang import NO_WRITES, needs_memory, script_shebang
+from raftkv.redis.scripting.shebang import ALLOW_OOM, NO_WRITES, needs_memory, script_shebang
 from raftkv.redis.types.registry import Registry
 
 _ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*(?:redis|server)\.p?call\b(?=\s*(?:;|\w|$))")
@@ -92,11 +92,19 @@ def _function_flags(keyspace: Keyspace, name: bytes) -> set[str] | None:
 
 def has_no_writes_flag(keyspace: Keyspace, argv: list[bytes]) -> bool:
     """Whether `argv` runs a script or a function that says of itself that it writes nothing."""
+    return _has_flag(keyspace, argv, NO_WRITES)
+
+
+def has_allow_oom_flag(keyspace: Keyspace, argv: list[bytes]) -> bool:
+    return _has_flag(keyspace, argv, ALLOW_OOM)
+
+
+def _has_flag(keyspace: Keyspace, argv: list[bytes], flag: str) -> bool:
     name = argv[0].lower() if len(argv) > 1 else b""
     if name == b"fcall":
-        return NO_WRITES in (_function_flags(keyspace, argv[1].lower()) or ())
+        return flag in (_function_flags(keyspace, argv[1].lower()) or ())
     text = _script_text(keyspace, argv)
     try:
-        return text is not None and NO_WRITES in (script_shebang(text).flags or ())
+        return text is not None and flag in (script_shebang(text).flags or ())
     except Refused:
         return False

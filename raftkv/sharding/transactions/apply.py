@@ -16,6 +16,7 @@ from raftkv.machine.interface import DEFERRED, Context
 from raftkv.redis import transactions
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.locks import EVERYTHING, Locks
+from raftkv.redis.engine.versions import WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.sharing import Libraries, libraries_of
 from raftkv.sharding.state import BatchResults, ShardState, keyspace_of
@@ -49,7 +50,8 @@ def execute(state: ShardState, machine: RedisMachine, context: Context, change: 
     if isinstance(change, Verdict | Resolve | Inquire | Forget):
         return _use_notes(table, change)
     if isinstance(change, StoreEffects):
-        return _store_effects(table, change)
+        reply = _store_effects(table, change)
+        return _vote_on_effects(machine, context, table.prepared[change.id]) if reply is OK else reply
     if isinstance(change, DecideRound):
         return int(_decide(state, machine, context, change))
     machine.handle_write(context, [])  # this tells the time, so keys may expire
@@ -134,6 +136,16 @@ def _store_effects(table: TransactionTable, change: StoreEffects) -> Reply:
     work = replace(prepare.work, sub_batches=sub_batches)
     table.prepared[change.id] = replace(prepared, prepare=replace(prepare, work=work))
     return OK
+
+
+def _vote_on_effects(machine: RedisMachine, context: Context, prepared: Prepared) -> Reply:
+    """The commands after an effect may work on what it has written, which the first vote could not know."""
+    prepare = prepared.prepare
+    if (context.base_version or context.version) < WHOLE_TRANSACTIONS_SINCE or not isinstance(prepare, PrepareRound):
+        return OK
+    machine.handle_write(context, [])  # this tells the time and the version
+    refusals = voting.vote_on_effects(machine.keyspace, prepare)
+    return [msgspec.msgpack.encode(refusals)] if refusals else OK
 
 
 def _decide(state: ShardState, machine: RedisMachine, context: Context, change: DecideRound) -> bool:

@@ -162,14 +162,18 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
 
 
 class VoteCopies(msgspec.Struct, array_like=True, frozen=True):
-    """refusals: the prepared transactions whose copies do not fit."""
+    """refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here."""
 
     copies: list[KeyCopy]
     refusals: Refusals
+    memory_is_full: bool = False
 
 
 class StoreEffects(msgspec.Struct, array_like=True, frozen=True, tag="effects"):
-    """Replies OK or NOT_PREPARED. commands: transaction -> the only command of its branch from now on."""
+    """Replies OK, NOT_PREPARED, or an array with a second vote if the effects make transactions too much work.
+
+    commands: transaction -> the only command of its branch from now on.
+    """
 
     id: Natural
     commands: dict[Natural, list[bytes]]

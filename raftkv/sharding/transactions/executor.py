@@ -6,7 +6,7 @@ The transactions of a round are executed in its order on the same copies, so eac
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain
@@ -20,6 +20,7 @@ from raftkv.group.part import ReplicaContext
 from raftkv.group.system.stored_replies import is_longer, pack
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent, decode_needs, exec_command, prepared_in
+from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.copies.copying import PIECE_BYTES, Copier, KeyCopy, decode_copies
 from raftkv.redis.copies.scratch import Scratch
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
@@ -82,8 +83,14 @@ class Executor:
         with self._loaded(database, copies, libraries) as scratch:
             return scratch.read(command)
 
-    def write(self, transactions: Mapping[int, _Transaction], database: int, copies: list[KeyCopy]) -> ExecutedCopies:
-        """`transactions`: by id, in the order of their round."""
+    def write(
+        self,
+        transactions: Mapping[int, _Transaction],
+        database: int,
+        copies: list[KeyCopy],
+        full_groups: Container[int],
+    ) -> ExecutedCopies:
+        """`transactions`: by id, in the order of their round. `full_groups`: those above `maxmemory`."""
         result = ExecutedCopies(refusals=dict.fromkeys(transactions, AGAIN))
         keyspace = keyspace_of(self._group.state.system_machine)
         outdated = _Outdated(keyspace.registry.keys)
@@ -91,10 +98,12 @@ class Executor:
             copiers = defaultdict[int, Copier](partial(scratch.copier, self.bytes_max))
             for id_, transaction in transactions.items():
                 commands = {group: prepared_in(argv)[0] for group, argv in transaction.items()}
+                if result.commands and _must_be_first(keyspace.registry.keys, commands.values()):
+                    continue
                 if scratch.units > ENTRY_COST_MAX or not outdated.admit([*chain(*commands.values())]):
                     continue
                 try:
-                    self._replace_marked(scratch, commands, copiers)
+                    self._replace_marked(scratch, commands, copiers, full_groups)
                 except Refused as refused:  # the copies have a part of its writes, so no other can follow
                     result.refusals[id_] = AGAIN if result.commands else refused.reply.text
                     break
@@ -106,13 +115,18 @@ class Executor:
         return result
 
     def _replace_marked(
-        self, scratch: Scratch, commands: Mapping[int, list[list[bytes]]], copiers: Mapping[int, Copier]
+        self,
+        scratch: Scratch,
+        commands: Mapping[int, list[list[bytes]]],
+        copiers: Mapping[int, Copier],
+        full_groups: Container[int],
     ) -> None:
         """Execute each ONCOPIES of a transaction, and put its EFFECTS in its place. Raises Refused."""
         for marked in _marked_in(commands):
             if scratch.units > TRANSACTION_COST_MAX:
                 raise Refused(TRANSACTION_TOO_LONG)
             reply, effects = scratch.write(marked.command, marked.groups, copiers)
+            scratch.check_memory(as_sent(marked.command), effects, full_groups)
             first_key, first_group = next(iter(marked.groups.items()))
             if is_longer(reply, self.bytes_max):
                 raise Refused(too_large_to_copy(first_key, self.bytes_max))
@@ -120,6 +134,12 @@ class Executor:
             copiers[first_group].count(first_key, [effects[first_group].reply])
             for group, place in marked.places.items():
                 commands[group][place] = [EFFECTS, msgspec.msgpack.encode(effects[group]), as_sent(marked.command)[0]]
+
+
+def _must_be_first(lookups: CommandKeys, branches: Iterable[list[list[bytes]]]) -> bool:
+    """A group admits a transaction by its own effects, so no earlier one of the round may give it more data."""
+    in_groups = ([argv for argv in commands if argv[0] != ON_COPIES] for commands in branches)
+    return any(needs_admission(lookups.commands, commands) for commands in in_groups)
 
 
 class _Marked(msgspec.Struct):

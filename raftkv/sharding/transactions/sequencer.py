@@ -69,6 +69,7 @@ class _Round(msgspec.Struct, eq=False):
     awaited: set[int] = set()
     prepared: list[int] = []
     copies: list[KeyCopy] | None = None
+    full_groups: set[int] = set()
     executed: set[int] | None = None
     unstored: set[int] = set()
     stored_by_ms: int = 0
@@ -187,6 +188,8 @@ class Sequencer(Part):
                 vote, copied = vote[0], msgspec.msgpack.decode(vote[1], type=VoteCopies)
                 round_.copies += copied.copies
                 round_.refuse(copied.refusals)
+                if copied.memory_is_full:
+                    round_.full_groups.add(number)
             round_.refuse(refusals := decode_refusals(vote))
             if _has_accepted(round_.work[number], refusals):
                 round_.prepared.append(number)
@@ -210,7 +213,7 @@ class Sequencer(Part):
         branches = (branch for work in round_.work.values() for branch in work.branches())
         round_.refuse({branch.id: AGAIN for branch in branches if branch.libraries not in (b"", digest)})
         database, transactions = next(iter(round_.batches.values())).database, _accepted_in(round_)
-        result = self._routes.executor.write(transactions, database, copies)
+        result = self._routes.executor.write(transactions, database, copies, round_.full_groups)
         round_.refuse(result.refusals)
         round_.executed, round_.unstored = transactions.keys() - result.refusals.keys(), set(result.commands)
         slowest_ms = max((self._vote_ms.get(number, 0) for number in round_.unstored), default=0)
@@ -222,6 +225,8 @@ class Sequencer(Part):
     def _on_stored(self, round_: _Round, number: int, reply: Reply) -> None:
         if error_in(reply) is None:
             round_.unstored.remove(number)
+            if isinstance(stored := value_of(reply), list):
+                round_.refuse(decode_refusals(stored[0]))
         else:
             round_.stored_by_ms = 0
         self.wake()

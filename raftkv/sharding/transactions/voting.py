@@ -9,20 +9,26 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cached_property
 
 import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
+from raftkv.commands.failures import MEMORY_FULL
 from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Error
 from raftkv.group.admission import Admission
 from raftkv.group.request import Request
 from raftkv.machine.internal_commands import EXEC, ON_COPIES, KeyNeed, as_sent, decode_needs, exec_command, prepared_in
 from raftkv.redis import transactions
+from raftkv.redis.admission.calls import scripts_in
+from raftkv.redis.admission.check import admits, needs_admission
 from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks, union
+from raftkv.redis.engine.versions import EFFECTS_CHECK_MEMORY_SINCE, WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.machine import work_of
 from raftkv.sharding.entries import change_in, groups_command, is_change
 from raftkv.sharding.table import GroupTable, share_digest
@@ -37,11 +43,12 @@ from raftkv.sharding.transactions.entries import (
 )
 
 
-def admit_rounds(admission: Admission, requests: list[Request]) -> None:
+def admit_rounds(admission: Admission, requests: list[Request], table: GroupTable | None) -> None:
     """Mark the transactions that may not enter the log, for example because memory is full."""
     own = [request for request in requests if request.system and is_change(request.commands[0], PrepareRound)]
     if not own or not admission.concerns([]):
         return
+    checks_effects = table is not None and table.cluster_version >= EFFECTS_CHECK_MEMORY_SINCE
     for request in own:
         if (prepare := change_in(request.commands[0], PrepareRound)) is None:
             continue
@@ -49,10 +56,25 @@ def admit_rounds(admission: Admission, requests: list[Request]) -> None:
             branch.id: error.text
             for branch in prepare.work.branches()
             for argv in branch.commands
-            if (error := admission.branch_refusal(WRITE, argv)) is not None
+            if (error := _leader_refusal(admission, argv, checks_effects=checks_effects)) is not None
         }
         if refusals:
             request.commands = [groups_command(replace(prepare, refusals=prepare.refusals | refusals))]
+
+
+def _leader_refusal(admission: Admission, argv: list[bytes], *, checks_effects: bool) -> Error | None:
+    """`checks_effects`: whether the sequencer refuses the commands on copies that add data to a full group."""
+    refusal = admission.branch_refusal(WRITE, argv)
+    if refusal is not MEMORY_FULL or not checks_effects or admission.disks_are_full:
+        return refusal
+    for command in prepared_in(argv)[0]:
+        refusal = admission.branch_refusal(WRITE, command)
+        if refusal is MEMORY_FULL and command[0] == ON_COPIES:
+            other_refusals = (check(WRITE, as_sent(command)) for check in admission.checks)
+            refusal = next(filter(None, other_refusals), None)
+        if refusal is not None:
+            return refusal
+    return None
 
 
 def vote(table: GroupTable, keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
@@ -74,6 +96,26 @@ def vote(table: GroupTable, keyspace: Keyspace, prepare: PrepareRound) -> Refusa
     return refusals
 
 
+def vote_on_effects(keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
+    """Admit the transactions of a round on copies, once their branches have the effects."""
+    refusals: Refusals = {}
+    for branch in prepare.work.branches():
+        commands = _commands_of(branch)
+        if any(argv[0] == ON_COPIES for argv in commands):
+            continue  # the sequencer has not executed it
+        if needs_admission(keyspace.registry.commands, commands) and not _admits(keyspace, commands, prepare.database):
+            refusals[branch.id] = TRANSACTION_TOO_LONG.text
+    return refusals
+
+
+def _commands_of(branch: RoundBranch) -> list[list[bytes]]:
+    return [command for argv in branch.commands for command in prepared_in(argv)[0]]
+
+
+def _admits(keyspace: Keyspace, commands: list[list[bytes]], database: int) -> bool:
+    return admits(keyspace, commands, dict.fromkeys(range(len(commands)), database))
+
+
 class _Voter:
     """Judges the branches of a round in the order in which they will be executed."""
 
@@ -84,7 +126,7 @@ class _Voter:
         self._units = 0
         self._written = Locks()
         self._unlisted: list[RoundBranch] = []
-        """The accepted branches whose keys are not in `_written` yet. Only watches need them."""
+        """The accepted branches whose keys are not in `_written` yet. Few transactions need them."""
 
     def accept(self, branch: RoundBranch) -> None:
         self._unlisted.append(branch)
@@ -114,7 +156,38 @@ class _Voter:
         if (units := self._work_of(branch.commands)) is None:
             return TRANSACTION_TOO_LONG.text
         self._units += units
-        return None
+        if self._prepare.copy_bytes_max or self._keyspace.is_before(WHOLE_TRANSACTIONS_SINCE):
+            return None
+        return self._admission_refusal(branch)
+
+    def _admission_refusal(self, branch: RoundBranch) -> str | None:
+        """A transaction has to be admitted by itself, and with the data that its round may give it."""
+        keyspace = self._keyspace
+        commands = prepared_in(branch.commands[0])[0]
+        if not needs_admission(keyspace.registry.commands, commands):
+            return None
+        if keyspace.budget.units > ENTRY_COST_MAX:  # by earlier dry runs
+            return AGAIN
+        if not _admits(keyspace, commands, self._database):
+            return TRANSACTION_TOO_LONG.text
+        if not self._may_change(_keys_of([branch], self._database, keyspace)):
+            return None
+        if self._round_has_scripts and not any(scripts_in(keyspace, commands)):
+            return AGAIN  # nothing would limit its work on their data
+        return None if self._admits_round else AGAIN
+
+    @cached_property
+    def _round_commands(self) -> list[list[bytes]]:
+        branches = self._prepare.work.branches(self._prepare.refusals)
+        return [command for branch in branches for command in _commands_of(branch)]
+
+    @cached_property
+    def _round_has_scripts(self) -> bool:
+        return any(scripts_in(self._keyspace, self._round_commands))
+
+    @cached_property
+    def _admits_round(self) -> bool:
+        return _admits(self._keyspace, self._round_commands, self._database)
 
     def _may_change(self, watched: KeySet) -> bool:
         self._written.add(_keys_of(self._unlisted, self._database, self._keyspace, only_written=True))
@@ -157,11 +230,12 @@ def _keys_of(
 def copies_for(keyspace: Keyspace, prepare: PrepareRound) -> VoteCopies:
     """If the copies for all transactions do not fit, only the first one gets its copies."""
     branches = list(prepare.work.branches())
+    is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
     with suppress(Refused):
-        return VoteCopies(_copies(keyspace, prepare, branches), {})
+        return VoteCopies(_copies(keyspace, prepare, branches), {}, is_full)
     postponed = {branch.id: AGAIN for branch in branches[1:]}
     try:
-        return VoteCopies(_copies(keyspace, prepare, branches[:1]), postponed)
+        return VoteCopies(_copies(keyspace, prepare, branches[:1]), postponed, is_full)
     except Refused as refused:
         return VoteCopies([], {branches[0].id: refused.reply.text, **postponed})
 

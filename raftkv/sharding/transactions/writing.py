@@ -11,6 +11,7 @@ from raftkv.commands.command import WRITE
 from raftkv.commands.failures import COMMIT_REPLY_LOST, decode_error, may_have_run
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Tick
+from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
@@ -29,6 +30,11 @@ from raftkv.sharding.transactions.entries import (
 from raftkv.sharding.transactions.limits import lock_ms_max, together_ms_max
 from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
 from raftkv.wire.resp_values import error_in, value_of
+
+
+def _any_needs_admission(requests: Iterable[SplitRequest], group: int) -> bool:
+    transactions = (each for each in requests if not each.is_pipeline)
+    return any(needs_admission(each.placement.keys.commands, each.of_group[group].commands) for each in transactions)
 
 
 class WriteBatch:
@@ -70,7 +76,7 @@ class WriteBatch:
         ]
         names = set[bytes]().union(*[each.names for each in requests.values()])
         may_be_long = any(name in self._system.machine.long_commands for name in names)  # FCALL is among them
-        is_plain = not first.has_watches and not may_be_long
+        is_plain = not (first.has_watches or may_be_long or _any_needs_admission(requests.values(), group))
         received = None if group == routes.number else routes.remote_group(group).applied
         address = ReplyAddress(routes.group.node.id, self._number, first.request.responder.resp3, received)
         if first.is_flush:

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Mapping
 from typing import Final, Self
 
 from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.values import Collection
+from raftkv.redis.engine.values import Collection, Stored
 
 MODULE: Final = "module"
 """Redis's name for the group and the flag of such commands. It also stands for all their types."""
@@ -60,3 +61,12 @@ class ModuleValue(Collection):
     def size_bytes(self, samples: int) -> int:  # noqa: ARG002
         tuple_bytes = 0 if isinstance(self._content, bytes) else block_bytes(self._content)
         return block_bytes(self) + tuple_bytes + sum(map(block_bytes, self.chunks))
+
+
+def processed_bytes(values: Mapping[bytes, Stored], keys: list[bytes]) -> int:
+    """Return how much of these keys a command of an extension is assumed to process: the last chunk of each."""
+    size_bytes = 0
+    for key in keys:
+        if type(stored := values.get(key)) is ModuleValue and (chunks := stored.chunks):
+            size_bytes += len(chunks[-1])
+    return size_bytes

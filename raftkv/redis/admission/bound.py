@@ -1,0 +1,67 @@
+"""Bounds the cost of each command of a transaction before any of them has run."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from raftkv.commands.command import Command
+from raftkv.redis.admission.calls import QueuedCall
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT
+from raftkv.redis.types.module.value import processed_bytes
+from raftkv.redis.types.string.rope import EDIT_BYTES_MAX
+
+_COST_DEPENDS_ON_CONTENT: Final = frozenset(
+    {"restore", "sort", "xreadgroup", "zdiffstore", "zinterstore", "zunionstore"}
+)
+"""These writes add to the cost of their spec while they run."""
+
+_NEVER_GROWING: Final = frozenset({"del", "expire", "lrem", "ltrim", "pexpire", "unlink"})
+
+
+class Forecast:
+    """What the commands so far may have done to their keys."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._databases = keyspace.databases
+        self._empty = Database(keyspace, 0)
+        self._added_bytes = Counter[bytes]()
+        """Key -> the size of the arguments of its writes."""
+
+        self._unknown: set[bytes] = set()
+        """The keys that may hold a value of any size."""
+
+        self._are_all_unknown = False
+
+    def add(self, call: QueuedCall) -> int | None:
+        """Note the next command, and return the most that it can cost. None: this is unknown."""
+        units = self._bound(call.spec, call) if call.spec is not None and call.is_metered else 0
+        if call.writes:
+            self._note_write(call, is_bounded=units is not None)
+        return units
+
+    def _bound(self, spec: Command, call: QueuedCall) -> int | None:
+        db = self._databases[call.database]
+        if spec.cost is None:
+            return None
+        if spec.cost_use == "spent by handler":  # an edit costs the most if it has to create its string
+            return int(spec.cost(self._empty, call.argv).units + len(call.argv) * EDIT_BYTES_MAX // NEW_BYTES_PER_UNIT)
+        if call.keys is None or self._are_all_unknown or not self._unknown.isdisjoint(call.keys):
+            return None
+        added_bytes = sum([self._added_bytes[key] for key in call.keys])
+        if spec.cost_bound is not None:
+            return spec.cost_bound(call.argv, processed_bytes(db.values, call.keys) + added_bytes)
+        if added_bytes or spec.cost_use == "upper limit" or spec.name in _COST_DEPENDS_ON_CONTENT:
+            return None
+        return int(spec.cost(db, call.argv).units)
+
+    def _note_write(self, call: QueuedCall, *, is_bounded: bool) -> None:
+        if call.spec is None or call.keys is None:
+            self._are_all_unknown = True
+        elif call.spec.name in _NEVER_GROWING:
+            return
+        elif is_bounded and len(call.keys) == 1 and call.spec.name != "move":
+            self._added_bytes[call.keys[0]] += sum(map(len, call.argv))
+        else:
+            self._unknown.update(call.keys)

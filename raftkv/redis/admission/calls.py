@@ -1,0 +1,85 @@
+"""The commands of a transaction, as admission sees them.
+
+A *metered* command can be much more work than its arguments are long, so it takes its cost from a budget.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.command import WRITE, Command
+from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent
+from raftkv.redis.engine.database import Keyspace
+
+_METERED_BY_OPTION: Final = frozenset({"set", "delex", "xadd", "xtrim", "xdelex", "xackdel"})
+_METERED_OPTIONS: Final = frozenset({b"IFDEQ", b"IFDNE", b"ACKED", b"DELREF"})
+_OPTION_BYTES_MAX: Final = max(map(len, _METERED_OPTIONS))
+
+
+class QueuedCall(msgspec.Struct, gc=False):
+    """spec: None for the effects of a command on copies.
+    keys: their names, whatever their databases are. None: it may use any key.
+    """
+
+    argv: list[bytes]
+    database: int
+    spec: Command | None
+    keys: list[bytes] | None
+    writes: bool
+    is_metered: bool
+
+
+def count_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> int:
+    """Return at most how many of these commands are metered or are scripts. Hot."""
+    count = 0
+    for argv in commands:
+        spec = specs.get(argv[0]) if argv else None
+        if spec is None or spec.cost is not None or (len(argv) > 3 and _has_metered_option(spec, argv)):
+            count += 1
+    return count
+
+
+def _has_metered_option(spec: Command, argv: list[bytes]) -> bool:
+    if spec.name not in _METERED_BY_OPTION:
+        return False
+    return not _METERED_OPTIONS.isdisjoint([arg.upper() for arg in argv[2:] if len(arg) <= _OPTION_BYTES_MAX])
+
+
+def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
+    """None: the machine rejects the command before it calls a handler."""
+    spec = keyspace.registry.commands.get(argv[0].lower()) if argv else None
+    if spec is None or not spec.takes(len(argv)) or keyspace.is_before(spec.meant(argv).version):
+        return None
+    return spec
+
+
+def scripts_in(keyspace: Keyspace, commands: list[list[bytes]]) -> Iterator[list[bytes]]:
+    """Yield the commands that run or manage scripts and functions."""
+    for argv in map(as_sent, commands):
+        spec = _spec_of(keyspace, argv)
+        if spec is not None and spec.group == "scripting":
+            yield argv
+
+
+def calls_in(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> Iterator[QueuedCall]:
+    """Yield the valid commands that this group executes, except scripts, which have their own limit."""
+    for position, command in enumerate(commands):
+        database = databases.get(position, 0)
+        if not command or command[0] == ON_COPIES or not 0 <= database < len(keyspace.databases):
+            continue
+        argv = as_sent(command)
+        spec = _spec_of(keyspace, argv)
+        if argv[0] == EFFECTS:
+            yield QueuedCall(argv, database, spec=None, keys=None, writes=True, is_metered=False)
+        elif spec is not None and spec.group != "scripting":
+            is_metered = spec.cost is not None or _has_metered_option(spec, argv)
+            yield QueuedCall(argv, database, spec, _keys_of(keyspace, spec, argv), spec.kind is WRITE, is_metered)
+
+
+def _keys_of(keyspace: Keyspace, spec: Command, argv: list[bytes]) -> list[bytes] | None:
+    if spec.name == "sort" and any(b"*" in arg for arg in argv[2:]):
+        return None
+    return keyspace.registry.keys.named_keys(argv) or None

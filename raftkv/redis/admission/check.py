@@ -1,0 +1,54 @@
+"""Admits or refuses a transaction. Nothing here changes the state."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from raftkv.commands.command import Command
+from raftkv.redis.admission import dry_run
+from raftkv.redis.admission.bound import Forecast
+from raftkv.redis.admission.calls import QueuedCall, calls_in, count_metered, scripts_in
+from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.limits import ADMITTED_COST_MAX
+from raftkv.redis.scripting.host import sha_of
+from raftkv.redis.scripting.runner import translation_steps
+
+UNBOUNDED_COMMANDS_MAX: Final = 8
+"""Like a single command, this many commands of a transaction may do as much work as their data needs."""
+
+
+def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
+    """Whether a transaction has enough metered commands to be refused. Hot."""
+    return len(commands) > UNBOUNDED_COMMANDS_MAX and count_metered(specs, commands) > UNBOUNDED_COMMANDS_MAX
+
+
+def admits(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
+    """Whether a transaction may run. The work of this check counts for the present entry."""
+    units_max = ADMITTED_COST_MAX - _translation_cost(keyspace, commands)
+    if units_max < 0:
+        return False
+    keyspace.budget.add(len(commands))
+    calls = list(calls_in(keyspace, commands, databases))
+    if _is_within_bound(keyspace, calls, units_max):
+        return True
+    units = dry_run.measure(keyspace, calls, units_max)
+    keyspace.budget.add(units_max if units is None else units)
+    return units is not None
+
+
+def _is_within_bound(keyspace: Keyspace, calls: list[QueuedCall], units_max: int) -> bool:
+    forecast = Forecast(keyspace)
+    bounds = [forecast.add(call) for call in calls]
+    return bounds.count(None) <= UNBOUNDED_COMMANDS_MAX and sum(filter(None, bounds)) <= units_max
+
+
+def _translation_cost(keyspace: Keyspace, commands: list[list[bytes]]) -> int:
+    """Return the cost units to translate the scripts and libraries that are new."""
+    texts: set[bytes] = set()
+    for argv in scripts_in(keyspace, commands):
+        if argv[0].lower() == b"eval":
+            texts.add(argv[1])
+        elif argv[0].lower() in (b"script", b"function") and argv[1].lower() == b"load":
+            texts.add(argv[-1])
+    return sum(translation_steps(text) for text in texts if keyspace.scripts.find(sha_of(text)) is None)

@@ -1,0 +1,89 @@
+"""The bound and the dry run, compared with what commands really cost."""
+
+from itertools import product
+from math import inf
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+
+from raftkv.redis.admission import dry_run
+from raftkv.redis.admission.bound import Forecast
+from raftkv.redis.admission.calls import calls_in
+from raftkv.redis.engine import tables
+from raftkv.testing import Harness
+from tests.hostile.extremes import PREPARATION
+from tests.redis_machine.casework import MachineClient
+from tests.redis_machine.differential import sequences
+
+
+def calls_of(client, lines):
+    databases = {position: database for position, (database, _) in enumerate(lines)}
+    return list(calls_in(client.machine.keyspace, [argv for _, argv in lines], databases))
+
+
+def run(client, database, argv):
+    """Return the cost units."""
+    client.database = database
+    client.call(*argv)
+    return client.machine.keyspace.budget.units
+
+
+def check_dry_run(client, calls):
+    """Run all calls, not only the relevant ones, and let no exception pass."""
+    state = client.machine.state_hash()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(dry_run, "_relevant", list)
+        patch.setattr(dry_run.Context, "contain", lambda _, argv, error: pytest.fail(f"{argv}: {error!r}"))
+        units = dry_run.measure(client.machine.keyspace, calls, inf)
+    assert client.machine.state_hash() == state
+    return units
+
+
+@pytest.mark.long
+@settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
+@given(lines=sequences)
+def test_a_dry_run_changes_nothing_and_no_write_exceeds_its_bound(lines):
+    client = MachineClient()
+    for line in lines:
+        run(client, *line)
+    calls = calls_of(client, lines)
+    digests = sorted(client.machine.digests())  # they include the order of members
+    check_dry_run(client, calls)
+    assert sorted(client.machine.digests()) == digests
+    forecast = Forecast(client.machine.keyspace)
+    for call, bound in [(call, forecast.add(call)) for call in calls]:
+        units = run(client, call.database, call.argv)
+        if call.writes and call.is_metered and bound is not None:
+            assert units <= bound, call.argv
+
+
+@pytest.mark.parametrize("dict_keys_max", [4, tables.DICT_KEYS_MAX])
+def test_a_dry_run_on_large_values_during_a_snapshot_costs_what_the_real_run_does(monkeypatch, dict_keys_max):
+    monkeypatch.setattr(tables, "DICT_KEYS_MAX", dict_keys_max)
+    client = MachineClient()
+    for argv in (*PREPARATION, b"EXPIRE {k}set 9".split(), b"HEXPIRE {k}hash 9 FIELDS 1 m1".split()):
+        client.call(*argv)
+    snapshot = client.machine.snapshot()
+    next(snapshot)
+    text = (
+        "SADD {k}set a b|RENAME {k}set s|SUNIONSTORE d s|ZREM {k}zset m5|ZRANGESTORE z {k}zset 0 -1|LREM {k}list 0 m999"
+        "|HDEL {k}hash m1|COPY {k}hash h|SETBIT {k}long 7 0|XAUTOCLAIM {k}stream m1 c 0 0|XTRIM {k}stream MAXLEN 5"
+        "|SWAPDB 0 1|SUNIONSTORE d s|FLUSHALL"
+    )
+    lines = [(0, line.encode().split()) for line in text.split("|")]
+    assert check_dry_run(client, calls_of(client, lines)) == sum(run(client, *line) for line in lines)
+
+
+@pytest.mark.parametrize("item", ["1", "[]", "[[[[]]]]", '{"":{}}', "1e300", "1" * 21, '"\\u0001"', '"[[[["', "false"])
+def test_no_json_command_exceeds_its_bound(item):
+    text = f"[{','.join([item] * 200)}]"
+    harness = Harness()
+    keyspace = harness._machine.keyspace
+    names = [spec.name for spec in keyspace.registry.specs if spec.name.startswith("json.")]
+    for name, path, rest in product(names, ("$", "$.a"), ([], ["1"], [text], ["0", "9"])):
+        harness.call("JSON.SET", "k", "$", f'{{"a":{text}}}')
+        argv = [word.encode() for word in (name, "k", path, *rest)]
+        forecast = Forecast(keyspace)
+        for bound in [forecast.add(call) for call in calls_in(keyspace, [argv] * 2, {})]:
+            harness._execute(argv)
+            assert bound is None or keyspace.budget.units <= bound, argv[:3]
