@@ -130,6 +130,9 @@ class LogTime:
         """Whether the machine was asked for its deadline since the last entry. A leader needs the deadline in every
         turn."""
 
+        self.has_deadline_raised = False
+        """Whether the machine raised an exception when it was last asked."""
+
         self._told_deadline_ms: int | None = None
         """The machine's deadline when it was last told the time. It is not told again for the same deadline before
         `_tell_again_ms`."""
@@ -237,11 +240,16 @@ class LogTime:
         removes."""
         self._told_deadline_ms = None
 
+    @property
+    def deadline_ms(self) -> int | None:
+        if not self._deadline_is_known:
+            self._ask_machine()
+        return self._deadline_ms
+
     def deadline_due(self) -> int | None:
         """The machine's deadline, if it has passed and the machine has to be told so by an entry."""
         if not self._deadline_is_known:
-            self._deadline_ms = self._ask_machine()
-            self._deadline_is_known = True
+            self._ask_machine()
         deadline_ms = self._deadline_ms
         if deadline_ms is None or deadline_ms > self.now_ms:
             return None
@@ -258,16 +266,17 @@ class LogTime:
             self._said_stuck = False
         return deadline_ms
 
-    def _ask_machine(self) -> int | None:
+    def _ask_machine(self) -> None:
         """Ask the machine for its deadline. If it raises an exception, time changes nothing until the next entry.
         Otherwise each new leader would end at once."""
         try:
-            return self._machine.deadline_ms()
+            self._deadline_ms, self.has_deadline_raised = self._machine.deadline_ms(), False
         except (Fatal, MemoryError):
             raise
         except Exception as error:
             self._report("deadline_ms", error)
-            return None
+            self._deadline_ms, self.has_deadline_raised = None, True
+        self._deadline_is_known = True
 
     def on_telling(self) -> None:
         """An entry is being proposed to tell the machine the time."""

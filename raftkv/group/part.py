@@ -45,6 +45,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
     barrier_index: this leader proposes nothing until this entry is applied, because it decides what may follow.
+    is_stopping: this member proposes nothing more (`Replica.stop_proposing`).
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
@@ -71,6 +72,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
     barrier_index: int = 0
+    is_stopping: bool = False
     gets_entries: bool = True
     is_catching_up: bool = False
     views_are_behind: bool = False
@@ -90,6 +92,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
             and self.state.applied >= node.term_start
             and self.state.applied >= self.barrier_index
             and node.transferring is None
+            and not self.is_stopping
         )
 
     @property

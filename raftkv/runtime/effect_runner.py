@@ -23,6 +23,7 @@ from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.net.dialling import time_limit
+from raftkv.runtime import clock
 from raftkv.settings import EffectSettings as EffectSettings
 
 
@@ -32,6 +33,8 @@ class EffectStats(msgspec.Struct):
     run: int = 0
     failed: int = 0
     dropped: int = 0
+    failing: dict[str, tuple[str, int]] = {}
+    """ID of a durable effect that is being retried -> its name, and when it first failed. The oldest comes first."""
 
 
 class EffectRunner:
@@ -103,10 +106,12 @@ class EffectRunner:
             self._durable.add(scope)
             try:
                 while not await self._try(due):
+                    self.stats.failing.setdefault(due.id, (due.effect.name, clock.now_ms()))
                     await trio.sleep(wait_ms * (0.5 + self._random.random()) / 1000)
                     wait_ms = min(2 * wait_ms, settings.retry_ms_max)
             finally:
                 self._durable.discard(scope)
+                self.stats.failing.pop(due.id, None)
 
     async def _try(self, due: Due, leadership: int | None = None) -> bool:
         """Execute an effect. Returns whether that went well. `leadership`: skip the effect if another leadership has

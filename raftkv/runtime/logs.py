@@ -91,11 +91,13 @@ class _PlainFormat(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         event, fields = _parts(record)
         level = record.levelname.lower()
-        words = " ".join(f"{name}={_spelled(value)}" for name, value in sorted(fields.items()))
+        words = " ".join(f"{name}={_spelled(value)}" for name, value in sorted(fields.items()) if name != "stack")
         columns = f"{level:<9}", f"{event:<30}"
         if self._has_colours:
             columns = COLOURS.get(level, BOLD) + columns[0] + PLAIN, BOLD + columns[1] + PLAIN
         line = f"{iso_date(record.created)} [{columns[0]}] {columns[1]} {words}"
+        if "stack" in fields:
+            line += f"\n{fields['stack']}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
@@ -180,7 +182,7 @@ _process_logger = logging.Logger(LIBRARY_LOGGER, logging.DEBUG)
 """The logger of ``raftkv serve``. A member inside another program uses the one of `logging.getLogger` instead."""
 
 _process_logger.addHandler(_output)
-atexit.register(_output.finish)
+finish_log = atexit.register(_output.finish)
 
 
 def open_log(settings: LogSettings, member_id: int) -> MemberLogger:

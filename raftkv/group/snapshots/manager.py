@@ -87,6 +87,11 @@ class Snapshots(Part):
     # ---- what commands may ask for
 
     @property
+    def newest_index(self) -> int:
+        """The last entry of the newest snapshot. 0: there is none."""
+        return 0 if self.newest is None else self.newest.meta.index
+
+    @property
     def is_taking(self) -> bool:
         """Whether a snapshot is being taken now."""
         return self.taker.in_flight is not None

@@ -14,6 +14,8 @@ from raftkv.commands.specs import Spec, Specs
 from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
+from raftkv.machine.read_timeout import interruptible
+from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
@@ -42,6 +44,7 @@ class DeclaredCommand:
         if inspect.iscoroutinefunction(function):
             raise DeclarationError(f"{where} is async, but a command must not wait")
         self.name = name
+        self.python_module = function.__module__
         self.writes = "write" in flags
         self._function, self._flags, self._since = function, flags, since
         self._signature = Signature.of(function, name, where)
@@ -94,6 +97,8 @@ class DeclaredCommand:
         function, signature, writes = self._function, self._signature, self.writes
         key_places = self._key_places
         answers_ok = signature.returns in (None, type(None))
+        if not writes and is_user_module(self.python_module):
+            function = interruptible(function)
 
         def execute(db: Database, argv: list[bytes]) -> Reply:
             if not signature.fits(len(argv)):

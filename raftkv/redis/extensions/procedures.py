@@ -38,6 +38,7 @@ class DeclaredProcedure:
     ) -> None:
         """`since`: the version of the extension. Raises DeclarationError."""
         self._function, self._since, self._imports, self._writes = function, since, imports, writes
+        self.python_module = function.__module__
         self._signature = Signature.of(function, name, function.__name__)
         first = next(iter(inspect.signature(function).parameters), "")
         if typing.get_type_hints(function).get(first) is not ClientHandle:

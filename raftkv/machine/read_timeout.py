@@ -1,0 +1,99 @@
+"""Lets another thread interrupt a read of user code that takes too long (`runtime/watchdog.py`).
+
+Python can raise an exception in another thread, but it arrives a moment later. If the read had ended by then, it could
+hit a write. So both threads compete for a lock: the reader when it is done, and the watchdog before it interrupts. A
+reader that loses waits for the exception.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import threading
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Reply
+from raftkv.machine.interface import ReadContext, StateMachine
+
+TIMED_OUT: Final = (
+    "ERR the read took longer than machine.read_timeout_ms and was interrupted; the member's log has its stack"
+)
+
+Result = TypeVar("Result")
+
+
+class _Interrupt(BaseException):
+    """Not an `Exception`, so that user code does not catch it by accident."""
+
+
+class ReadTimedOut(Refused):
+    pass
+
+
+class RunningRead:
+    __slots__ = ("_is_interrupted", "_outcome")
+
+    def __init__(self) -> None:
+        self._outcome = threading.Lock()
+        self._is_interrupted = False
+
+    def interrupt(self, thread_id: int) -> bool:
+        """Return False if the read has ended, or was interrupted before."""
+        if not self._outcome.acquire(blocking=False):
+            return False
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id), ctypes.py_object(_Interrupt))
+        self._is_interrupted = True
+        return True
+
+    def end(self) -> None:
+        if self._outcome.acquire(blocking=False):
+            return
+        while not self._is_interrupted:
+            _deliver_exception()
+        _deliver_exception()
+
+
+def _deliver_exception() -> None:
+    """The interpreter raises a pending exception whenever a Python function begins."""
+
+
+RUNNING: Final[dict[int, RunningRead]] = {}
+"""By the ID of the thread."""
+
+
+def interruptible(function: Callable[..., Result]) -> Callable[..., Result]:
+    """Return a function that raises ReadTimedOut if it is interrupted."""
+
+    def read(*arguments: Any, **options: Any) -> Result:
+        thread_id = threading.get_ident()
+        if thread_id in RUNNING:  # another read has called this one
+            return function(*arguments, **options)
+        running = RunningRead()
+        try:
+            try:
+                RUNNING[thread_id] = running
+                return function(*arguments, **options)
+            finally:
+                running.end()
+        except _Interrupt:
+            raise ReadTimedOut(TIMED_OUT) from None
+        finally:
+            RUNNING.pop(thread_id, None)
+
+    return read
+
+
+def limit_reads(machine: StateMachine) -> None:
+    """Make the reads of a custom machine interruptible. `ReadExecutor` repeats an interrupted batch one by one."""
+    read = interruptible(machine.handle_read)
+
+    def handle_read(context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        try:
+            return read(context, commands)
+        except ReadTimedOut as timed_out:
+            if len(commands) > 1:
+                raise
+            return [timed_out.reply]
+
+    object.__setattr__(machine, "handle_read", handle_read)  # a declared machine accepts only declared state otherwise
