@@ -23,13 +23,15 @@ ActiveVersions = dict[str, ExtensionVersion]
 
 
 class LoadedVersion(NamedTuple):
-    """module: its name and version in MODULE LIST. settings: name -> highest value."""
+    """module: its name and version in MODULE LIST. settings: name -> highest value.
+    python_modules: those that define its commands and types."""
 
     name: str
     version: ExtensionVersion
     commands: Mapping[bytes, Command]
     module: tuple[str, int]
     settings: Mapping[str, int]
+    python_modules: frozenset[str]
 
 
 def newest_of(*choices: ActiveVersions) -> ActiveVersions:
@@ -110,6 +112,11 @@ class LoadedExtensions:
     def in_force(self) -> list[LoadedVersion]:
         """The active versions, sorted by name."""
         return sorted(each for each in self._versions if self.active.get(each.name) == each.version)
+
+    @property
+    def newest_loaded(self) -> list[LoadedVersion]:
+        """The newest version of each offered extension, sorted by name."""
+        return sorted(each for each in self._versions if self.newest.get(each.name) == each.version)
 
     @property
     def procedures(self) -> dict[bytes, Command]:

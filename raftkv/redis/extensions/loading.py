@@ -41,7 +41,10 @@ def load(
 def _loaded_version(definition: Definition) -> LoadedVersion:
     commands = command_table(definition.all_specs)
     maximums = {name: each.maximum for name, each in definition.settings.items()}
-    return LoadedVersion(definition.name, definition.version, commands, definition.module, maximums)
+    modules = {each.python_module for each in definition.commands.values()}
+    modules |= {each.python_module for each in definition.procedures.values()}
+    modules |= {cls.__module__ for cls in definition.types}
+    return LoadedVersion(definition.name, definition.version, commands, definition.module, maximums, frozenset(modules))
 
 
 def command_names(extensions: Sequence[Extension]) -> set[bytes]:
