@@ -449,6 +449,12 @@ class ClusterSettings:
         "members",
         ge=0,
     )
+    upgrade: Literal["auto", "manual"] = _setting(
+        "auto",
+        "When a new version of raftkv, an extension or a state machine is finalized, after which it cannot be rolled"
+        " back. auto: as soon as all members run it. manual: at `raftkv upgrade finalize`. One member with manual holds"
+        " the whole cluster. Remove this setting when you roll a member back to 0.5.0 or earlier.",
+    )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

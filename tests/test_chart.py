@@ -74,6 +74,11 @@ def test_every_pod_behind_the_service_reports_master_by_default():
     assert settings_of(container(settings={"client.reported_role": "actual"})).client.reported_role == "actual"
 
 
+def test_the_hold_is_part_of_the_pod_so_that_it_leaves_with_the_image():
+    assert settings_of(container(holdUpgrade=True)).cluster.upgrade == "manual"
+    assert "RAFTKV_CLUSTER_UPGRADE" not in str(container())
+
+
 def test_scaling_and_rendering_again_restart_no_pod():
     assert container(replicas=5) == container()
 

@@ -16,6 +16,9 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# True: a new image can be undone with `helm rollback`, until you run `raftkv upgrade finalize`.
+holdUpgrade: false
+
 # maxmemory is half of the memory limit. The rest is for snapshots, scripts and clients.
 resources:
   requests: {cpu: 100m, memory: 1Gi}

@@ -514,6 +514,26 @@ def member_verify(at: At = HERE, password: Password = "") -> None:
     raise typer.Exit(0 if member.verify(at, password) else 1)
 
 
+upgrades = typer.Typer(help="Finalize a held upgrade.", no_args_is_help=True)
+app.add_typer(upgrades, name="upgrade")
+
+
+@upgrades.command("finalize")
+def upgrade_finalize(at: At = HERE, password: Password = "", yes: Yes = False) -> None:
+    """Activate the new versions on all shards. This rules out a rollback.
+
+    It ends an upgrade that cluster.upgrade = manual has held. All members must be running the same software. The
+    command first shows what is pending, and asks. If it is interrupted, repeat it.
+
+    \b
+    Example:
+      raftkv upgrade finalize --at :7001
+    """
+    from raftkv.cli import upgrade
+
+    upgrade.finalize(at, password, yes=yes)
+
+
 groups_ = typer.Typer(help="List or remove shards (Raft groups).", no_args_is_help=True)
 app.add_typer(groups_, name="group")
 

@@ -49,6 +49,9 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
         print_json({address: _as_json(answer, health) for address, answer in answers.items()})
     else:
         show_verdict(health)
+        _show_releases(answers)
+        for line in health.upgrade.summary:
+            print_line(line)
         show_loads(health)
         typer.echo()
         show_tables(answers)
@@ -63,7 +66,7 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
 def _as_json(answer: MemberStatus | RaftkvError, health: ClusterHealth) -> Mapping[str, Any]:
     """The cluster's health is in the entry of each member, because programs take every top-level key for an address."""
     fields = answer.fields if isinstance(answer, MemberStatus) else {"error": explained(answer)}
-    return {**fields, "health": health.as_json()}
+    return {**fields, "health": health.as_json(), "upgrade": health.upgrade.as_json()}
 
 
 def show_verdict(health: ClusterHealth) -> None:
@@ -71,6 +74,15 @@ def show_verdict(health: ClusterHealth) -> None:
     for problem in health.problems:
         print_line(f"  {problem.severity}: {problem.text}", "red" if problem.severity == CRITICAL else "yellow")
         print_line(f"    next step: {problem.next_step}")
+
+
+def _show_releases(answers: Answers) -> None:
+    members: dict[str, set[int]] = {}
+    for status in statuses_in(answers.values()):
+        if release := status.fields.get("release"):
+            members.setdefault(release, set()).add(status.id)
+    for release, ids in sorted(members.items()):
+        print_line(f"release {release}: {'member' if len(ids) == 1 else 'members'} {as_ranges(sorted(ids))}")
 
 
 def show_loads(health: ClusterHealth) -> None:

@@ -19,7 +19,7 @@ from raftkv.health.report import INFO_SECTIONS, Info, MemberReport, archive_in, 
 
 
 class Survey(NamedTuple):
-    """Each status has the additional field `archive`, which is None if the member does not tell."""
+    """Each status has the additional fields `archive` and `release`, if the member tells them."""
 
     answers: Answers
     health: ClusterHealth
@@ -33,6 +33,7 @@ def survey(addresses: Sequence[str], password: str, timeout_s: float = REACH_S) 
         try:
             info = read_info(str(connection.call("INFO", *INFO_SECTIONS)))
             status.fields["archive"] = _archive_fields(info)
+            status.fields["release"] = info.get("raftkv_version")
         except RaftkvError as error:
             status.fields["archive"] = None if isinstance(error, Unreachable) else {"error": explained(error)}
         reports.append(report_of(status, info))

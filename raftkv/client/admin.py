@@ -155,7 +155,7 @@ class AdminClient:
         If no leader has worked on it for PATIENCE_S, raises NotDone if this client has certainly changed nothing, and
         otherwise OutcomeUnknown.
         """
-        listing = "raftkv status" if command[0] == "RAFT.GROUP" else "raftkv member list"
+        listing = "raftkv status" if command[0] in ("RAFT.GROUP", "RAFT.UPGRADE") else "raftkv member list"
         reply = self._with_retries(partial(self._send, command, on_status), listing)
         self._may_be_done = True
         return reply

@@ -116,6 +116,9 @@ class MemberStatus(msgspec.Struct, frozen=True):
     machine: str = ""
     machine_version: int = 0
     machine_version_effective: int = 0
+    versions_active: tuple[str, ...] = ()
+    versions_pending: tuple[str, ...] = ()
+    holds_upgrade: bool = False
     group: int = FIRST_GROUP
     listed_groups: tuple[ListedGroup, ...] | None = msgspec.field(default=None, name="groups")
     moving: MoveStatus | None = None

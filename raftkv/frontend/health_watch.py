@@ -52,7 +52,9 @@ class HealthWatch:
             own = own_report(frontend)
             self._reports.keep_only(own.links)
             self._reports.send(own)
-            self._follow(self._reports.assess(own).problems)
+            health = self._reports.assess(own)
+            self._reports.upgrade = health.upgrade
+            self._follow(health.problems)
 
     def _count(self) -> _Counters:
         now_ms, user_ms, system_ms = self._frontend.usage.moment()

@@ -11,6 +11,7 @@ import msgspec
 from raftkv.errors import ProtocolError
 from raftkv.health.problems import ClusterHealth, Problem, assess
 from raftkv.health.report import KeyCounts, MemberReport
+from raftkv.health.upgrade import upgrade_status
 from raftkv.runtime.member import Member
 from raftkv.wire.peer import HEALTH_REPORT_PROTOCOL, HealthReport
 
@@ -27,6 +28,7 @@ class MemberReports:
 
     def __init__(self, member: Member) -> None:
         self.problems: list[Problem] = []
+        self.upgrade = upgrade_status({})
         self.commands_per_s = self.cpu_percent = self.move_stalled_s = 0
         self._member = member
         self._reports: dict[int, MemberReport] = {}

@@ -36,7 +36,8 @@ class Outbound:
         self.protocols[peer] = protocol
         self._numbers[peer] = self._numbers.get(peer, 0) + 1
 
-    def on_foreign_up(self, peer: int, group: int, now_ms: int) -> None:
+    def on_foreign_up(self, peer: int, group: int, now_ms: int, protocol: int) -> None:
+        self.protocols[peer] = protocol
         self.foreign[peer], self.heard_ms[peer] = group, now_ms
         self._numbers[peer] = self._numbers.get(peer, 0) + 1
 

@@ -65,6 +65,7 @@ from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
+from raftkv.group.parts.finalization import FINALIZE, Finalization
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
@@ -222,9 +223,10 @@ class Replica:
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
-        self.machine_config = machine_config = MachineConfig(group)
+        self.machine_config = machine_config = MachineConfig(group, on_change=lambda: self._housekeeping.wake())
         system_machine.options.before_reload = self.snapshots.interrupt
         self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
+        self._finalization = Finalization(group, proposer, machine_config)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of, self.health.blank)
         views = system_machine.loaded_extensions.views
@@ -242,6 +244,7 @@ class Replica:
             self.effects,
             machine_config,
             self._housekeeping,
+            self._finalization,
             ContainedExceptions(group),
             self.consistency,
             self.members,
@@ -578,7 +581,10 @@ class Replica:
         if group.pending.admin and self.node.role is Role.LEADER:
             requests, group.pending.admin = group.pending.admin, []
             for request in requests:
-                (self.consistency if is_verify(request) else self.members).take(request)
+                if request.commands == [FINALIZE]:
+                    self._finalization.take(request)
+                else:
+                    (self.consistency if is_verify(request) else self.members).take(request)
         for part in group.parts:
             if part in group.awake and not part.poll():
                 del group.awake[part]

@@ -64,6 +64,9 @@ class GroupSettings(msgspec.Struct, frozen=True):
     forwards: bool = DEFAULTS.client.routing == "forward"
     """Send commands to the leader. Otherwise clients are told the leader's address."""
 
+    holds_upgrade: bool = False
+    """Whether cluster.upgrade is manual."""
+
     entry_bytes_max: int = DEFAULTS.raft.append_bytes_max
     """An entry takes no further commands once it has about this size."""
 
@@ -95,6 +98,7 @@ def group_settings(settings: Settings) -> GroupSettings:
         ),
         group=settings.cluster.group,
         forwards=client.routing == "forward",
+        holds_upgrade=settings.cluster.upgrade == "manual",
         entry_bytes_max=raft.append_bytes_max,
         verify_interval_ms=raft.verify_interval_s * 1000,
         verify_patience_ms=raft.verify_patience_s * 1000,

@@ -10,12 +10,14 @@ ordinary way, through the router. With one group, all keys are here.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.hooks import OwnerCheck
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.activation import Activation
+from raftkv.group.system.levels import active_versions, pending_versions
 from raftkv.machine.interface import changes_of, waiting_of
 
 
@@ -70,6 +72,8 @@ class MachineView:
         self.name = machine.name
         self.options = state.system_machine.options
         self.extensions = state.system_machine.loaded_extensions
+        self.active_versions = partial(active_versions, state.system_machine)
+        self.pending_versions = partial(pending_versions, state.system_machine)
         self.activation_refusal = activation.refusal
         self.commands = machine.commands
         self.long_commands = machine.long_commands

@@ -12,6 +12,7 @@ import msgspec
 
 from raftkv.health.groups import Group, groups_of
 from raftkv.health.report import MemberReport, Resources
+from raftkv.health.upgrade import UpgradeStatus, upgrade_status
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import as_duration, as_size, counted
 
@@ -81,6 +82,10 @@ class ClusterHealth(msgspec.Struct, frozen=True):
     summary: str
     problems: list[Problem]
     groups: Groups
+
+    @property
+    def upgrade(self) -> UpgradeStatus:
+        return upgrade_status(self.groups)
 
     def as_json(self) -> dict[str, object]:
         return {"verdict": self.verdict, "summary": self.summary, "problems": msgspec.to_builtins(self.problems)}

@@ -89,6 +89,9 @@ class MemberReport(msgspec.Struct, frozen=True):
     fenced: str = ""
     missed_move: str = ""
     resources: Resources | None = None
+    versions_active: tuple[str, ...] = ()
+    versions_pending: tuple[str, ...] = ()
+    holds_upgrade: bool = False
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -122,6 +125,9 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         fenced=status.fenced,
         missed_move=status.missed_move,
         resources=None if info is None else _resources(info),
+        versions_active=status.versions_active,
+        versions_pending=status.versions_pending,
+        holds_upgrade=status.holds_upgrade,
     )
 
 

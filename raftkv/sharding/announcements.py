@@ -14,6 +14,8 @@ from typing import Final
 
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.part import Handlers, Part, ReplicaContext
+from raftkv.group.system.levels import active_level
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import Context, changes_of
 from raftkv.raft.state import Role
@@ -33,6 +35,7 @@ class Announcements(Part):
         sync_sender.forgetting.append(self._forget)
         self._sync_sender = sync_sender
         self._told: GroupTable | None = None
+        self._told_record: MachineRecord | None = None
         self._told_version = 0
         self._told_catalogs: dict[int, bytes] = {}
         self._introduced: set[int] = set()
@@ -44,8 +47,10 @@ class Announcements(Part):
     def _state(self) -> GroupState:
         system = self.group.state.system_machine
         if (table := shard_state(system).groups) is None:
-            return GroupState(True, version=system.version)
-        return GroupState(True, table.owners, table.shared_index, system.version, self._catalogs())
+            return GroupState(True, version=system.version, level=active_level(system))
+        return GroupState(
+            True, table.owners, table.shared_index, system.version, self._catalogs(), active_level(system)
+        )
 
     def _catalogs(self) -> dict[int, bytes]:
         keyspace = keyspace_of(self.group.state.system_machine)
@@ -68,8 +73,10 @@ class Announcements(Part):
     def on_entry(self, context: Context) -> None:
         system = self.group.state.system_machine
         table, catalogs = shard_state(system).groups, self._catalogs()
-        if table is not self._told or system.version != self._told_version or catalogs != self._told_catalogs:
+        has_new_level = system.version != self._told_version or system.record is not self._told_record
+        if table is not self._told or has_new_level or catalogs != self._told_catalogs:
             self._told, self._told_version, self._told_catalogs = table, system.version, catalogs
+            self._told_record = system.record
             self._tell(self._introduced, self._state())
         if context.changed and self._watching:
             size_bytes = sum([len(key or b"") + _KEY_BYTES for key, _ in context.changed])

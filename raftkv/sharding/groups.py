@@ -20,6 +20,7 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.replica import Replica
 from raftkv.group.request import Request, Responder
 from raftkv.group.status import GroupSummary, LockStatus
+from raftkv.group.system.levels import announced_level
 from raftkv.machine.interface import Batch, Context, changes_of
 from raftkv.redis.engine.versions import EXTENSIONS_SINCE, SLOW_COMMANDS_SINCE
 from raftkv.settings import FIRST_GROUP
@@ -41,6 +42,7 @@ from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.resolver import Resolver
 from raftkv.sharding.transactions.sequencer import Sequencer
 from raftkv.wire.peer import (
+    PROTOCOL_VERSION,
     ChangesWanted,
     Forward,
     GroupOutcome,
@@ -132,10 +134,12 @@ class Groups(Part):
         return max(for_extensions, 0 if self.table is None else self.table.cluster_version)
 
     def all_have_version(self, version: int) -> bool:
-        """Whether this machine version is in force here, and no foreign member runs an older machine than this one."""
+        """Whether this machine version is in force here, and all foreign members have it."""
         state, known = self.group.state, self.group.admission.versions.known
         if state.system_machine.version < version:
             return False
+        if self.table is not None and self.table.cluster_version >= version:
+            return True
         return all(known.get(member, 1) >= state.machine.version for member in self.addresses)
 
     def owner_of(self, database: int) -> DatabaseOwner:
@@ -317,14 +321,14 @@ class Groups(Part):
 
     # ---- links to foreign members
 
-    def on_link_up(self, peer: int, number: int, machine_version: int) -> None:
+    def on_link_up(self, peer: int, number: int, machine_version: int, protocol: int = PROTOCOL_VERSION) -> None:
         """There is a new link to a member of group `number`. Only while there is `routing`."""
         assert self.routing is not None
         self.routing.remote_group(number)
         self.group.ask_turn()
         self.group.admission.versions.known[peer] = machine_version
-        self.group.links.on_foreign_up(peer, number, self.group.node.now_ms)
-        self._replica.machine_config.greet(peer, reads_offers=machine_version >= EXTENSIONS_SINCE)
+        self.group.links.on_foreign_up(peer, number, self.group.node.now_ms, protocol)
+        self._replica.machine_config.on_link(peer, is_up=True)
         self._users.on_link(peer, is_up=True)
         self._sync_sender.on_link(peer, is_up=True)
 
@@ -355,6 +359,8 @@ class Groups(Part):
         if isinstance(message, GroupOutcome):
             for batch, start, replies in message.replies:
                 routing.batches.on_replies(number, batch, start, map(Encoded, replies))
+        if isinstance(message, GroupState) and message.leads and number == FIRST_GROUP:
+            self._replica.machine_config.follow_first_group(announced_level(group.state.system_machine, message))
         if kind is LeaderSync and number == FIRST_GROUP:
             self._sharing.on_first_leader()
         if kind is GroupState or kind is LeaderSync:

@@ -19,6 +19,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import Part, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.group.parts.finalization import FINALIZE
 from raftkv.group.replica import Replica
 from raftkv.group.request import Request, apart, by_age, databases_of
 from raftkv.group.system.machine import PASSWORD
@@ -285,7 +286,9 @@ class Routing(Part):
             self._send(group, request)
 
     def _route_to_member(self, request: Request) -> None:
-        """A command of an operator goes to the group of the member that it names."""
+        """A command of an operator goes to the group of the member that it names. Group 1 finalizes upgrades."""
+        if request.commands == [FINALIZE]:
+            return self._send(FIRST_GROUP, request)
         name, *args = (word.lower() for word in request.commands[0])
         is_change = name == b"raft.node"
         named = parse_integer(b"".join(args[is_change : is_change + 1])) or 0

@@ -292,6 +292,7 @@ class Console:
             "now_ms": clock.wall_ms(),
             "may": may,
             "health": health.as_json(),
+            "upgrade": health.upgrade.as_json(),
             "groups": [_described(group) for group in health.groups.values()],
             "members": [{"id": each, "address": addresses[each], **_plain(replies[each])} for each in sorted(replies)],
         }

@@ -142,6 +142,7 @@ def _parts(frontend: Frontend) -> Iterator[Lines]:
     cpu_s = float(str(fields["used_cpu_user"])) + float(str(fields["used_cpu_sys"]))
     yield _metric("cpu_seconds_total", "counter", "CPU time of this process", [({}, cpu_s)])
     yield _problems(frontend)
+    yield from _upgrade(frontend)
     yield from _group(frontend)
     if frontend.replica.groups.are_several:
         yield from _several_groups(frontend)
@@ -161,6 +162,15 @@ def _problems(frontend: Frontend) -> Lines:
         where = {"group": problem.group} if frontend.replica.groups.are_several else {}
         samples.append(({**where, "kind": problem.kind, "severity": problem.severity}, 1))
     return _metric("problem", "gauge", "1 for each problem that this member sees in the cluster", samples)
+
+
+def _upgrade(frontend: Frontend) -> Iterator[Lines]:
+    upgrade = frontend.reports.upgrade
+    yield _metric("upgrade_held", "gauge", "1 if any member holds upgrades", [({}, bool(upgrade.held_by))])
+    pending = [({"version": name}, 1) for name in upgrade.pending]
+    yield _metric("upgrade_pending", "gauge", "1 for each version that is loaded, but not finalized", pending)
+    possible: list[Sample] = [] if upgrade.can_roll_back is None else [({}, upgrade.can_roll_back)]
+    yield _metric("upgrade_rollback_possible", "gauge", "1 while the pending versions can be rolled back", possible)
 
 
 def _group(frontend: Frontend) -> Iterator[Lines]:

@@ -158,6 +158,7 @@ function show(state) {
   byId("sample").hidden = !state.may.top_keys;
   byId("no-sample").hidden = state.may.top_keys;
   showHealth(state.health);
+  showUpgrade(state.upgrade);
   showTiles(alive, groups);
   showCharts(alive, state.now_ms / 1000);
   showLoads(groups);
@@ -204,8 +205,17 @@ function showHealth({ verdict, summary, problems }) {
     element("strong", {}, problem.text), element("p", {}, ...withCode(problem.next_step))));
   const list = byId("problems");
   list.hidden = !problems.length;
-  const hasChanged = list.textContent !== items.map((item) => item.textContent).join("");
-  if (hasChanged) list.replaceChildren(...items); // otherwise, a selected command stays selected
+  replaceIfChanged(list, items);
+}
+
+function showUpgrade({ summary }) {
+  byId("upgrading").hidden = !summary.length;
+  replaceIfChanged(byId("upgrade"), summary.map((line) => element("p", {}, ...withCode(line))));
+}
+
+function replaceIfChanged(parent, items) {
+  const hasChanged = parent.textContent !== items.map((item) => item.textContent).join("");
+  if (hasChanged) parent.replaceChildren(...items); // otherwise, a selected command stays selected
 }
 
 const withCode = (text) => text.split("`").map((part, place) => (place % 2 ? element("code", {}, part) : part));

@@ -395,6 +395,16 @@ class UsersKnown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=39)
     shared_index: Number = 0
 
 
+class Level(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The versions that a member supports, or that a group has activated. `MachineRecord` explains them."""
+
+    version: MachineVersion
+    base_version: MachineVersion
+    format: Number
+    is_subclass: bool
+    has_record: bool
+
+
 class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=49):
     """How the sender's state machine is configured (`group/parts/machine_config.py`). It has no local options."""
 
@@ -403,6 +413,9 @@ class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
     options: dict[str, bytes]
     extensions: dict[str, list[tuple[int, int]]] = {}
     """See `LoadedExtensions.offered`."""
+
+    format: Number = 0
+    holds_upgrade: bool = False
 
 
 PROBLEM_LENGTH_MAX: Final = 500
@@ -447,6 +460,7 @@ class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42)
 
     version: the machine version that is in force in its group. A leader of release 0.4.0 leaves it out.
     catalogs: spread database -> the digest of its catalog, if this group has one.
+    level: what its group has activated. A leader of release 0.5.0 leaves it out.
     """
 
     leads: bool
@@ -454,6 +468,7 @@ class GroupState(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=42)
     shared_index: Number = 0
     version: Number = 0
     catalogs: dict[int, bytes] = {}
+    level: Level | None = None
 
 
 class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=43):

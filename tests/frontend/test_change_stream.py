@@ -182,7 +182,7 @@ def test_a_user_needs_the_rights_for_the_stream_and_for_the_keys(three: Cluster)
 def test_the_setting_is_refused_until_all_members_have_it(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(voters=3)
     for peer in (2, 3):
-        cluster.replicas[1].on_link_up(peer, 10)
+        cluster.announce_version(peer, 10)
     cluster.advance(100)
     assert cluster.replicas[1].status().machine_version_in_force == 10
     assert "needs version 11" in configure(cluster.connect(), "changes *").text

@@ -31,12 +31,12 @@ def test_the_commands_are_refused_until_all_members_have_them() -> None:
     three = Cluster(voters=3)
     client = three.connect()
     for peer, version in ((2, 11), (3, 10)):
-        three.replicas[1].on_link_up(peer, version)
+        three.announce_version(peer, version)
     three.advance(50)
     for line in ("HSETEX h EX 5 FIELDS 1 a 1", "HTTL h FIELDS 1 a"):
         assert "needs version 11 of the machine 'redis' on every member, and member 3" in client.ask(line).text
     assert client.ask("EXISTS h") == 0
-    three.replicas[1].on_link_up(3, 11)
+    three.announce_version(3, 11)
     three.advance(50)
     assert client.ask("HSETEX h EX 5 FIELDS 1 a 1") == 1
     three.close()

@@ -13,6 +13,7 @@ from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import MachineTooOld
 from raftkv.group.replica import Replica
 from raftkv.group.settings import GroupSettings
+from raftkv.group.system.machine_record import record_in
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
@@ -49,7 +50,7 @@ def three() -> Iterator[Cluster]:
 
 
 def say(three: Cluster, peer: int, version: int) -> None:
-    three.replicas[1].on_link_up(peer, version)
+    three.announce_version(peer, version)
     three.advance(50)
 
 
@@ -155,9 +156,10 @@ def test_learners_in_the_first_membership_count() -> None:
         random=Random(1),
         now_ms=0,
     )
-    assert replica.admission.versions.lowest(is_new=False) == 1, "an unknown version counts as the oldest"
-    assert replica.admission.versions.lowest(is_new=True) == 2, "but a new cluster does not wait for it"
-    replica.on_link_up(2, 1)
-    assert replica.admission.versions.lowest(is_new=True) == 1
-    replica.on_link_up(2, 2)
-    assert replica.admission.versions.lowest(is_new=False) == 2
+    config = replica.machine_config
+    assert config.command(is_new=False) is None, "an unknown version counts as the oldest"
+    assert record_in(config.command(is_new=True)).version == 2, "but a new cluster does not wait for it"
+    replica.on_link_up(2, 1, protocol=8)
+    assert config.command(is_new=True) is None
+    replica.on_link_up(2, 2, protocol=8)
+    assert config.command(is_new=False) == [b"RAFT.VERSION", b"2"]

@@ -138,8 +138,8 @@ def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
 def upgrading() -> Iterator[Cluster]:
     """Member 3 is not upgraded yet."""
     cluster = Cluster(voters=3)
-    cluster.replicas[1].on_link_up(2, NEWEST)
-    cluster.replicas[1].on_link_up(3, SECOND_RELEASE)
+    cluster.announce_version(2, NEWEST)
+    cluster.announce_version(3, SECOND_RELEASE)
     cluster.advance(100)
     yield cluster
     cluster.close()
@@ -157,6 +157,6 @@ def test_clients_are_refused_until_the_last_member_is_upgraded(upgrading: Cluste
     assert client.ask("DELEX k IFEQ a").text.startswith("ERR unknown command"), "phpredis then runs its script"
     assert "member 3 has version 10" in client.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 9 STREAMS s >").text
     assert [reply for reply in client.pipeline(*OLD_LINES) if isinstance(reply, Error)] == []
-    upgrading.replicas[1].on_link_up(3, NEWEST)
+    upgrading.announce_version(3, NEWEST)
     upgrading.advance(100)
     assert client.ask("SET k b IFEQ a GET") == b"a"

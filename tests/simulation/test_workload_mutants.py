@@ -139,7 +139,13 @@ BUGS = {
         "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
     ),
     "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
-    "the version never rises": Bug("upgrade", "upgraded", MachineConfig.command, "if all(", "if is_new and all("),
+    "the version never rises": Bug(
+        "upgrade", "upgraded", MachineConfig._wanted_level, "if advances:", "if advances and is_new:"
+    ),
+    "the hold is ignored": Bug("upgrade", "held", MachineConfig._may_advance, "(finalizes or", "(True or"),
+    "shards do not follow a finalization": Bug(
+        "upgrade", "upgraded", MachineConfig._wanted_level, "is not None:", "is not None and self._system.version == 1:"
+    ),
     "commands wait for a shard that is down": Bug(
         "outage", "fails at once", RemoteGroup._on_down, "self._leaderless_ms < tick.leaderless_ms", "False"
     ),

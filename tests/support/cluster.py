@@ -173,13 +173,20 @@ class Cluster:
     def relink(self, first: int, second: int) -> None:
         """Replace the link between two replicas."""
         for member, peer in ((first, second), (second, first)):
-            replica = self.replicas[member]
+            replica, version = self.replicas[member], self.replicas[peer].machine.version
             if self._group_of(member) == self._group_of(peer):
-                replica.on_link_up(peer, replica.machine.version)
+                replica.on_link_up(peer, version)
                 continue
             if peer in replica.groups.foreign:
                 replica.on_link_down(peer)
-            replica.groups.on_link_up(peer, self._group_of(peer), replica.machine.version)
+            replica.groups.on_link_up(peer, self._group_of(peer), version)
+
+    def announce_version(self, peer: int, version: int) -> None:
+        """Replace the link between member 1 and `peer`, which poses as this machine version."""
+        self.replicas[1].on_link_up(peer, version)
+        self.replicas[peer].machine_config.on_link(1, is_up=True)
+        self.replicas[peer].needs_turn = True
+        self.run()
 
     def cut_off_only(self, members: set[int]) -> None:
         """Cut off these members. The others return with new links, because a real link that loses a message closes."""

@@ -143,6 +143,9 @@ tls.clients: {{ .Values.tls.clients }}
 tls.cert_file: /tls/tls.crt
 tls.key_file: /tls/tls.key
 tls.ca_cert_file: {{ if .Values.tls.caBundle }}/ca-bundle{{ else }}/tls{{ end }}/ca.crt
+{{- if .Values.holdUpgrade }}
+cluster.upgrade: manual
+{{- end }}
 {{- end }}
 
 {{/* Settings that the value "settings" may change. */}}

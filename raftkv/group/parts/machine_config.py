@@ -1,25 +1,39 @@
 """Decides which versions and options of the state machine the leader logs (`system/machine_record.py`).
 
-Members tell each other how their machines are configured. The first value of an option is the leader's. It changes only
-when all members are connected and ask for the same values. So a rolling restart changes it once, at its end, whoever
-leads in between. An option that a member was not given counts as a vote for the recorded value.
+Members tell each other how their machines are configured.
+
+**Versions.** The leader of group 1 activates those that all members of all groups have, once all are connected and none
+holds the upgrade. That entry finalizes the upgrade, and the other groups follow it. A new cluster has nothing to roll
+back to, so it waits neither for a hold nor for a member that has not started. See docs/decisions/0067-held-upgrades.md.
+
+**Options.** The first value of an option is the leader's. It changes only when all members are connected and ask for
+the same values. So a rolling restart changes it once, at its end, whoever leads in between. An option that a member was
+not given counts as a vote for the recorded value.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
 from raftkv.group.part import Handlers, Part, ReplicaContext
+from raftkv.group.system.activation import is_held
 from raftkv.group.system.formats import NEWEST_FORMAT
+from raftkv.group.system.levels import active_level, loaded_level, raised_level, version_names
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import FORMATS_PROTOCOL, MACHINE_RECORD_PROTOCOL, MachineOffer
+from raftkv.wire.peer import FORMATS_PROTOCOL, MACHINE_RECORD_PROTOCOL, PROTOCOL_VERSION, Level, MachineOffer
 
 
 class MachineConfig(Part):
-    def __init__(self, group: ReplicaContext) -> None:
+    def __init__(self, group: ReplicaContext, on_change: Callable[[], None]) -> None:
+        """`on_change`: called when `command` should be asked at once."""
         super().__init__(group)
+        self._on_change = on_change
         self._system = system = group.state.system_machine
         self._versions = group.admission.versions
         self._own = MachineOffer(
@@ -27,9 +41,11 @@ class MachineConfig(Part):
             bool(system.lineage.subclass),
             system.options.configured,
             system.loaded_extensions.offered,
+            NEWEST_FORMAT,
+            group.settings.holds_upgrade,
         )
-        self._needs_offers = self._own.is_subclass or bool(system.options.in_use or self._own.extensions)
-        """Other machines only answer offers."""
+        self._first_group_level: Level | None = None
+        """In the other groups: what group 1 has activated."""
 
         self._offers = self._versions.offers
         self._offers[group.node.id] = self._own
@@ -38,80 +54,122 @@ class MachineConfig(Part):
         return {MachineOffer: self._on_offer}
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
+        """`peer` may be in any group."""
         if is_up:
-            self.greet(peer, reads_offers=self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL)
-
-    def greet(self, peer: int, *, reads_offers: bool) -> None:
-        """There is a new link to a member of any group."""
-        self._offers.pop(peer, None)
-        if self._needs_offers and reads_offers:
-            self.group.links.send(peer, self._own)
+            self._offers.pop(peer, None)
+            if self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL:
+                self.group.links.send(peer, self._own)
 
     def _on_offer(self, sender: int, offer: MachineOffer) -> None:
-        if not self._needs_offers and sender not in self._offers:
-            self.group.links.send(sender, self._own)
         self._offers[sender] = offer
         self.group.admission.follow_system_state()
 
-    def command(self, *, is_new: bool) -> list[bytes] | None:
-        """Return what the leader has to log, if anything. `is_new`: the log has no commands yet."""
+    def follow_first_group(self, level: Level) -> None:
+        if level != self._first_group_level:
+            self._first_group_level = level
+            self._on_change()
+
+    # ---- the members
+
+    def _all_members(self) -> list[int]:
+        """A new member of another group may be linked before it is listed."""
+        return sorted({*self._versions.activation.all_members(), *self.group.links.foreign})
+
+    def _has_reported(self, member: int) -> bool:
+        """Whether its present configuration is known. A member that is down may return with other software."""
+        links = self.group.links
+        if member not in links.connected and member not in links.foreign:
+            return member == self.group.node.id
+        return member in self._offers or links.protocols[member] < MACHINE_RECORD_PROTOCOL
+
+    def _level_of(self, member: int) -> Level:
+        """Until its offer arrives, a member counts as configured like this one."""
+        version = self._versions.known[member]
+        protocol = self.group.links.protocols.get(member, PROTOCOL_VERSION)
+        if protocol < MACHINE_RECORD_PROTOCOL:
+            base_version = self._system.lineage.base_of_unrecorded(version)
+            return Level(version, base_version, format=0, is_subclass=False, has_record=False)
+        offer = self._offers.get(member, self._own)
+        data_format = offer.format if protocol >= FORMATS_PROTOCOL else 0
+        return Level(version, min(version, offer.base_version), data_format, offer.is_subclass, has_record=True)
+
+    def _loaded_by(self, member: int) -> tuple[Level, ActiveVersions]:
+        offered = self._offers[member].extensions if member in self._offers else {}
+        return self._level_of(member), {name: max(versions) for name, versions in offered.items() if versions}
+
+    def obstacle(self) -> str:
+        """Say why the upgrade cannot be finalized. Empty: all members have loaded the same versions."""
+        own_id = self.group.node.id
+        for member in self._all_members():
+            if not self._has_reported(member):
+                return f"member {member} is not connected to member {own_id}. Start it, or remove it"
+            if self._loaded_by(member) != self._loaded_by(own_id):
+                return f"{self._difference(member, own_id)}. Run the same software on all members"
+        return ""
+
+    def _difference(self, first: int, second: int) -> str:
+        names = {each: set(version_names(self._system, *self._loaded_by(each))) for each in (first, second)}
+        common = names[first] & names[second]
+        facts = [f"member {each} has {', '.join(sorted(own - common))}" for each, own in names.items() if own != common]
+        if not facts:
+            return f"members {first} and {second} have different commands under one version of an extension"
+        return f"members {first} and {second} differ: {'; '.join(facts)}"
+
+    # ---- the record
+
+    def command(self, *, is_new: bool, finalizes: bool = False) -> list[bytes] | None:
+        """Return what the leader has to log, if anything. `is_new`: the log has no commands yet. `finalizes`: the
+        operator overrides the hold."""
         system = self._system
-        if all(self._reads_records(each, is_new=is_new) for each in self.group.node.members):
-            record = self._wanted_record(is_new=is_new)
+        advances = self._may_advance(is_new=is_new, finalizes=finalizes)
+        level = self._wanted_level(is_new=is_new, advances=advances)
+        if level.has_record:
+            record = self._wanted_record(level, is_new=is_new, advances=advances)
             has_new_base = system.needs_record and record.base_version > UNRECORDED_VERSIONS[-1]
             if record.format or record.subclass or record.options or has_new_base:
                 return None if record == system.record else record.command()
-        if system.record is not None:
-            return None
-        lowest = self._versions.lowest(is_new=is_new)
-        if system.lineage.is_base:
-            lowest = min(lowest, UNRECORDED_VERSIONS[-1])
-        if system.lineage.subclass and not self._has_old_member:
-            return None  # the offers are on their way
-        return [SET_VERSION, b"%d" % lowest] if lowest > system.logged_version else None
+        version = min(level.version, UNRECORDED_VERSIONS[-1]) if system.lineage.is_base else level.version
+        return [SET_VERSION, b"%d" % version] if version > system.logged_version else None
 
-    @property
-    def _has_old_member(self) -> bool:
-        protocols = self.group.links.protocols
-        return any(protocols[each] < MACHINE_RECORD_PROTOCOL for each in self.group.node.members if each in protocols)
-
-    def _reads_records(self, member: int, *, is_new: bool) -> bool:
-        """As with versions, a new cluster does not wait for a member that it has not heard."""
-        if member in self._offers:
+    def _may_advance(self, *, is_new: bool, finalizes: bool) -> bool:
+        """Whether this leader may activate new versions for the cluster."""
+        if self.group.settings.group != FIRST_GROUP:
+            return False
+        if is_new:
             return True
-        protocol = self.group.links.protocols.get(member)
-        if protocol is None:
-            return is_new
-        return protocol >= MACHINE_RECORD_PROTOCOL and (is_new or not self._needs_offers)
+        members = self._all_members()
+        return all(map(self._has_reported, members)) and (finalizes or not is_held(members, self._offers))
 
-    def _wanted_record(self, *, is_new: bool) -> MachineRecord:
-        system, lineage, members = self._system, self._system.lineage, self.group.node.members
-        version, base_version = lineage.common([self._versions_of(member) for member in members])
-        is_older = lineage.renumbered(version, base_version) < system.own_version
-        if is_older or base_version < system.version:
-            version, base_version = system.logged_version, system.version
+    def _wanted_level(self, *, is_new: bool, advances: bool) -> Level:
+        if advances:
+            level = raised_level(self._system, self._levels_of(self._all_members()))
+            return replace(level, is_subclass=self._own.is_subclass) if is_new else level
+        if self._first_group_level is not None:
+            return raised_level(self._system, [self._first_group_level, *self._levels_of(self.group.node.members)])
+        return active_level(self._system)
+
+    def _levels_of(self, members: Iterable[int]) -> list[Level]:
+        """Leaves out the members that were never heard."""
+        heard = (member for member in members if member in self._versions.known)
+        return [loaded_level(self._system), *map(self._level_of, heard)]
+
+    def _wanted_record(self, level: Level, *, is_new: bool, advances: bool) -> MachineRecord:
+        system = self._system
         subclass = system.record.subclass if system.record else ""
-        if is_new or all(self._offers.get(member, self._own).is_subclass for member in members):
-            subclass = subclass or lineage.subclass
-        options, extensions = self._wanted_options(), self._wanted_extensions(is_new=is_new)
-        fixed_options, data_format = dict(lineage.fixed_options), self._wanted_format()
-        return MachineRecord(version, base_version, subclass, fixed_options, options, extensions, data_format)
-
-    def _wanted_format(self) -> int:
-        protocols = self.group.links.protocols
-        is_common = all(protocols.get(each, FORMATS_PROTOCOL) >= FORMATS_PROTOCOL for each in self.group.node.members)
-        return NEWEST_FORMAT if is_common else self._system.format
-
-    def _wanted_extensions(self, *, is_new: bool) -> ActiveVersions:
-        group = self.group
-        if group.settings.group != FIRST_GROUP or not self._system.loaded_extensions.has_pending:
-            return self._system.active_extensions
-        connected = {group.node.id, *group.links.connected, *group.links.foreign}
-        return self._versions.activation.wanted(connected, is_new=is_new)
-
-    def _versions_of(self, member: int) -> tuple[int, int]:
-        version = self._versions.known.get(member, self._system.machine.version)
-        return version, min(version, self._offers.get(member, self._own).base_version)
+        if level.is_subclass:
+            subclass = subclass or system.lineage.subclass
+        extensions = system.active_extensions
+        if advances and system.loaded_extensions.has_pending:
+            extensions = self._versions.activation.wanted(is_new=is_new)
+        return MachineRecord(
+            version=level.version,
+            base_version=level.base_version,
+            subclass=subclass,
+            fixed_options=dict(system.lineage.fixed_options),
+            options=self._wanted_options(),
+            extensions=extensions,
+            format=level.format,
+        )
 
     def _wanted_options(self) -> Values:
         group, options, recorded = self.group, self._system.options, self._system.recorded_options

@@ -1,16 +1,20 @@
 """Which versions of extensions all members have, and which commands have to wait for that.
 
-The leader of group 1 logs a version once all members of all groups are connected and offer it. The other groups copy
+The leader of group 1 logs a version when the upgrade is finalized (`parts/machine_config.py`). The other groups copy
 that decision, as they copy users and settings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from raftkv.commands.replies import Error
 from raftkv.machine.extensions import ActiveVersions, ExtensionVersion, LoadedExtensions, newest_of
 from raftkv.wire.peer import MachineOffer
+
+
+def is_held(members: Iterable[int], offers: Mapping[int, MachineOffer]) -> bool:
+    return any(offers[member].holds_upgrade for member in members if member in offers)
 
 
 class Activation:
@@ -22,20 +26,18 @@ class Activation:
         self._members = members
         self._offers = offers
 
-    def _all_members(self) -> list[int]:
+    def all_members(self) -> list[int]:
         return sorted({*self._members(), *self.foreign_members()})
 
     def _offered_by(self, member: int, name: str) -> list[ExtensionVersion]:
         offer = self._offers.get(member)
         return [] if offer is None else offer.extensions.get(name, [])
 
-    def wanted(self, connected: Container[int], *, is_new: bool) -> ActiveVersions:
+    def wanted(self, *, is_new: bool) -> ActiveVersions:
         """Return the versions to log. A new cluster does not wait for members that it has not heard."""
-        extensions, members = self._extensions, self._all_members()
+        extensions, members = self._extensions, self.all_members()
         if is_new:
             members = [each for each in members if each in self._offers]
-        elif not all(each in connected for each in members):
-            return extensions.active
         common = {}
         for name, own in extensions.offered.items():
             if versions := set(own).intersection(*(self._offered_by(each, name) for each in members)):
@@ -57,11 +59,17 @@ class Activation:
         )
 
     def _who_lacks(self, name: str, version: ExtensionVersion) -> str:
-        for member in self._all_members():
+        for member in self.all_members():
             offered = self._offered_by(member, name)
             if version in offered:
                 continue
             if any(number == version[0] for number, _ in offered):
                 return f"member {member} has other commands under this version"
             return f"member {member} has not reported it"
-        return "it is activated once all members are connected"
+        return self.why_inactive()
+
+    def why_inactive(self) -> str:
+        """Explain why a version is not active, although no member is known to lack it."""
+        if is_held(self.all_members(), self._offers):
+            return "the upgrade is held until `raftkv upgrade finalize`"
+        return "it is activated once all members are connected and upgraded"

@@ -3,8 +3,8 @@
 Members are upgraded one after another. If a new kind of write were committed while some member still runs the old
 software, that member would not know the command, and its state would differ for ever. So the cluster has a *version in
 force* (`SystemState.version`, changed by a committed entry): the lowest version of all members. The leader refuses
-commands of newer versions. The version in force rises by itself when the leader has heard from every member, and never
-falls: a member that comes back with older software stops (`MachineTooOld`).
+commands of newer versions. The version in force rises when an upgrade is finalized (`parts/machine_config.py`), and
+never falls: a member that comes back with older software stops (`MachineTooOld`).
 
 A new cluster does not wait for a first member that has not started: its first version is the lowest of the members that
 the leader has heard. The missing member has no data yet, so it loses nothing if it has to be upgraded first.
@@ -44,16 +44,19 @@ class Versions:
         specs = [each for spec in machine.commands.values() for each in (spec, *spec.subcommands)]
         self._newest = max((spec.new_options[0] if spec.new_options else spec.version for spec in specs), default=1)
 
-    def lowest(self, *, is_new: bool) -> int:
-        """The version that all members have, as far as is known. `is_new`: the log has no commands yet."""
-        unheard = self._machine.version if is_new else 1
-        return min([self.known.get(member, unheard) for member in self._members()])
-
     @property
     def has_too_new(self) -> bool:
         """Whether any command has to be refused."""
         system = self._system_machine
-        return system.loaded_extensions.has_pending or self._lacks_commands(system.own_version, system.version)
+        if system.loaded_extensions.has_pending or self._is_subclass_pending:
+            return True
+        return self._lacks_commands(system.own_version, system.version)
+
+    @property
+    def _is_subclass_pending(self) -> bool:
+        """Whether this member runs a subclass, but may still be rolled back to the base class."""
+        record = self._system_machine.record
+        return bool(self._lineage.subclass) and record is not None and not record.subclass
 
     def _lacks_commands(self, own_version: int, base_version: int) -> bool:
         if self._newest > own_version or min(self._newest, self._lineage.base_version) > base_version:
@@ -77,7 +80,23 @@ class Versions:
 
     def refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
         system = self._system_machine
-        return self.activation.refusal(argv) or self._refusal_above(system.own_version, system.version, argv)
+        return (
+            self.activation.refusal(argv)
+            or self._refusal_above(system.own_version, system.version, argv)
+            or self._pending_subclass_refusal(argv)
+        )
+
+    def _pending_subclass_refusal(self, argv: list[bytes]) -> Error | None:
+        spec = self._machine.commands.get(argv[0].lower()) if argv and self._is_subclass_pending else None
+        if spec is None or self._lineage.is_inherited(spec):
+            return None
+        return self._needs_subclass(spec.name, self.activation.why_inactive())
+
+    def _needs_subclass(self, command: str, reason: str) -> Error:
+        return Error(
+            f"ERR unknown command for now: '{command}' needs the machine {self._lineage.subclass} on every"
+            f" member, and {reason}; it was not carried out"
+        )
 
     def refusal_for(self, leader_id: int) -> Check | None:
         """Return what finds the commands that another member must not send to this leader. None: it knows all.
@@ -105,10 +124,7 @@ class Versions:
             return None
         is_inherited = self._lineage.is_inherited(spec)
         if not is_inherited and (member := self._plain_member()) is not None:
-            return Error(
-                f"ERR unknown command for now: '{spec.name}' needs the machine {self._lineage.subclass} on every"
-                f" member, and member {member} runs without it; it was not carried out"
-            )
+            return self._needs_subclass(spec.name, f"member {member} runs without it")
         needed = spec.version_for(argv)
         if needed <= (base_version if is_inherited else own_version):
             return None
@@ -126,4 +142,4 @@ class Versions:
                 return f"member {member} has not been heard since this leader started"
             if known < version:
                 return f"member {member} has version {known}"
-        return "that is about to be agreed on, try again"
+        return self.activation.why_inactive()

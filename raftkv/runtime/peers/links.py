@@ -181,7 +181,7 @@ class Links:
         on_up: Callable[[int, int, int], None],
         on_down: Callable[[int], None],
         on_message: Callable[[int, PeerMessage], None],
-        on_foreign_up: Callable[[int, int, int], None],
+        on_foreign_up: Callable[[int, int, int, int], None],
         on_foreign_message: Callable[[int, PeerMessage], None],
         frame_bytes_max: int,
         queue_bytes_max: int,
@@ -250,7 +250,7 @@ class Links:
         if relay:
             self._log.warning("link_relayed", peer=peer_id, relay=relay)
         if foreign_group:
-            self._on_foreign_up(peer_id, foreign_group, machine_version)
+            self._on_foreign_up(peer_id, foreign_group, machine_version, protocol)
         else:
             self._on_up(peer_id, machine_version, protocol)
         for user in self._users:

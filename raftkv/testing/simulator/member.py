@@ -22,6 +22,8 @@ from functools import partial
 from random import Random
 from typing import Concatenate, ParamSpec
 
+from msgspec.structs import replace
+
 from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
@@ -45,7 +47,7 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.network import Network, SimulatedLink
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
-from raftkv.wire.peer import FrameParser, LivenessHeartbeat, PeerMessage
+from raftkv.wire.peer import BACKUPS_PROTOCOL, PROTOCOL_VERSION, FrameParser, LivenessHeartbeat, PeerMessage
 
 TURNS_MAX = 1000
 """A step that needs more turns than this is considered endless."""
@@ -142,6 +144,7 @@ class SimulatedMember:
         self.tick_ms = scenario.tick_ms
         self.machine_version: int | None = None
         """From the next start on, the machine poses as this older version."""
+        self.holds_upgrade = False
         self._busy_until_us = 0
         self.awake_ms = 0
         """How long the process has run since its start, without pauses."""
@@ -238,7 +241,7 @@ class SimulatedMember:
             machine=machine,
             store=store,
             snapshots=self.snapshots,
-            settings=self._scenario.replica,
+            settings=replace(self._scenario.replica, holds_upgrade=self.holds_upgrade),
             random=Random(self._random.getrandbits(64)),
             now_ms=self._ticked_ms,
             read_clock=self.clock.now_ms,
@@ -522,11 +525,12 @@ class SimulatedMember:
         self._links[peer] = link
         self._events.record("up", self.id, peer, link.number)
         version = link.machine_versions.get(peer) or int(type(replica.machine).version)
+        protocol = BACKUPS_PROTOCOL if any(link.machine_versions.values()) else PROTOCOL_VERSION
         if group != self.group:
-            replica.groups.on_link_up(peer, group, version)
+            replica.groups.on_link_up(peer, group, version, protocol)
         else:
             is_newest = self._scenario.waiting_clients or self._scenario.groups > 1 or self._scenario.speculates
-            replica.on_link_up(peer, version if is_newest else 1)
+            replica.on_link_up(peer, version if is_newest else 1, protocol)
 
     def _link_down(self, replica: ShardedReplica, peer: int, link: SimulatedLink) -> None:
         if self._links.get(peer) is link:

@@ -1,0 +1,70 @@
+"""``raftkv upgrade finalize``: checks every member, asks, finalizes, and waits until every member has followed."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.cli.options import explained, full_address
+from raftkv.cli.recover import ask
+from raftkv.cli.survey import survey
+from raftkv.cli.tables import print_line, spinner
+from raftkv.client.admin import PATIENCE_S, RETRY_S, AdminClient
+from raftkv.errors import NotDone, OutcomeUnknown, RaftkvError
+from raftkv.health.problems import ClusterHealth
+
+WARNING: Final = "Afterwards, no member can be rolled back to software without these versions."
+
+
+def finalize(at: str, password: str, *, yes: bool) -> None:
+    address = full_address(at)
+    answers, health = survey([address], password)
+    if isinstance(error := answers[address], RaftkvError):
+        raise NotDone(f"nothing was changed: {explained(error)}")
+    admin, upgrade = AdminClient(address, password), health.upgrade
+    if upgrade.pending:
+        _check_releases(health)
+        _check_members(health, upgrade.pending)
+        print_line(f"This activates: {', '.join(upgrade.pending)}.\n{WARNING}")
+        ask(yes)
+        with spinner("finalizing"):
+            admin.execute(["RAFT.UPGRADE", "FINALIZE"])
+    elif not upgrade.activating:
+        _check_releases(health)
+        print_line("nothing is pending: the cluster is finalized")
+        return
+    with spinner("waiting until all shards have followed"):
+        _wait_until_active(admin, list(answers), password)
+    print_line("the upgrade is finalized")
+
+
+def _check_releases(health: ClusterHealth) -> None:
+    for group in health.groups.values():
+        for report in group.reports:
+            if not report.versions_active:
+                raise NotDone(f"nothing was changed: member {report.id} runs 0.5.0 or earlier. Upgrade it first")
+
+
+def _check_members(health: ClusterHealth, pending: list[str]) -> None:
+    """The leader checks again when it gets the command."""
+    for group in health.groups.values():
+        if group.down:
+            raise NotDone(f"nothing was changed: member {group.down[0]} does not answer. Start it, or remove it")
+        for report in group.reports:
+            if lacking := ", ".join(name for name in pending if name not in report.versions_pending):
+                raise NotDone(f"nothing was changed: member {report.id} has not loaded {lacking}. Upgrade it first")
+
+
+def _wait_until_active(admin: AdminClient, addresses: list[str], password: str) -> None:
+    """A member that is down follows when it returns."""
+    deadline_s = admin.clock.now_s() + PATIENCE_S
+    while behind := _members_behind(survey(addresses, password).health):
+        if admin.clock.now_s() > deadline_s:
+            raise OutcomeUnknown(
+                f"the upgrade is finalized, but member {behind[0]} has not activated it yet. It follows automatically"
+                " once its shard has a leader and no outdated member. See `raftkv status`"
+            )
+        admin.clock.sleep(RETRY_S)
+
+
+def _members_behind(health: ClusterHealth) -> list[int]:
+    return [report.id for group in health.groups.values() for report in group.reports if report.versions_pending]

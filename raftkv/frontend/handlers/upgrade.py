@@ -1,0 +1,21 @@
+"""RAFT.UPGRADE FINALIZE. The leader of group 1 executes it (`group/parts/finalization.py`)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.replies import Reply
+from raftkv.frontend.frontend import ClientState
+from raftkv.frontend.handlers.members import ask_leader
+from raftkv.frontend.no_reply import NoReply
+from raftkv.frontend.specs import LocalSpecs
+
+command: Final = LocalSpecs("server", in_transaction="refused")
+
+
+@command("raft.upgrade|finalize", 2, "admin noscript")
+def finalize(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
+    return ask_leader(client, [word.upper() for word in argv])
+
+
+command.container("raft.upgrade")

@@ -1,0 +1,72 @@
+"""Compares the `Level` that each member supports with the one that is active, for `parts/machine_config.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftkv.group.system.formats import NEWEST_FORMAT
+from raftkv.group.system.state import SystemState
+from raftkv.machine.extensions import ActiveVersions
+from raftkv.machine.lineage import UNRECORDED_VERSIONS
+from raftkv.wire.peer import GroupState, Level
+
+
+def loaded_level(system: SystemState) -> Level:
+    lineage = system.lineage
+    is_subclass = bool(lineage.subclass)
+    return Level(int(system.machine.version), lineage.base_version, NEWEST_FORMAT, is_subclass, has_record=True)
+
+
+def active_level(system: SystemState) -> Level:
+    record = system.record
+    is_subclass = record is not None and bool(record.subclass)
+    return Level(system.logged_version, system.version, system.format, is_subclass, has_record=record is not None)
+
+
+def announced_level(system: SystemState, state: GroupState) -> Level:
+    """Return the active level of another group.
+
+    Release 0.5.0 announces only its base version, and 0.4.0 nothing. Then an existing group keeps its level, and a new
+    one starts with that base version."""
+    if state.level is not None:
+        return state.level
+    if system.version > 1:
+        return active_level(system)
+    base_version = state.version or UNRECORDED_VERSIONS[-1]
+    has_record = base_version > UNRECORDED_VERSIONS[-1]
+    return Level(int(system.machine.version), base_version, format=0, is_subclass=has_record, has_record=has_record)
+
+
+def raised_level(system: SystemState, supported: Sequence[Level]) -> Level:
+    """Return the highest level that is within all of `supported`. No part of the active level ever falls."""
+    active, lineage = active_level(system), system.lineage
+    version, base_version = lineage.common([(each.version, each.base_version) for each in supported])
+    if lineage.renumbered(version, base_version) < system.own_version or base_version < active.base_version:
+        version, base_version = active.version, active.base_version
+    return Level(
+        version,
+        base_version,
+        format=max(active.format, min(each.format for each in supported)),
+        is_subclass=active.is_subclass or all(each.is_subclass for each in supported),
+        has_record=active.has_record or all(each.has_record for each in supported),
+    )
+
+
+def active_versions(system: SystemState) -> list[str]:
+    return version_names(system, active_level(system), system.active_extensions)
+
+
+def pending_versions(system: SystemState) -> list[str]:
+    """Name what this member has loaded, but its group has not activated. A member without data has nothing pending."""
+    if not system.history:
+        return []
+    loaded = version_names(system, loaded_level(system), system.loaded_extensions.newest)
+    active = active_versions(system)
+    return [name for name in loaded if name not in active]
+
+
+def version_names(system: SystemState, level: Level, extensions: ActiveVersions) -> list[str]:
+    names = [f"data format {level.format}", f"machine {system.machine.name} version {level.base_version}"]
+    if level.is_subclass:
+        names.append(f"machine subclass version {system.lineage.renumbered(level.version, level.base_version)}")
+    return names + [f"extension {name} version {number}" for name, (number, _) in sorted(extensions.items())]
