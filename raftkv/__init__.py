@@ -17,11 +17,12 @@ if TYPE_CHECKING:
     from raftkv.commands.command import Command, Kind
     from raftkv.commands.refusals import Refused
     from raftkv.commands.replies import OK, ByProtocol
-    from raftkv.machine.declared.decorators import dirty, effect, read, write
+    from raftkv.machine.declared.decorators import dirty, effect, migrate, read, write
     from raftkv.machine.declared.machine import Machine
     from raftkv.machine.declared.signatures import DeclarationError
     from raftkv.machine.declared.state import Map, StateError
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
+    from raftkv.machine.schemas.declarations import removed, renamed
     from raftkv.redis.extensions.client_handle import ClientHandle
     from raftkv.redis.extensions.database import DatabaseHandle
     from raftkv.redis.extensions.extension import Extension
@@ -60,8 +61,11 @@ __all__ = [
     "dirty",
     "effect",
     "local_members",
+    "migrate",
     "open_server",
     "read",
+    "removed",
+    "renamed",
     "write",
 ]
 
@@ -71,11 +75,12 @@ _MODULES = {
     "raftkv.commands.command": ("Command", "Kind"),
     "raftkv.commands.refusals": ("Refused",),
     "raftkv.commands.replies": ("OK", "ByProtocol"),
-    "raftkv.machine.declared.decorators": ("dirty", "effect", "read", "write"),
+    "raftkv.machine.declared.decorators": ("dirty", "effect", "migrate", "read", "write"),
     "raftkv.machine.declared.machine": ("Machine",),
     "raftkv.machine.declared.signatures": ("DeclarationError",),
     "raftkv.machine.declared.state": ("Map", "StateError"),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
+    "raftkv.machine.schemas.declarations": ("removed", "renamed"),
     "raftkv.redis.extensions.client_handle": ("ClientHandle",),
     "raftkv.redis.extensions.database": ("DatabaseHandle",),
     "raftkv.redis.extensions.extension": ("Extension",),

@@ -176,6 +176,14 @@ class WrongMachine(Fatal):
         super().__init__(f"the data was written with {writer}. It is sound. What to do: {to_do}")
 
 
+class SchemaChanged(WrongMachine):
+    """Edited user code would drop or reinterpret stored data (docs/guides/changing-code.md). Nothing is lost."""
+
+
+class MigrationFailed(WrongMachine):
+    """A migration of the state machine has raised an exception. It runs again at the next start. Nothing is lost."""
+
+
 class ReplayNeeded(WrongMachine):
     """This member has executed entries with its own options, and then received the cluster's. Its next start finds
     them in the log."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from raftkv.commands.command import LOCAL, Command
 from raftkv.errors import WrongMachine
+from raftkv.machine.schemas.schema import CodeSchema
 
 USE_AN_EXTENSION: Final = "To add commands or types to those of Redis, use raftkv.Extension (docs/guides/extensions.md)"
 
@@ -32,6 +33,23 @@ class LoadedVersion(NamedTuple):
     module: tuple[str, int]
     settings: Mapping[str, int]
     python_modules: frozenset[str]
+
+
+Activate = Callable[[ActiveVersions, Sequence[CodeSchema], Sequence[CodeSchema]], Iterable[LoadedVersion]]
+"""(active versions, all recorded schemas, `LoadedExtensions.missing`) -> these versions with their recorded commands"""
+
+_LOAD_IT: Final = "load it with --extension MODULE:NAME (setting redis.extensions)"
+
+
+def missing_extension(schema: CodeSchema, to_remove: str) -> WrongMachine:
+    return WrongMachine(
+        f"version {schema.version} of the extension {schema.extension!r}",
+        f"{_LOAD_IT}. To remove the extension, {to_remove}, and stop each member cleanly",
+    )
+
+
+def missing_command(schema: CodeSchema, command: str) -> WrongMachine:
+    return missing_extension(schema, f"which a log entry needs for {command}, first stop using it")
 
 
 def newest_of(*choices: ActiveVersions) -> ActiveVersions:
@@ -81,13 +99,27 @@ class LoadedExtensions:
     def __init__(
         self,
         versions: Iterable[LoadedVersion] = (),
-        on_activated: Callable[[ActiveVersions], None] = lambda _: None,
+        on_activated: Activate = lambda *_: (),
         *,
         is_offered: bool = True,
+        schemas: Iterable[CodeSchema] = (),
     ) -> None:
         """Without `is_offered`, they only execute a log that has activated them."""
         self._versions = tuple(versions)
+        self._is_offered = is_offered
+        self.schemas = tuple(schemas)
+        """Those of all loaded versions. The default extensions have none."""
+
         self.active: ActiveVersions = {}
+        self.in_force: list[LoadedVersion] = []
+        """The active versions with their recorded commands, sorted by name."""
+
+        self.missing: list[CodeSchema] = []
+        """The extensions that are active, but not loaded (`redis/extensions/removal.py`)."""
+
+        self._activated: tuple[ActiveVersions, Sequence[CodeSchema]] = {}, ()
+        self._active_commands: dict[bytes, Command] = {}
+        self._has_unrecorded = False
         self.views: Views | None = None
         self.offered: dict[str, list[ExtensionVersion]] = {}
         """All versions that this member can execute."""
@@ -106,12 +138,7 @@ class LoadedExtensions:
 
     @property
     def has_pending(self) -> bool:
-        return self.active != self.newest and bool(self.offered)
-
-    @property
-    def in_force(self) -> list[LoadedVersion]:
-        """The active versions, sorted by name."""
-        return sorted(each for each in self._versions if self.active.get(each.name) == each.version)
+        return self._has_unrecorded or (self.active != self.newest and bool(self.offered))
 
     @property
     def newest_loaded(self) -> list[LoadedVersion]:
@@ -125,8 +152,7 @@ class LoadedExtensions:
         return {name: spec for table in tables for name, spec in table.items() if spec.kind is LOCAL}
 
     def active_spec(self, command: bytes) -> Command:
-        name = self.owners[command]
-        return self._commands[name, self.active[name]][command]
+        return self._active_commands[command]
 
     def awaited_by(self, argv: list[bytes]) -> str | None:
         """Return the extension whose activation or upgrade this command needs, if any."""
@@ -134,33 +160,59 @@ class LoadedExtensions:
         name = self.owners.get(command)
         if name is None or name not in self.active:
             return name
-        active = self._commands[name, self.active[name]].get(command)
+        active = self._active_commands.get(command)
         if active is None:
             return name
         newest = self._commands[name, self.newest[name]][command]
         return name if newest.takes(len(argv)) and not active.takes(len(argv)) else None
 
-    def activate(self, versions: ActiveVersions) -> None:
-        """Raises WrongMachine if one of them is not loaded."""
+    def activate(self, versions: ActiveVersions, schemas: Sequence[CodeSchema] = ()) -> None:
+        """Follow the machine record. Raises WrongMachine if the loaded code does not fit it."""
+        if (versions, schemas) == self._activated:
+            return
+        recorded = {each.key: each for each in schemas}
+        active, missing = {}, []
         for name, version in versions.items():
-            if (name, version) not in self._commands:
-                raise WrongMachine(f"version {version[0]} of the extension {name!r}", self._advice(name, version[0]))
-        if versions != self.active:
-            self._on_activated(versions)
-            self.active = versions
+            schema = recorded.get((name, version[0]))
+            if schema is not None and schema.is_removed and self.newest.get(name, version)[0] >= version[0]:
+                continue
+            if schema is not None and self._is_offered and name not in self.offered:
+                missing.append(schema)
+            else:
+                active[name] = self._loaded_as(name, version, has_schema=schema is not None)
+        self.in_force = sorted(self._on_activated(active, schemas, missing))
+        self.active, self.missing, self._activated = active, missing, (versions, schemas)
+        self._active_commands = {name: spec for each in self.in_force for name, spec in each.commands.items()}
+        loaded = {name: spec.arity for each in active.items() for name, spec in self._commands[each].items()}
+        self._has_unrecorded = loaded != {name: spec.arity for name, spec in self._active_commands.items()}
+
+    def _loaded_as(self, name: str, version: ExtensionVersion, *, has_schema: bool) -> ExtensionVersion:
+        """A recorded schema replaces the checksum, which allows no change at all."""
+        for each in self._versions:
+            if each.name == name and each.version[0] == version[0] and (has_schema or each.version == version):
+                return each.version
+        raise WrongMachine(f"version {version[0]} of the extension {name!r}", self._advice(name, version[0]))
+
+    def require_command(self, command: bytes) -> None:
+        """Raises WrongMachine if it belongs to a missing extension."""
+        for schema in self.missing:
+            for each in schema.commands:
+                if each.name.encode() == command.lower():
+                    raise missing_command(schema, each.name)
+
+    def require_all(self) -> None:
+        """Raises WrongMachine if an extension is missing."""
+        for schema in self.missing:
+            raise WrongMachine(f"version {schema.version} of the extension {schema.extension!r}", _LOAD_IT)
 
     def _advice(self, name: str, needed: int) -> str:
         numbers = [number for number, _ in self.offered.get(name, ())]
         if not numbers:
-            return (
-                "load it with --extension MODULE:NAME (setting redis.extensions)"
-                " or, if it comes with raftkv, turn redis.default_extensions on"
-            )
+            return f"{_LOAD_IT} or, if it comes with raftkv, turn redis.default_extensions on"
         if needed in numbers:
             return (
                 f"the loaded version {needed} has other commands, arguments or types. Undo this change, and make it in"
-                f" a new version: raftkv.Extension({name!r}, version={max(numbers) + 1}, previous=...). During"
-                " development, you can use a new data directory instead"
+                f" a new version: raftkv.Extension({name!r}, version={max(numbers) + 1}, previous=...)"
             )
         if needed > max(numbers):
             return f"install that version instead of version {max(numbers)}"

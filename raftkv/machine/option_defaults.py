@@ -91,7 +91,7 @@ def _methods(kind: type) -> Iterator[_Method]:
 def _reached_from(callers: Iterable[_Method], methods: list[_Method]) -> set[str]:
     """Return the names that the callers use, also through `methods` and global functions."""
     names: set[str] = set()
-    pending = {each.function for each in callers}
+    pending: set[Any] = {each.function for each in callers}
     seen = set()
     while pending:
         function = pending.pop()
@@ -99,7 +99,7 @@ def _reached_from(callers: Iterable[_Method], methods: list[_Method]) -> set[str
         used = set(_names_in(function.__code__))
         names |= used
         pending |= {each.function for each in methods if each.name in used}
-        pending |= set(filter(inspect.isfunction, map(function.__globals__.get, used)))
+        pending |= {each for each in map(function.__globals__.get, used) if inspect.isfunction(each)}
         pending -= seen
     return names
 

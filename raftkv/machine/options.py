@@ -16,13 +16,16 @@ from typing import Any
 
 import msgspec
 
-from raftkv.errors import ConfigError, MemberFailed, Unsupported
+from raftkv.errors import ConfigError, MemberFailed, SchemaChanged, Unsupported
 from raftkv.machine.construction import arguments_of
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.option_defaults import has_local_name, is_replicable, is_unused_by_writes, is_used_locally
+from raftkv.machine.schemas.comparison import Comparison, warn_unrecorded
+from raftkv.machine.schemas.declarations import stored_name
+from raftkv.machine.schemas.schema import CodeSchema
 
 Values = dict[str, bytes]
-"""Option -> its value as MessagePack."""
+"""Stored name of an option (`schemas/declarations.py`) -> its value as MessagePack."""
 
 
 def decoded(values: Values) -> dict[str, Any]:
@@ -61,8 +64,10 @@ class Options:
             self._annotations = typing.get_type_hints(type(machine).__init__)
         given = set(self._call.arguments)
         self._call.apply_defaults()
+        self._parameters = {stored_name(type(machine), name): name for name in self._call.arguments}
         self._classify(fixed)
-        self.configured = {name: value for name, value in self.in_use.items() if name in given}
+        self.in_use = dict(sorted((stored_name(type(machine), name), value) for name, value in self.in_use.items()))
+        self.configured = {name: value for name, value in self.in_use.items() if self._parameters[name] in given}
         self._initial = _attributes_of(machine) if self.in_use else {}
 
     def _classify(self, fixed: Container[str]) -> None:
@@ -81,7 +86,7 @@ class Options:
             with suppress(ConfigError):
                 self.in_use[name] = self._encoded(name)
         if is_unused_by_writes(type(self._machine), name):
-            self._local_unless_recorded.add(name)
+            self._local_unless_recorded.add(stored_name(type(self._machine), name))
         elif name not in self.in_use and self._has_value(name):
             self.undecided.append(name)
 
@@ -117,6 +122,21 @@ class Options:
         """Return those of `values` that belong in the log."""
         return {name: value for name, value in values.items() if name not in self._local_unless_recorded}
 
+    def by_parameter(self, values: Values) -> Values:
+        return {self._parameters.get(name, name): value for name, value in values.items()}
+
+    def check_names(self, schema: CodeSchema | None, values: Values) -> None:
+        """Raises SchemaChanged if the machine lacks an option of the recorded schema, whose value it would ignore."""
+        try:
+            comparison = Comparison(schema.version if schema else 0)
+            comparison.check_names(
+                type(self._machine), "option", schema.options if schema else values, self._parameters
+            )
+        except SchemaChanged as change:
+            if schema is not None:
+                raise
+            warn_unrecorded(change)
+
     def changes_in(self, values: Values) -> Values:
         """Return the values that differ from those in use. Options that this machine does not replicate are ignored."""
         return {name: value for name, value in values.items() if self.in_use.get(name, value) != value}
@@ -129,7 +149,8 @@ class Options:
         if not changes:
             return
         try:
-            self._call.arguments.update({name: self._decoded(name, value) for name, value in changes.items()})
+            for name, value in self.by_parameter(changes).items():
+                self._call.arguments[name] = self._decoded(name, value)
             attributes = self._changed_attributes()
             if keeps_state and self._may_hold_state:
                 self._replace_around_state(attributes)

@@ -20,6 +20,7 @@ import msgspec
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import NonDeterministic
+from raftkv.machine.declared.machine import run_migrations
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken
@@ -56,6 +57,7 @@ def new_machine(factory: MachineFactory) -> StateMachine:
     """Make a machine and initialize it."""
     machine = as_state_machine(factory())
     machine.init()
+    run_migrations(machine, Context(index=0, term=1, time_ms=0, seed=0), 1, machine.version)
     return machine
 
 

@@ -10,6 +10,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
 from raftkv.errors import RaftkvError
 from raftkv.frontend.calls import decode
+from raftkv.machine.declared.machine import run_migrations
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
@@ -67,7 +68,9 @@ class Harness:
         self._machine.use_meter(meter)
         context = self._next_entry()
         self._machine.handle_system_write("config", list(context.members), context)
-        self._write([])
+        context = self._next_entry()
+        run_migrations(self._machine, context, 1, self._machine.version)
+        self._write([], context)
 
     @property
     def time_ms(self) -> int:
@@ -135,8 +138,8 @@ class Harness:
     def _read(self, argv: list[bytes]) -> Reply:
         return self._machine.handle_read(ReadContext(self._time_ms, index=self._index), [argv])[0]
 
-    def _write(self, commands: list[list[bytes]]) -> list[Reply]:
-        context = self._next_entry()
+    def _write(self, commands: list[list[bytes]], context: Context | None = None) -> list[Reply]:
+        context = context or self._next_entry()
         replies = self._machine.handle_write(context, commands)
         self.effects += [effect for _, effect in context.effects]
         for _, error in context.exceptions:

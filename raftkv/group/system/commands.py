@@ -60,6 +60,7 @@ def once_refusal(argv: list[bytes], machine_commands: Mapping[bytes, Command], *
 def once(system: SystemState, context: Context, position: int, argv: list[bytes]) -> Reply:
     refusal = once_refusal(argv, system.machine.commands, may_be_limited=system.users.index > 0)
     if refusal is not None:
+        system.loaded_extensions.require_command(b"".join(argv[3:4]))
         return refusal
     session_id, seq = int(argv[1]), int(argv[2])
     session = system.sessions.renew(session_id, context.time_ms)

@@ -45,6 +45,7 @@ from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
+from raftkv.machine.declared.machine import run_migrations
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
@@ -226,10 +227,12 @@ class SystemMachine(SystemState):
             return context.contain(argv, error)
 
     def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
+        before = self.own_version
         if record := record_in(argv):
             self.apply_record(record)
         else:
             self.raise_version(int(argv[1]))
+        run_migrations(self.machine, context, before, self.own_version)
         return OK
 
     def _set_limits(self, context: Context, position: int, argv: list[bytes]) -> Reply:

@@ -13,6 +13,7 @@ import msgspec
 from raftkv.errors import WrongMachine
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS, Lineage
+from raftkv.machine.schemas.schema import CodeSchema, Schemas
 
 SET_VERSION: Final = b"RAFT.VERSION"
 UNREACHABLE_VERSION: Final = 2**31 - 1
@@ -28,6 +29,7 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     options: see `machine/options.py`.
     extensions: see `machine/extensions.py`.
     format: see `formats.py`.
+    schemas: see `schemas.py`.
     """
 
     version: int
@@ -37,6 +39,11 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     options: dict[str, bytes] = {}
     extensions: ActiveVersions = {}
     format: int = 0
+    schemas: Schemas | None = None
+
+    @property
+    def all_schemas(self) -> tuple[CodeSchema, ...]:
+        return () if self.schemas is None else self.schemas.items
 
     @property
     def version_for_old_releases(self) -> int:

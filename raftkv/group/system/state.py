@@ -15,6 +15,7 @@ from raftkv.group.system.extension import StateExtension, StoredFields
 from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.group.system.machine_record import MachineRecord, base_version_of_writer, check_unrecorded
 from raftkv.group.system.outbox import Outbox
+from raftkv.group.system.schemas import LoadedSchemas
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
@@ -22,6 +23,7 @@ from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.interface import Batch, Effect, StateMachine
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.options import Options, Values, as_flag
+from raftkv.machine.schemas.schema import Schemas, later_of
 
 
 class _Head(msgspec.Struct, array_like=True):
@@ -105,6 +107,7 @@ class SystemState:
         self.lineage = Lineage(machine)
         self.options = Options(machine, self.lineage.fixed_options)
         self.loaded_extensions = machine.inspection_part.extensions
+        self.loaded_schemas = LoadedSchemas(machine, self.options)
         self.record: MachineRecord | None = None
         self.version_offset = 0
         """How far the logged version of a subclass is above `version`, which is its base version."""
@@ -176,30 +179,37 @@ class SystemState:
         """Raises MachineTooOld, WrongMachine and MemberFailed."""
         if self.options.changes_in(record.options).keys() - self.recorded_options.keys():
             raise ReplayNeeded(f"the machine options {as_flag(record.options)}", "start again with these options")
-        self._use_record(self._with_extensions(record, self.active_extensions), keeps_state=True)
+        self._use_record(self._with_extensions(record, self.active_extensions, self.schemas), keeps_state=True)
 
     @property
     def active_extensions(self) -> ActiveVersions:
         return {} if self.record is None else self.record.extensions
 
-    def activate_extensions(self, versions: ActiveVersions) -> None:
+    @property
+    def schemas(self) -> Schemas | None:
+        return None if self.record is None else self.record.schemas
+
+    def activate_extensions(self, versions: ActiveVersions, schemas: Schemas | None = None) -> None:
         """Follow another group, which has activated these versions. Raises WrongMachine."""
-        if newest_of(self.active_extensions, versions) != self.active_extensions:
-            record = self.record or MachineRecord(self.logged_version, self.version)
-            self._use_record(self._with_extensions(record, versions), keeps_state=True)
+        present = self.record or MachineRecord(self.logged_version, self.version)
+        if (record := self._with_extensions(present, versions, schemas)) != present:
+            self._use_record(record, keeps_state=True)
 
     @staticmethod
-    def _with_extensions(record: MachineRecord, versions: ActiveVersions) -> MachineRecord:
+    def _with_extensions(record: MachineRecord, versions: ActiveVersions, schemas: Schemas | None) -> MachineRecord:
         """An active version never falls, even if a record was proposed before its activation."""
-        return msgspec.structs.replace(record, extensions=newest_of(record.extensions, versions))
+        extensions = newest_of(record.extensions, versions)
+        return msgspec.structs.replace(record, extensions=extensions, schemas=later_of(schemas, record.schemas))
 
     def _use_record(self, record: MachineRecord, *, keeps_state: bool) -> None:
         if record.format > NEWEST_FORMAT:
             raise WrongMachine("a newer release of raftkv, whose upgrade was finalized", "use that release")
         if not self._only_copies:
             record.check(self.lineage)
-            self.loaded_extensions.activate(record.extensions)
+            self.loaded_extensions.activate(record.extensions, record.all_schemas)
         self._use_versions(record.version, record.base_version)
+        if not self._only_copies:
+            self.loaded_schemas.follow(record)
         self.options.use(record.options, keeps_state=keeps_state)
         self.record = record
 
@@ -267,6 +277,7 @@ class SystemState:
         head = _decode_head(next(slices))
         if head.machine_record is None:
             self.record = None
+            self.loaded_schemas.follow(None)
             self._use_unrecorded(head.version)
         else:
             self._use_record(head.machine_record, keeps_state=False)

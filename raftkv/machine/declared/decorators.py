@@ -27,6 +27,7 @@ MARK: Final = "__raftkv__"
 EFFECT_METHOD: Final = "__raftkv_effect__"
 """An effect's method is replaced by a function that only requests the effect. This attribute of the new function holds
 the original method."""
+_MIGRATES_TO: Final = "__raftkv_migration__"
 
 
 class CommandMark(msgspec.Struct, frozen=True):
@@ -121,6 +122,35 @@ def effect(function: Function | None = None, /, *, durable: bool = False, before
     before_reply: the client's reply waits until the effect finishes.
     """
     return _marking(function, EffectMark(durable, before_reply))
+
+
+def migrate(*, version: int) -> Callable[[Function], Function]:
+    """Declare a method that converts the state when `version` takes effect. It runs once, as a write without arguments,
+    before the first command of that version. A new cluster runs all migrations after `setup`."""
+
+    def decorate(function: Function) -> Function:
+        setattr(function, _MIGRATES_TO, version)
+        return function
+
+    return decorate
+
+
+def declared_migrations(cls: Any) -> dict[int, Callable[..., Any]]:
+    """Return version -> method, in ascending order. Raises DeclarationError."""
+    members = [each for base in reversed(cls.__mro__) for each in vars(base).items() if inspect.isfunction(each[1])]
+    versions = {name: getattr(each, _MIGRATES_TO) for name, each in members if hasattr(each, _MIGRATES_TO)}
+    migrations = {}
+    for name, version in versions.items():
+        where, method = f"{cls.__name__}.{name}", getattr(cls, name)
+        if type(version) is not int or not 2 <= version <= cls.version:
+            raise DeclarationError(f"{where}: its version must be from 2 to that of the class, which is {cls.version}")
+        if version in migrations:
+            raise DeclarationError(f"{where}: version {version} already has a migration")
+        is_lazy = inspect.iscoroutinefunction(method) or inspect.isgeneratorfunction(method)
+        if is_lazy or len(inspect.signature(method).parameters) != 1:
+            raise DeclarationError(f"{where}: a migration must be a plain method that takes only self")
+        migrations[version] = method
+    return dict(sorted(migrations.items()))
 
 
 def _marking(function: Any, mark: Any) -> Any:

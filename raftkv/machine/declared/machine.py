@@ -38,6 +38,7 @@ import hashlib
 import inspect
 import logging
 import re
+import traceback
 import typing
 from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
@@ -47,11 +48,20 @@ import msgspec
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
-from raftkv.machine.declared.decorators import EFFECT_METHOD, MARK, CommandMark, EffectMark, marked_methods
+from raftkv.errors import MigrationFailed
+from raftkv.machine.declared.decorators import (
+    EFFECT_METHOD,
+    MARK,
+    CommandMark,
+    EffectMark,
+    declared_migrations,
+    marked_methods,
+)
 from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.state import Map, StateError, UndoLog
+from raftkv.machine.declared.stored_form import StoredForm
 from raftkv.machine.declared.values import checked
 from raftkv.machine.digests import part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
@@ -118,6 +128,7 @@ class Machine(StateMachine):
 
     commands: Mapping[bytes, Command] = {}
     _undo_log: UndoLog
+    _stored_form: StoredForm
     _member_meter: Meter | None = None
     _position: int
     """Position of the present command in its batch."""
@@ -131,6 +142,7 @@ class Machine(StateMachine):
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
         cls._fields, cls._first_values = declared_fields(cls, Machine)
+        declared_migrations(cls)  # reports a mistake at import
         cls._handlers, cls._effects, cls.commands = {}, {}, {}
         owners: dict[str, str] = {}
         methods = marked_methods(cls)
@@ -156,6 +168,7 @@ class Machine(StateMachine):
         put = object.__setattr__
         undo_log = UndoLog()
         put(machine, "_undo_log", undo_log)
+        put(machine, "_stored_form", StoredForm(cls, cls._fields, cls._first_values))
         put(machine, "_position", 0)
         put(machine, "context", ReadContext(0))
         put(machine, "time_ms", 0)
@@ -289,21 +302,29 @@ class Machine(StateMachine):
             del self.context.effects[effects_before:]
 
     def run_effect(self, effect: Effect, effect_id: str) -> Any:
-        if effect.name not in self._effects:
+        form = self._stored_form
+        if effect.durable and effect.name in form.removed:
+            return None
+        name = form.attributes.get(effect.name, effect.name)
+        if name not in self._effects:
             raise LookupError(
                 f"{type(self).__name__} has no effect {effect.name!r}; an older version of the class may have had it"
             )
-        function, wants_id = self._effects[effect.name]
-        arguments = _as_annotated(function, effect.arguments) if effect.durable else effect.arguments
+        function, wants_id = self._effects[name]
+        arguments = effect.arguments
+        if effect.durable:
+            arguments = tuple(_as_annotated(function, form.loaded_arguments(effect.name, arguments)))
         return function(self, *arguments, **({"effect_id": effect_id} if wants_id else {}))
 
     # ---- the whole state
 
     def _plain_fields(self) -> dict[str, Any]:
-        return {name: getattr(self, name) for name in self._first_values}
+        return self._stored_form.stored_plain(self)
 
     def _maps(self) -> dict[str, Map[Any, Any]]:
-        return {name: getattr(self, name) for name in self._fields if name not in self._first_values}
+        """By stored name."""
+        names = self._stored_form.names
+        return {names[name]: getattr(self, name) for name in self._fields if name not in self._first_values}
 
     def snapshot(self) -> Iterator[bytes]:
         with contextlib.closing(self._parts()) as parts:
@@ -321,13 +342,13 @@ class Machine(StateMachine):
     def _parts(self) -> Generator[tuple[Any, Any], None, None]:
         """Yield the state as of the first `next`: first (time, plain fields), then pairs (name of a Map, some of its
         items)."""
-        maps = self._maps()
+        maps, stored = self._maps(), self._stored_form.codec.stored
         walks = {name: content.begin_walk() for name, content in maps.items()}
         try:
             yield self.time_ms, self._plain_fields()
             for name, walk in walks.items():
                 for items in walk.slices():
-                    yield name, items
+                    yield name, stored(items)
                 maps[name].end_walk(walk)
         finally:
             # This also runs if a snapshot is abandoned. Otherwise the Maps would keep old values for it for ever.
@@ -335,8 +356,9 @@ class Machine(StateMachine):
                 maps[name].end_walk(walk)
 
     def restore(self, slices: Iterator[bytes]) -> None:
-        put, maps = object.__setattr__, self._maps()
-        time_ms, plain = msgspec.msgpack.decode(next(slices))
+        put, maps, form = object.__setattr__, self._maps(), self._stored_form
+        time_ms, stored = msgspec.msgpack.decode(next(slices))
+        plain = form.loaded_plain(stored)
         for content in maps.values():
             content.empty()
         for name, first in self._first_values.items():
@@ -344,12 +366,15 @@ class Machine(StateMachine):
         put(self, "time_ms", time_ms)
         for part in slices:
             name, items = msgspec.msgpack.decode(part)
+            if not items or name in form.removed:
+                continue
             if name not in maps:
                 raise DeclarationError(
                     f"{type(self).__name__} has no Map {name!r}, but the data has one. Declare it again, or its content"
-                    " would be lost. Before you remove a Map from the class, empty it with a command"
+                    f' would be lost. Or put @raftkv.renamed("{name}", to="NEW_NAME") above the class, or, to drop the'
+                    f' content, @raftkv.removed("{name}")'
                 )
-            content = maps[name]
+            content, items = maps[name], form.loaded_items(name, items)
             content.load(self._restored(name, items, list[tuple[content.key_type, content.value_type]]))  # type: ignore[name-defined]
 
     def _restored(self, name: str, value: Any, kind: Any) -> Any:
@@ -364,10 +389,47 @@ class Machine(StateMachine):
     def state_hash(self) -> bytes:
         digest = hashlib.sha256(msgspec.msgpack.encode((self.time_ms, sorted(self._plain_fields().items()))))
         for name, content in sorted(self._maps().items()):
-            digest.update(msgspec.msgpack.encode((name, len(content))))
+            if content or self._stored_form.is_recorded(name):
+                digest.update(msgspec.msgpack.encode((name, len(content))))
             for item in content.items():
-                digest.update(msgspec.msgpack.encode(item))
+                digest.update(msgspec.msgpack.encode(self._stored_form.codec.stored(item)))
         return digest.digest()
+
+
+def declared_machine(machine: StateMachine) -> Machine | None:
+    """Return the `Machine` behind `as_state_machine`, or None for any other kind."""
+    declared = getattr(machine, "_declared_machine", machine)
+    return declared if isinstance(declared, Machine) else None
+
+
+def run_migrations(machine: StateMachine, context: Context, before: int, after: int) -> None:
+    """The version in force has risen in this entry. Raises MigrationFailed."""
+    declared, put = declared_machine(machine), object.__setattr__
+    if declared is None:
+        return
+    for version, method in declared_migrations(type(declared)).items():
+        if not before < version <= after:
+            continue
+        context.version = version
+        put(declared, "context", context)
+        put(declared, "time_ms", max(declared.time_ms, context.time_ms))
+        put(declared, "_position", 0)
+        reply = declared._execute(_Handler(Signature(method.__name__), method, True, True), [])
+        if isinstance(reply, Error):
+            cause = next((error for name, error in context.exceptions if name == method.__name__), None)
+            raise MigrationFailed(
+                f"version {before}, and the migration {method.__qualname__} fails on it: {_described(cause or reply)}",
+                "fix the migration, and start all members again",
+            ) from cause
+        context.version = after  # timers in the rest of this entry see the migrated state
+
+
+def _described(failure: Exception | Error) -> str:
+    if isinstance(failure, Error):
+        return failure.text
+    frames = traceback.extract_tb(failure.__traceback__)
+    frame = frames[:2][-1]  # the first is `_execute`
+    return f"{failure!r} at {frame.filename}:{frame.lineno}"
 
 
 def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Callable[..., None]:
@@ -376,7 +438,12 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
     def ask(self: Machine, *arguments: Any) -> None:
         if not self._undo_log.is_open or not isinstance(self.context, Context):
             raise StateError(f"the effect {name!r} was called outside of a write handler")
-        wanted = Effect(name=name, arguments=arguments, durable=mark.durable, before_reply=mark.before_reply)
+        form = self._stored_form
+        if mark.durable:
+            arguments = tuple(form.codec.stored(arguments))
+        wanted = Effect(
+            name=form.names.get(name, name), arguments=arguments, durable=mark.durable, before_reply=mark.before_reply
+        )
         self.context.add_effect(self._position, wanted)
 
     setattr(ask, MARK, mark)

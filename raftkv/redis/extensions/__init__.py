@@ -5,6 +5,9 @@ commands.py     turns a function into a spec and its handler
 database.py     `raftkv.DatabaseHandle`: what that function may do
 calls.py        the Redis commands that it may call, and their replies as plain values
 value_types.py  encodes instances of a class. `types/module/` stores the result
+migrations.py   converts the values of earlier versions
+schemas.py      checks a version against its recorded schema
+removal.py      placeholders for an extension that is active, but no longer loaded
 defaults.py     imports the extensions that are on by default
 loading.py      the registry for each combination of active versions
 

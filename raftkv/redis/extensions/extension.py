@@ -16,6 +16,7 @@ from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ExtensionVersion
 from raftkv.redis.engine.extension_settings import SettingRange
 from raftkv.redis.extensions.commands import CostBound, DeclaredCommand
+from raftkv.redis.extensions.migrations import Migration, Migrations, converting, declared_migration, with_migrations
 from raftkv.redis.extensions.procedures import DeclaredProcedure
 from raftkv.redis.extensions.value_types import ValueType, value_type
 from raftkv.redis.extensions.views.interface import OpenView, ViewFactory
@@ -45,6 +46,7 @@ class Definition:
     view: ViewFactory | None
     module: tuple[str, int]
     settings: Mapping[str, SettingRange]
+    migrations: Migrations
 
     @property
     def all_specs(self) -> tuple[Spec, ...]:
@@ -56,7 +58,7 @@ class Extension:
     """Commands and value types to add to those of Redis. Load it with ``--extension module:variable``.
 
     name: identifies the extension in the log and in MODULE LIST. It is also the ACL category of its commands.
-    version: once a version has executed writes, its behavior must not change. Make changes in a higher version.
+    version: raise it to change what a command does in a running cluster (docs/guides/changing-code.md).
     previous: the version before this one, whose commands and types this one inherits. It executes the log entries from
         before the upgrade. Without it, a member refuses data of earlier versions.
     module: another name and version for MODULE LIST, for clients that look for a Redis module.
@@ -94,6 +96,7 @@ class Extension:
         self._commands: dict[str, DeclaredCommand] = {}
         self._types: dict[type, ValueType] = {}
         self._procedures: dict[str, DeclaredProcedure] = {}
+        self._migrations: list[Migration] = []
         self._view: ViewFactory | None = None
         self._definitions: tuple[Definition, ...] = ()
 
@@ -160,6 +163,19 @@ class Extension:
             integers. Imports prefer ``from_rdb_file``, if it exists, which need not be deterministic.
         """
         return _decorate(cls, lambda each: self._add_type(each, name, redis_name))
+
+    def migrate(self, *, version: int) -> Callable[[Function], Function]:
+        """Declare a function ``(old: OldClass) -> NewClass`` that converts the values written before `version`. It runs
+        whenever a command gets such a value, until one stores the result, and must be deterministic."""
+        if type(version) is not int or not 2 <= version <= self.version:
+            raise DeclarationError(f"{self!r}: the version of a migration must be from 2 to its own, not {version!r}")
+
+        def add(function: Function) -> Function:
+            self._check_not_loaded(function.__name__)
+            self._migrations.append(declared_migration(function, version))
+            return function
+
+        return add
 
     def setting(self, name: str, /, *, default: int, maximum: int) -> None:
         """Declare an integer from 1 to `maximum` that CONFIG SET changes on all members, and that
@@ -300,11 +316,13 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
         raise DeclarationError(f"{extension!r} has {min(both)!r} both as a procedure and as a read or write")
     if not commands and not procedures:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
+    migrations = with_migrations(previous.migrations if previous else {}, extension._migrations, types)
+    types = {cls: converting(cls, kind, migrations) for cls, kind in types.items()}
     specs = tuple(command.spec(extension.name, types, extension._cost_bound) for command in commands.values())
     version = extension.version, _checksum(extension, commands)
     module = extension._module or (extension.name, extension.version)
     settings = {**previous.settings, **extension._settings} if previous else extension._settings
-    return Definition(extension.name, version, commands, types, specs, procedures, view, module, settings)
+    return Definition(extension.name, version, commands, types, specs, procedures, view, module, settings, migrations)
 
 
 def _inherited_types(extension: Extension, previous: Definition) -> dict[type, ValueType]:
@@ -319,10 +337,13 @@ def _inherited_types(extension: Extension, previous: Definition) -> dict[type, V
     return types
 
 
-def _check_replacement(old: DeclaredCommand, new: DeclaredCommand) -> None:
+def can_replace(new: DeclaredCommand, arity: int, routing: tuple[int, ...]) -> bool:
     """A member routes and checks each call by its newest version, whichever version executes it."""
-    takes_old_calls = new.arity == old.arity or 0 < -new.arity <= abs(old.arity)
-    if new.routing != old.routing or not takes_old_calls:
+    return new.routing == routing and (new.arity == arity or 0 < -new.arity <= abs(arity))
+
+
+def _check_replacement(old: DeclaredCommand, new: DeclaredCommand) -> None:
+    if not can_replace(new, old.arity, old.routing):
         raise DeclarationError(
             f"{new.name} must keep its kind (read or write) and its keys, and new parameters need defaults."
             " Otherwise, give the command a new name"

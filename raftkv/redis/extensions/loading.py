@@ -12,8 +12,12 @@ from functools import cache
 from raftkv.commands.command import command_table
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ActiveVersions, LoadedExtensions, LoadedVersion
+from raftkv.machine.schemas.schema import CodeSchema
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Definition, Extension, definitions_of
+from raftkv.redis.extensions.removal import placeholder
+from raftkv.redis.extensions.schemas import as_recorded, check_versions, schema_of
 from raftkv.redis.extensions.value_types import redis_form
 from raftkv.redis.extensions.views.keeper import ViewKeeper
 from raftkv.redis.types.module.value import is_redis_name
@@ -27,14 +31,21 @@ def load(
     definitions = [each for extension in extensions for each in definitions_of(extension)]
     newest = tuple(definitions_of(extension)[-1] for extension in extensions)
     _check_names(newest)
+    defaults = [each for extension in default_extensions() for each in definitions_of(extension)]
+    of_users = [each for each in definitions if each not in defaults]
 
-    def activate(versions: ActiveVersions) -> None:
-        active = tuple(each for each in definitions if versions.get(each.name) == each.version)
-        use(_registry(base, active, newest))
+    def activate(
+        versions: ActiveVersions, schemas: Sequence[CodeSchema], missing: Sequence[CodeSchema]
+    ) -> list[LoadedVersion]:
+        check_versions(of_users, versions, schemas)
+        active = [as_recorded(each, schemas) for each in definitions if versions.get(each.name) == each.version]
+        use(_registry(base, (*active, *map(placeholder, missing)), newest))
+        return list(map(_loaded_version, active))
 
     if is_offered:
-        activate({})
-    return LoadedExtensions(map(_loaded_version, definitions), activate, is_offered=is_offered)
+        activate({}, (), ())
+    versions = map(_loaded_version, definitions)
+    return LoadedExtensions(versions, activate, is_offered=is_offered, schemas=map(schema_of, of_users))
 
 
 @cache
@@ -82,7 +93,7 @@ def _check_names(definitions: Sequence[Definition]) -> None:
 def _registry(
     base: Registry, active: tuple[Definition, ...], newest: tuple[Definition, ...], *, reads_files: bool = False
 ) -> Registry:
-    if not newest:
+    if not newest and not active:
         return base
     types = [(cls, kind) for each in active for cls, kind in each.types.items() if kind.version == each.version[0]]
     declared = ActiveDeclarations(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -12,6 +12,8 @@ from msgspec import inspect
 from raftkv.commands.refusals import Refused
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.schemas.codec import Codec
+from raftkv.machine.schemas.schema import TypeShape
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
 from raftkv.redis.types.module.value import ModuleValue
@@ -34,21 +36,30 @@ class ValueType(NamedTuple):
     subclass: type | None = None
 
 
-def value_type(cls: Any, name: str, version: int) -> ValueType:
-    """Raises DeclarationError."""
+def value_type(cls: Any, name: str, version: int, changed: Mapping[type, TypeShape] | None = None) -> ValueType:
+    """`changed`: see `Comparison.changed`. Raises DeclarationError."""
     methods = [getattr(cls, each) for each in ("to_chunks", "from_chunks") if hasattr(cls, each)]
     if len(methods) == 2:
         return ValueType(name, version, *methods)
     if methods:
         raise DeclarationError(f"{cls.__name__} needs both to_chunks and from_chunks, or neither")
-    decode = _decoder(cls)
+    decode, info = _decoder(cls), inspect.type_info(cls)
+    codec = Codec([info], changed)
 
     def to_chunks(value: Any) -> list[bytes]:
         encoded = _encode(value)
-        decode(encoded)  # a field of the wrong type would make the key unreadable
+        decoded = decode(encoded)  # a field of the wrong type would make the key unreadable
+        if codec.converts_writes:
+            encoded = _encode(codec.stored(decoded if codec.converts_reads else value))
         return [bytes(memoryview(encoded))]  # without the encoder's spare memory
 
-    return ValueType(name, version, to_chunks, lambda chunks, _version: decode(b"".join(chunks)))
+    def from_chunks(chunks: list[bytes], _version: int) -> Any:
+        encoded = b"".join(chunks)
+        if codec.converts_reads:
+            encoded = _encode(codec.loaded(msgspec.msgpack.decode(encoded), info))
+        return decode(encoded)
+
+    return ValueType(name, version, to_chunks, from_chunks)
 
 
 def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:

@@ -1,0 +1,78 @@
+"""The class decorators that declare a renamed or a removed field.
+
+A renamed field keeps its first name in snapshots, values and digests. So a rename converts no data, and old and new
+members can run side by side.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final, TypeVar
+
+from raftkv.machine.declared.signatures import DeclarationError
+
+Class = TypeVar("Class", bound=type)
+
+_RENAMED: Final = "__raftkv_renamed__"
+_REMOVED: Final = "__raftkv_removed__"
+
+
+def renamed(name: str, /, *, to: str) -> Callable[[Class], Class]:
+    """Declare that a field of this machine, Struct or dataclass has a new name. On a machine, it may also be an option
+    or a durable effect. The data keeps the old name, so keep the declaration."""
+    return _declaring(_RENAMED, name, to)
+
+
+def removed(name: str, /, *, migrated_in: int = 0) -> Callable[[Class], Class]:
+    """Declare that a field of this machine, Struct or dataclass is gone, and that its stored values may be dropped.
+    On a machine, it may also be an option or a durable effect, whose pending calls are dropped.
+
+    migrated_in: the version whose migration has moved the values elsewhere. Older data is refused.
+    """
+    return _declaring(_REMOVED, name, migrated_in)
+
+
+def _declaring(attribute: str, name: str, value: object) -> Callable[[Class], Class]:
+    if not isinstance(name, str):
+        raise DeclarationError(f"give the name of the field as a string, not {name!r}")
+
+    def decorate(cls: Class) -> Class:
+        if not isinstance(cls, type):
+            raise DeclarationError(f"declare the change of {name!r} above the class, not above {cls!r}")
+        if name in _declared(cls, _RENAMED) or name in _declared(cls, _REMOVED):
+            raise DeclarationError(f"{cls.__name__}: {name!r} is already declared as renamed or removed")
+        setattr(cls, attribute, (*vars(cls).get(attribute, ()), (name, value)))
+        return cls
+
+    return decorate
+
+
+def _declared(cls: type, attribute: str) -> dict[str, Any]:
+    return dict(pair for base in cls.__mro__ for pair in vars(base).get(attribute, ()))
+
+
+def stored_name(cls: type, name: str) -> str:
+    """Return the name before all declared renames."""
+    earlier = {new: old for old, new in _declared(cls, _RENAMED).items()}
+    while name in earlier:
+        name = earlier.pop(name)
+    return name
+
+
+def removed_names(cls: type) -> Mapping[str, int]:
+    """Return stored name -> `migrated_in`."""
+    return {stored_name(cls, name): version for name, version in _declared(cls, _REMOVED).items()}
+
+
+def check_declarations(cls: type, names: Collection[str]) -> None:
+    """`names`: all that the class has. Raises DeclarationError."""
+    renames = _declared(cls, _RENAMED)
+    gone = [*renames, *_declared(cls, _REMOVED)]
+    for name in gone:
+        if name in names:
+            raise DeclarationError(f"{cls.__name__} declares {name!r} as renamed or removed, so it cannot use the name")
+    for old, new in renames.items():
+        if new not in names and new not in gone:
+            raise DeclarationError(f"{cls.__name__} declares that {old!r} is renamed to {new!r}, which it lacks")
+        if list(renames.values()).count(new) > 1:
+            raise DeclarationError(f"{cls.__name__} renames two fields to {new!r}")

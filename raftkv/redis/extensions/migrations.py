@@ -1,0 +1,79 @@
+"""Converts the values of an extension's earlier versions when a command reads them.
+
+Each value names the version that wrote it. Converting all keys at the upgrade would stall a large database, and would
+miss those that RESTORE brings later.
+"""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.schemas.schema import TypeShape
+from raftkv.redis.extensions.value_types import ValueType, value_type
+
+
+class Migration(NamedTuple):
+    """Converts the values from before `version`, from the class `source` to the class `target`."""
+
+    version: int
+    source: type
+    target: type
+    convert: Callable[[Any], Any]
+
+
+Migrations = Mapping[str, Sequence[Migration]]
+"""By type name, the oldest first."""
+
+
+def declared_migration(function: Callable[..., Any], version: int) -> Migration:
+    annotations = typing.get_type_hints(function)
+    classes = [annotations.get(name) for name in (*inspect.signature(function).parameters, "return")]
+    match classes:
+        case [type() as source, type() as target]:
+            return Migration(version, source, target, function)
+    raise DeclarationError(f"{function.__name__} must have the signature (old: OldClass) -> NewClass")
+
+
+def with_migrations(earlier: Migrations, added: Sequence[Migration], types: Mapping[type, ValueType]) -> Migrations:
+    """Raises DeclarationError."""
+    names = {cls: kind.name for cls, kind in types.items()}
+    migrations = dict(earlier)
+    for migration in sorted(added, key=lambda each: -each.version):
+        where, name = migration.convert.__name__, names.get(migration.target)
+        if name is None:
+            raise DeclarationError(f"{where} must return a type of its extension, or what a later migration takes")
+        if names.setdefault(migration.source, name) != name:
+            raise DeclarationError(
+                f"{where}: declare {migration.target.__name__} with name={names[migration.source]!r}"
+            )
+        if any(each.version == migration.version for each in migrations.get(name, ())):
+            raise DeclarationError(f"{where}: {name} already has a migration to version {migration.version}")
+        migrations[name] = sorted([*migrations.get(name, ()), migration], key=lambda each: each.version)
+    return migrations
+
+
+def converting(
+    cls: type, kind: ValueType, migrations: Migrations, changed: Mapping[type, TypeShape] | None = None
+) -> ValueType:
+    """Return `kind` with its renames and migrations. `changed`: see `Comparison.changed`."""
+    own = value_type(cls, kind.name, kind.version, changed)
+    steps = [
+        (each, value_type(each.source, kind.name, 0), value_type(each.target, kind.name, 0))
+        for each in migrations.get(kind.name, ())
+        if each.version <= kind.version
+    ]
+
+    def from_chunks(chunks: list[bytes], version: int) -> Any:
+        for migration, source, target in steps:
+            if version < migration.version:
+                value = migration.convert(source.from_chunks(chunks, version))
+                if not isinstance(value, migration.target):
+                    raise TypeError(f"{migration.convert.__name__} must return a {migration.target.__name__}")
+                chunks, version = list(target.to_chunks(value)), migration.version
+        return own.from_chunks(chunks, version)
+
+    return kind._replace(to_chunks=own.to_chunks, from_chunks=from_chunks if steps else own.from_chunks)
