@@ -94,6 +94,13 @@ def test_a_few_ended_watches_add_no_entry(make_cluster) -> None:
     assert log.last_index == last_index
 
 
+def test_a_single_ended_watch_is_released_soon(cluster) -> None:
+    """While any key of a database is watched, all its writes are slower."""
+    pipeline(cluster.connect(), "WATCH a", "UNWATCH")
+    cluster.advance(1200, 50)
+    assert not any(each.machine.keyspace.watches.count for each in cluster.replicas.values())
+
+
 def test_unwatch_waits_for_no_commit(make_cluster) -> None:
     cluster = make_cluster(voters=3, newest=True)
     client = cluster.connect()

@@ -31,7 +31,7 @@ BATCH_BYTES: Final = 128 * 1024
 """A member holds back less than 1% of the table's capacity."""
 
 IDLE_MS: Final = 1000
-"""After this long without a WATCH, the watches that were kept for reuse are released."""
+"""After this long without a WATCH, the batch is released, because any watch slows down writes."""
 
 
 class WatchingClient(Protocol):
@@ -46,7 +46,6 @@ class EndedWatches(FrontendPart[WatchingClient]):
         self._recent: dict[int, bool] = {}
         """The hash of each (database, key) that was watched lately, oldest first -> whether this was a repeat."""
 
-        self._has_kept = False
         self._idle_since_ms: int | None = None
 
     def begin_watch(self, database: int, keys: list[bytes]) -> tuple[list[bytes], list[WatchStamp]]:
@@ -82,8 +81,7 @@ class EndedWatches(FrontendPart[WatchingClient]):
             self._idle_since_ms = now_ms
         elif now_ms - self._idle_since_ms >= IDLE_MS:
             self._recent.clear()
-            if self._has_kept and self._batch:
-                self._has_kept = False
+            if self._batch:
                 self._submit_batch()
         return False
 
@@ -99,7 +97,6 @@ class EndedWatches(FrontendPart[WatchingClient]):
         if not self._can_keep:
             return False
         if any(self._recent.get(hash((database, key))) for database, key, _ in watched):
-            self._has_kept = True
             return True
         return kind is not WRITE or len({self._group_of(database, key) for database, key, _ in watched}) > 1
 
