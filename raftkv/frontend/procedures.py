@@ -140,6 +140,12 @@ class _Run(OwnResponder):
     def now_ms(self) -> int:
         return self._frontend.now_ms()
 
+    def has_room(self, size_bytes: int) -> bool:
+        settings = self._frontend.settings.redis
+        if not settings.memory_bytes_max or settings.eviction_policy != "noeviction":
+            return True
+        return self._frontend.memory.used_bytes() + size_bytes <= settings.memory_bytes_max
+
     def load_modules(self, modules: Sequence[str]) -> bool:
         return self._frontend.procedures.modules.load(modules)
 

@@ -11,7 +11,8 @@ from raftkv.commands.replies import Reply
 from raftkv.frontend.procedures import resume
 from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.extensions import import_modules
-from raftkv.redis.extensions.client_handle import ProcedureMemory, Submit
+from raftkv.redis.extensions.client_handle import Submit
+from raftkv.redis.extensions.procedure_memory import ProcedureMemory
 from raftkv.settings import Settings
 
 
@@ -33,7 +34,11 @@ class HarnessHost:
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
         pass
 
+    def has_room(self, size_bytes: int) -> bool:  # noqa: ARG002
+        return True
+
     def run(self, spec: Command, argv: list[bytes], execute: Callable[[Submit], Reply]) -> Reply:
+        self.memory.expire(self.now_ms())
         steps = spec.handler(self, argv)
         reply: Reply = None
         try:

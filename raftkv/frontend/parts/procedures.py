@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from raftkv.commands.command import READ
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Encoded, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
+from raftkv.group.request import INTERNAL, OwnResponder, Request
+from raftkv.machine.internal_commands import READ_CATALOG
 from raftkv.net.event_loop import Resumable
-from raftkv.redis.extensions.client_handle import ProcedureMemory
+from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
+from raftkv.redis.extensions.procedure_memory import Lifetime, LocalKey, ProcedureMemory
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.runtime.module_loader import ModuleLoader
+from raftkv.wire.resp_values import value_of
+
+SWEEP_INTERVAL_MS: Final = 1000
 
 
 class Procedures(FrontendPart[PartClient]):
@@ -17,6 +29,7 @@ class Procedures(FrontendPart[PartClient]):
         self.modules = ModuleLoader()
         self._paused: list[Resumable] = []
         self._has_loaded_views = False
+        self._sweep_due_ms = 0
         self._views = member.replica.machine_view.extensions.views
         if self._views is not None:
             self._views.load_modules = self.modules.load
@@ -31,8 +44,42 @@ class Procedures(FrontendPart[PartClient]):
         self._paused.append(procedure)
         self.wake()
 
-    def on_tick(self, now_ms: int) -> bool:  # noqa: ARG002
+    def on_tick(self, now_ms: int) -> bool:
+        self.memory.expire(now_ms)
+        if now_ms >= self._sweep_due_ms:
+            self._sweep_due_ms = now_ms + SWEEP_INTERVAL_MS
+            self._sweep()
         paused, self._paused = self._paused, []
         for procedure in paused:
             self.member.event_loop.call_in_turn(procedure)
         return False
+
+    def _sweep(self) -> None:
+        """Another shard may have the catalog, so this member has to ask whether an entry still exists."""
+        self.memory.forget_deleted()
+        for database, items in self.memory.bound_to_catalogs().items():
+            check = _OrphanCheck(self.memory, database, items)
+            argv = [READ_CATALOG, check.catalog.digest]
+            self.member.replica.router.submit(Request(READ, [argv], {0: database}, 0, check, INTERNAL))
+
+
+class _OrphanCheck(OwnResponder):
+    """Deletes the items whose catalog entries are gone. After a failure, the next sweep asks again."""
+
+    def __init__(self, memory: ProcedureMemory, database: int, items: Mapping[LocalKey, Lifetime]) -> None:
+        self.catalog = memory.catalogs.get(database, EMPTY_CATALOG)
+        self._memory, self._database, self._items = memory, database, items
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
+        encoded = value_of(replies[start])
+        if isinstance(encoded, bytes):
+            self.catalog = self._memory.catalogs[self._database] = Catalog.decode(encoded)
+        elif encoded is not None:
+            return
+        self._memory.delete_orphans(self._items, self.catalog)
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.on_replies([Encoded(replies[0])], 0, 1)
+
+    def on_failed(self, error: Failure) -> None:
+        pass

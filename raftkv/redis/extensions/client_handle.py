@@ -6,9 +6,7 @@ harness.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from random import Random
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -16,11 +14,12 @@ import msgspec
 
 from raftkv.commands.command import READ, WRITE, Command, Kind
 from raftkv.commands.failures import QUERY_TIMED_OUT, VIEW_LOADING
-from raftkv.commands.refusals import Refused
+from raftkv.commands.refusals import OUT_OF_MEMORY, Refused
 from raftkv.commands.replies import printable, wrong_arity
 from raftkv.machine.internal_commands import CHANGE_CATALOG, QUERY_VIEW, READ_CATALOG
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogChanges
 from raftkv.redis.extensions.calls import as_bytes
+from raftkv.redis.extensions.procedure_memory import Lifetime, ProcedureMemory
 from raftkv.redis.extensions.views.interface import Steps
 from raftkv.redis.extensions.views.messages import ViewId, ViewQuery, decode_answer
 
@@ -33,15 +32,6 @@ class Submit(NamedTuple):
 
     kind: Kind
     argv: list[bytes]
-
-
-class ProcedureMemory:
-    """What the procedures of one member share. local: by extension. catalogs: by database, as they were last read."""
-
-    def __init__(self, random: Random) -> None:
-        self.random = random
-        self.local: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
-        self.catalogs: dict[int, Catalog] = {}
 
 
 class ProcedureHost(Protocol):
@@ -58,6 +48,8 @@ class ProcedureHost(Protocol):
     def now_ms(self) -> int: ...
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None: ...
+
+    def has_room(self, size_bytes: int) -> bool: ...
 
     def load_modules(self, modules: Sequence[str]) -> bool: ...
 
@@ -90,6 +82,18 @@ class ClientHandle:
     def now_ms(self) -> int:
         """This member's monotonic clock."""
         return self._host.now_ms()
+
+    def expire_local(self, key: Hashable, after_ms: int, *, entry: bytes | None = None) -> None:
+        """Delete ``local[key]`` after this time. Call it each time that you store the key.
+
+        entry: also delete it about a second after this entry has left the catalog.
+        """
+        self._host.memory.set_lifetime((self._extension, key), Lifetime(self.now_ms + after_ms, self.database, entry))
+
+    def check_memory(self, size_bytes: int) -> None:
+        """Raise `Refused` with OOM if this much more would exceed `maxmemory` under the policy `noeviction`."""
+        if not self._host.has_room(size_bytes):
+            raise Refused(OUT_OF_MEMORY)
 
     def catalog(self) -> Steps[Mapping[bytes, bytes]]:
         """Return the extension's catalog in the selected database. This is a linearizable read."""

@@ -63,7 +63,6 @@ class _Cursor:
     scope: object
     count: int
     idle_ms: int
-    used_ms: int
 
 
 class Cursors:
@@ -73,10 +72,8 @@ class Cursors:
         self._client = client
         # The user's permissions were checked for these prefixes. An earlier index of this name may have had others.
         self._scope = client.user, client.database, index.name, index.definition.prefixes
-        self._all: dict[int, _Cursor] = client.local.setdefault("cursors", {})
-        for cursor_id, cursor in list(self._all.items()):
-            if client.now_ms - cursor.used_ms > cursor.idle_ms:
-                del self._all[cursor_id]
+        self._all: dict[int, _Cursor] = client.local
+        self._entry = index.entry
 
     def open(self, output: FinishedRows, count: int, idle_ms: int) -> int:
         size = output.size + sum(cursor.output.size for cursor in self._all.values())
@@ -85,9 +82,11 @@ class Cursors:
                 f"A member can have at most {CURSORS_MAX} cursors with {CURSORS_BYTES_MAX >> 20} MiB of rows."
                 " Read them to the end, or close them with FT.CURSOR DEL"
             )
+        if len(output.rows) > count:
+            self._client.check_memory(output.size)
         # The id is random, so that a client that reconnects to another member cannot read an unrelated cursor.
         cursor_id = self._client.random.randint(1, ID_MAX)
-        self._all[cursor_id] = _Cursor(output, self._scope, count, idle_ms, self._client.now_ms)
+        self._all[cursor_id] = _Cursor(output, self._scope, count, idle_ms)
         return cursor_id
 
     def read(self, cursor_id: int, count: int = 0, idle_ms: int = 0) -> raftkv.Steps[object]:
@@ -98,8 +97,8 @@ class Cursors:
         page = yield from cursor.output.take(cursor.count, self._client.resp3)
         if not cursor.output.rows:
             return [page, 0]
-        cursor.used_ms = self._client.now_ms
         self._all[cursor_id] = cursor
+        self._client.expire_local(cursor_id, cursor.idle_ms, entry=self._entry)
         return [page, cursor_id]
 
     def close(self, cursor_id: int) -> _Cursor:

@@ -1,0 +1,43 @@
+"""A member frees cursors without any further cursor command."""
+
+import pytest
+
+import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
+from tests.frontend.test_groups import ask
+from tests.support.leftovers import leftovers
+
+OPEN = "FT.AGGREGATE i * LOAD * WITHCURSOR COUNT"
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    cluster = make_cluster(voters=3, newest=True)
+    cluster.connect().pipeline("FT.CREATE i SCHEMA n NUMERIC", "HSET a n 1", "HSET b n 2")
+    return cluster
+
+
+def has_cursor_after(cluster, ms):
+    cluster.advance(ms, 50)
+    return "cursor" in leftovers(cluster)
+
+
+def test_an_idle_cursor_is_freed(cluster, client):
+    ask(client, f"{OPEN} 1 MAXIDLE 2500")
+    assert has_cursor_after(cluster, 2400)
+    assert not has_cursor_after(cluster, 200)
+
+
+@pytest.mark.parametrize("line", ["FT.DROPINDEX i", "FLUSHALL"])
+def test_a_cursor_is_freed_with_its_index(cluster, client, line):
+    ask(cluster.connect(at=2), f"{OPEN} 1")
+    ask(client, line)
+    assert not has_cursor_after(cluster, 1100)
+
+
+def test_a_cursor_must_fit_into_maxmemory(cluster, client, monkeypatch):
+    ask(client, f"CONFIG SET maxmemory {2**40}")
+    monkeypatch.setattr(cluster.frontend.memory, "used_bytes", lambda: 2**40 - 10)
+    assert "OOM" in str(ask(client, f"{OPEN} 1"))
+    assert ask(client, f"{OPEN} 2")[1] == 0
+    ask(client, "CONFIG SET maxmemory-policy volatile-lru")
+    assert ask(client, f"{OPEN} 1")[1] > 0
