@@ -17,6 +17,9 @@ export TEST_PROGRAMS := $(CACHE)/programs
 export PATH := $(TEST_PROGRAMS)/bin:$(PATH)
 PROVIDE = "$(PYTHON)" -m tests.support.programs
 
+# Compiled modules are cached for development (hatch_build.py). Packages are always built from scratch.
+CACHED = BUILD_CACHE="$(CACHE)/compiled"
+
 # Many container images switch the cache of bytecode off. Then each process of a test would compile raftkv again.
 ifeq ($(OWN),yes)
 VENV ?= .venv
@@ -44,10 +47,11 @@ COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 RUN_EACH = bash -c 'for each; do echo "python -m $$each"; "$$0" -m $$each || failed+=("$$each"); done; \
 	[ -z "$$failed" ] || { printf "failed: python -m %s\n" "$${failed[@]}" >&2; exit 1; }' "$(VENV)/bin/python"
 
-# Tests with real members mostly wait, so they get more workers than there are cores.
+# Tests with real members often wait, so they get more workers than there are cores.
 CORES ?= $(shell cores=$$(nproc); echo $$((cores < 6 ? cores : 6)))
-WORKERS ?= $(shell echo $$((2 * $(CORES))))
+WORKERS ?= $(shell echo $$(((3 * $(CORES) + 1) / 2)))
 PARALLEL = --dist worksteal -n
+ALONE = timed or deep and processes
 
 DEPTH = not deep
 SEED ?= 1
@@ -58,20 +62,23 @@ INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
 
-.PHONY: help env programs run quick test test-long test-pure test-deep test-monitoring test-full-disks test-kubernetes faults fuzz image coverage applications differential hostile hostile-long sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
+.PHONY: help env programs programs-long run quick test test-long test-timed test-pure test-deep test-monitoring test-full-disks test-kubernetes faults fuzz image coverage applications differential hostile hostile-long sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
 
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
 
 env: ## make the virtual environment with everything for development
-	@.ci/make-env "$(PYTHON)" "$(VENV)" dev
+	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)" dev
 
 # It precedes env in the lists of prerequisites, because env uses the compiler.
 programs: ## download the programs that the tests need and this machine lacks, such as Redis; needs no root
 	@$(PROVIDE) cc redis promtool openssl age
 
+programs-long: programs
+	@$(PROVIDE) node helm minio
+
 run: ## start three members on this machine; then: redis-cli -p 7001
-	@.ci/make-env "$(PYTHON)" "$(VENV)"
+	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)"
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
 # The tiers of the tests (docs/internals/testing.md).
@@ -81,22 +88,21 @@ quick: programs env ## run the quick tests, in about a minute; or some of them: 
 test: programs env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
 	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
 
-# Some long tests assert how long real members let a client wait. So they run alone, after those that compute.
-# The exit code 5 means that ARGS has left no test.
-test-long: programs env ## run the long tests: random runs, killed members, hostile clients
-	@$(if $(ARGS),,$(PROVIDE) node helm minio)
-	@$(PYTEST) $(PARALLEL) $(CORES) -m "long and not processes and $(DEPTH)" $(ARGS); first=$$?; \
-		$(PYTEST) -m "long and processes and $(DEPTH)" $(ARGS); [[ $$first$$? =~ ^(00|05|50)$$ ]]
+test-long: programs $(if $(ARGS),,programs-long) env ## run the long tests: random runs, killed members, hostile clients
+	@$(PYTEST) $(PARALLEL) $(WORKERS) -m "long and not ($(ALONE)) and $(DEPTH)" $(ARGS)
+
+test-timed: programs $(if $(ARGS),,programs-long) env ## run the long tests that limit the latency of real members, one at a time
+	@$(PYTEST) -m "long and ($(ALONE)) and $(DEPTH)" $(ARGS)
 
 test-pure: programs env ## run all tables of cases, the parsers and the fast path without compiled code (raftkv/compiled/)
-	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not long" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
+	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not deep" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
 		tests/frontend/test_fast_path.py $(ARGS)
 
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
 test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
-	for part in "test-long DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
+	for part in test-{long,timed}" DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
 		applications "applications ARGS=--"{groups,spread,prefix} fuzz sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
@@ -126,7 +132,7 @@ test-full-disks: env ## as root: fill real file systems under three members
 test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
 	@$(PROVIDE) minio
 	@tests/kubernetes/lab up && trap 'tests/kubernetes/lab down' EXIT && tests/kubernetes/lab image . raftkv:test && \
-		tests/kubernetes/lab image 46b5b564 raftkv:46b5b564 && \
+		tests/kubernetes/lab image 46b5b564 raftkv:46b5b564 && tests/kubernetes/lab image 255a8354 raftkv:255a8354 && \
 		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
 # A failed test must not hide the report.
@@ -139,7 +145,7 @@ coverage: programs env ## run all tests, or some, and list the lines and branche
 # without what they ask for. LlamaIndex has a run of its own, with older packages on its path.
 applications: override VENV := $(VENV)-applications
 applications: programs ## kill members while libraries for Redis work: make applications ARGS="-k celery"
-	@.ci/make-env "$(PYTHON)" "$(VENV)" dev tests/applications/requirements.txt
+	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)" dev tests/applications/requirements.txt
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps arq==0.28.0 bullmq==3.4.4
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check --no-deps --upgrade --target "$(VENV)/llama-index" \
 		-r tests/applications/requirements-llama-index.txt
@@ -164,7 +170,7 @@ sanitize: programs env ## look for memory errors in the compiled code
 		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire
 
 try-pythons: programs ## build a wheel with each Python at hand, use it with another one, and compare their states
-	@.ci/try-pythons "$(PYTHON)"
+	@$(CACHED) .ci/try-pythons "$(PYTHON)"
 
 try-lowest: env ## use raftkv with the lowest versions of its dependencies that pyproject.toml allows
 	@.ci/try-lowest "$(VENV)"

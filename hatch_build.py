@@ -6,12 +6,15 @@ whichever of them has built it. `.ci/try-pythons` checks that.
 
 If a module cannot be built, for example because there is no C compiler, raftkv is installed without it, and works.
 
+If the variable BUILD_CACHE names a directory, modules are kept there, and built only once.
+
 ``python hatch_build.py DIRECTORY [OPTION...]`` only builds the modules that DIRECTORY lacks, with further options for
 the C compiler.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shlex
 import subprocess
@@ -20,6 +23,7 @@ import sysconfig
 import tempfile
 import zlib
 from concurrent.futures import Future, ThreadPoolExecutor
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -49,8 +53,9 @@ class CompiledModules(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Add the modules to the wheel. `version` is "editable" for `pip install -e`."""
         self._directory = tempfile.TemporaryDirectory()  # deleted together with this object
+        directory = cache_directory() or Path(self._directory.name)
         modules = []
-        for source, job in build_all(Path(self.root), Path(self._directory.name)).items():
+        for source, job in build_all(Path(self.root), directory).items():
             try:
                 modules.append(job.result())
             except (OSError, subprocess.CalledProcessError) as error:
@@ -61,6 +66,18 @@ class CompiledModules(BuildHookInterface[Any]):
         included.update({str(module): module.name for module in modules})
         build_data["pure_python"] = False
         build_data["tag"] = f"cp311-abi3-{platform()}"
+
+
+def cache_directory() -> Path | None:
+    """A module's name depends on its source. The name of its directory depends on the tools and their options."""
+    cache = os.environ.get("BUILD_CACHE")
+    if not cache:
+        return None
+    script = Path(__file__).read_text("utf-8")
+    inputs = [script, sys.version, platform(), metadata.version("cython"), os.environ.get("CC")]
+    directory = Path(cache, hashlib.sha256(repr(inputs).encode()).hexdigest()[:16])
+    directory.mkdir(parents=True, exist_ok=True)
+    return directory
 
 
 def platform() -> str:

@@ -45,6 +45,17 @@ def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
         assert [name for name in files.namelist() if name.endswith(".so")] == [f"{module_name(GOOD.encode())}.abi3.so"]
 
 
+@pytest.mark.long
+def test_a_cached_module_is_not_built_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("BUILD_CACHE", str(tmp_path / "cache"))
+    wheel_of(tmp_path / "first", good=GOOD)
+    [cached] = tmp_path.glob("cache/*/*.so")
+    cached.write_bytes(b"from the cache")
+    wheel, _ = wheel_of(tmp_path / "second", good=GOOD)
+    with zipfile.ZipFile(wheel) as files:
+        assert files.read(cached.name) == b"from the cache"
+
+
 @pytest.mark.slow
 def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
     wheel, _ = wheel_of(tmp_path, broken=BROKEN)
