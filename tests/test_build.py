@@ -56,7 +56,7 @@ def test_a_cached_module_is_not_built_again(tmp_path: Path, monkeypatch: pytest.
         assert files.read(cached.name) == b"from the cache"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
     wheel, _ = wheel_of(tmp_path, broken=BROKEN)
     assert wheel.name.endswith("-py3-none-any.whl")

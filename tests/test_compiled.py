@@ -143,6 +143,7 @@ REPLIES = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.lists(REPLIES, max_size=20), st.booleans())
 @example([None] * 12_000, True)
 @example([b""] * 20_000, False)
@@ -156,6 +157,7 @@ def test_replies(replies: list[Any], resp3: bool) -> None:
     check("encode_together", tuple(replies), resp3)
 
 
+@pytest.mark.long
 @given(st.lists(REPLIES, max_size=20), st.lists(st.integers(0, 5), max_size=8), st.booleans())
 @example([b"a", [None] * 16_380, b"b"], [1, 1, 1], True)
 @example([b"a", 1j], [1, 1], True)
@@ -271,6 +273,7 @@ def a_machine(which: int) -> Callable[..., Any]:
     return execute
 
 
+@pytest.mark.long
 def test_a_large_keyspace_is_the_same() -> None:
     """There, the native version loads the keys of many commands before it looks them up."""
     keys = [b"%d" % number for number in range(100_000)]
@@ -285,6 +288,7 @@ def test_a_large_keyspace_is_the_same() -> None:
 DATABASES = st.dictionaries(st.integers(0, 8), st.integers(-1, 16), max_size=3)
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.booleans(), st.lists(st.sampled_from(MACHINE_COMMANDS), max_size=8), DATABASES), max_size=8)
 )
@@ -330,6 +334,7 @@ STREAM_LINES = """XADD s * f v; XADD s * f v; XADD s * f v; XADD s * f 1 g 2; XA
 STREAM_COMMANDS = [line.encode().split() for line in STREAM_LINES.split(";")]
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(
@@ -426,6 +431,7 @@ def test_listpacks(elements: list[bytes]) -> None:
     check("pack", elements)
 
 
+@pytest.mark.long
 @given(st.lists(ELEMENTS), st.integers(0), st.binary(max_size=3), st.sampled_from([inf, 0, 1, 5]))
 @example([b"x"] * 70_000, 4, b"", inf)
 def test_reading_listpacks(elements: list[bytes], place: int, wrong: bytes, elements_max: float) -> None:
@@ -456,6 +462,7 @@ def stream_entries(draw: st.DrawFn, names: list[bytes]) -> tuple[int, list[bytes
     return draw(IDS), [arg for name in names for arg in (name, draw(TEXTS_OF_ENTRIES))]
 
 
+@pytest.mark.long
 @given(st.data(), IDS, NAMES_OF_ENTRIES, st.integers(0, 200), st.integers(-9, 5000))
 def test_nodes_of_streams(data: st.DataObject, first: int, names: list[bytes], before: int, bytes_left: int) -> None:
     entries = data.draw(st.lists(stream_entries(names), max_size=20))
@@ -537,6 +544,7 @@ def test_commands_of_scripts() -> None:
             assert native(index, True, commands, {}) == python(index, True, commands, {}), call
 
 
+@pytest.mark.long
 def test_a_cluster_does_the_same_without_compiled_functions() -> None:
     """The digest covers everything that happens in the simulated cluster, the final states included."""
     program = "from raftkv.testing.simulator.simulation import run; print(run(5).digest)"
@@ -569,6 +577,7 @@ def test_slots(key) -> None:
     check("hash_slot", key)
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(SIMPLE_COMMANDS, min_size=1, max_size=6), max_size=3))
 @example([[[]]])
 @example([[[b"GET"]]])

@@ -78,6 +78,7 @@ class BesideModel:
         assert list(in_slices(self.order.pairs, len(self.pairs), backwards=True)) == self.pairs[::-1]
 
 
+@pytest.mark.long
 @FORMS
 @pytest.mark.parametrize("seed", range(3))
 def test_random_steps(form, seed, monkeypatch) -> None:

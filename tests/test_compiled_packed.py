@@ -31,6 +31,7 @@ from tests.redis_machine.casework import MachineClient, context, words
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 def test_both_forms_give_the_same_replies_digests_and_snapshots() -> None:
     packing, plain = (
         subprocess.run(
@@ -192,6 +193,7 @@ def change(value: Any, names: list[bytes], score: float, thresholds: Thresholds,
     return value.set_all(names, thresholds) if value.type_name == "hash" else value.add_all(names, thresholds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Hash, Set, SortedSet, List])
 @given(
     st.lists(st.tuples(st.lists(NAMES, min_size=2, max_size=12), SCORES, st.integers(0, 3)), max_size=20),

@@ -53,6 +53,7 @@ def transcript() -> str:
     return "\n".join(lines)
 
 
+@pytest.mark.long
 def test_a_member_without_compiled_code_reaches_the_same_state() -> None:
     assert compiled.STATUS == "yes"
     pure = subprocess.check_output(

@@ -42,6 +42,7 @@ def check(table, model, random):
         assert table.draw(Random(cursor), len(keys)) == index.draw(Random(cursor), len(keys))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_random_steps(seed):
     random, table, model, views = Random(seed), HashTable(), {}, []
@@ -69,6 +70,7 @@ def test_random_steps(seed):
             assert all(view.get(key) == content.get(key) and (key in view) == (key in content) for key in keys[:300])
 
 
+@pytest.mark.long
 def test_a_table_that_has_split_its_buckets_for_the_last_time():
     model = dict.fromkeys(b"%d" % number for number in range(1_100_000))
     table = HashTable(model.items())
@@ -101,6 +103,7 @@ def test_keys_that_come_and_go_leave_no_room_behind(stays_each, has_view):
     assert sys.getsizeof(view if has_view else table) < 100_000
 
 
+@pytest.mark.long
 def test_all_references_are_given_back_little_by_little():
     value, key = object(), bytes(3)
     before = sys.getrefcount(value), sys.getrefcount(key)
@@ -151,6 +154,7 @@ def lived(keys_max, monkeypatch):
     return seen, machine.state_hash(), {type(values), type(values[b"s"].members), type(values[b"h"].members)}
 
 
+@pytest.mark.long
 def test_a_machine_with_tables_does_what_one_with_dicts_does(monkeypatch):
     *with_tables, forms = lived(1100, monkeypatch)
     assert forms == {HashTable}

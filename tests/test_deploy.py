@@ -40,6 +40,7 @@ def test_members_of_the_compose_file() -> None:
         assert f"127.0.0.1:700{number}:{settings.client.port}" in member
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_the_entry_point_of_the_image(tmp_path: Path) -> None:
     """Without any more settings, a container is a cluster of one member."""

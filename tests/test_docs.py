@@ -60,7 +60,7 @@ def test_all_links_lead_somewhere() -> None:
     assert broken == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_files_that_pages_and_comments_name_exist() -> None:
     """A name may leave out the first folders."""
     parts = [path.relative_to(ROOT).parts for path in (*SOURCES, *ROOT.glob("*.py"), *ROOT.glob("docs/*.py"))]

@@ -37,7 +37,7 @@ def allowed(rules: str, command: str) -> bool:
     return is_allowed
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_random_users_are_the_same_on_redis() -> None:
     """`python -m tests.acl.compare_users` compares more of them."""
     assert compare(first=0, rounds=150, seed=20, commands=20) == []

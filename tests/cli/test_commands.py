@@ -61,7 +61,7 @@ COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "s
 COMMANDS += ["history", "recover"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -231,7 +231,7 @@ def test_wal_needs_a_directory() -> None:
     assert result.exit_code == 2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "said"),
     [

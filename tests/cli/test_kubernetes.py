@@ -135,6 +135,7 @@ def look_once(monkeypatch, autojump_clock):
     return look
 
 
+@pytest.mark.long
 async def test_the_leader_notes_the_groups_only_if_there_have_been_several(make_pod, look_once):
     pod, noted = make_pod(), []
     for fields in ({}, {"groups": [{"group": 1}, {"group": 2}]}, {}):
@@ -257,6 +258,7 @@ def test_a_new_pod_waits_for_the_others_to_restore_the_secret(tmp_path, server, 
     assert server.objects["secrets"] == {"password": "old"}
 
 
+@pytest.mark.long
 async def test_a_running_pod_restores_the_latest_entries(tmp_path, make_pod, look_once):
     pod, record = make_pod(), {"cluster": "c", "groups": "1 2", "given-up": "7 b"}
     (tmp_path / "secrets.json").write_text("corrupt")

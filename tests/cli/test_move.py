@@ -189,6 +189,7 @@ def test_many_ranges_go_in_several_commands(cluster):
     assert [len(command.split()) for command in cluster.asked] == [1004, 204]
 
 
+@pytest.mark.long
 def test_bad_input_moves_nothing(cluster):
     for line, said in {
         "move --db 3 --to 2": "no database 3. This cluster has 0-2",
@@ -221,6 +222,7 @@ def test_all_doubts_are_told_at_once_and_need_yes(cluster):
     assert "watch" not in cluster.run("move --db 0 --slots 0 --to 2 --yes", watch_s=60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("info", "doubt"),
     [

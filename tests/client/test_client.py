@@ -355,7 +355,7 @@ async def cancel_soon(scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_one_callers_time_limit_does_not_put_others_in_doubt(one: FakeCluster) -> None:
     """Once, a caller that was cancelled while it wrote closed the connection of all."""
     async with raftkv.connect(one.addresses) as client:

@@ -87,7 +87,7 @@ def seen(number: int) -> Any:
     return [number, SHAPES[number % len(SHAPES)][1]] if number % 2 else SHAPES[number // 2 % len(SHAPES)][1]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=150, derandomize=True, database=None)
 @given(
     pipelines=st.lists(st.tuples(st.integers(1, 6), st.booleans()), min_size=1, max_size=12),

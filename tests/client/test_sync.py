@@ -52,6 +52,7 @@ async def one(nursery: trio.Nursery) -> FakeCluster:
     return cluster
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reply", [SILENCE, NO_LEADER])
 @pytest.mark.parametrize("mode", ["plain", "once"])
 async def test_an_interrupted_call_leaves_no_thread_and_no_socket(one: FakeCluster, reply: Any, mode: str) -> None:

@@ -47,7 +47,7 @@ def test_a_part_of_a_message_is_no_failure() -> None:
         assert recognize(text) is None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_other_file_makes_or_parses_such_a_message() -> None:
     """A client would take it for the error of a command, and not retry."""
     found = {

@@ -114,6 +114,7 @@ def test_a_subclass_keeps_its_own_json_command():
     assert Harness(OwnJson).call("JSON.SET", "k") == b"own"
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_redis_py_right_after_the_start():
     with EmbeddedCluster(size=3) as cluster:

@@ -6,7 +6,7 @@ from raftkv.extensions.json import editing, text
 from tests.documents.model import run
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_random_commands_agree_with_the_model():
     digest = "13f36a91469cf4e189bfc9536908bd3971fd60202fd682a6cbd6bd5d7b4faef0"
     assert run(500) == digest, "log entries would replay differently: make a new version of the extension"

@@ -77,6 +77,7 @@ def test_an_import_reads_all_versions_and_reports_invalid_documents(carrier, tmp
     assert carrier.call(0, "JSON.MGET", *range(len(keys)), ".") == [None] * len(INVALID) + [TEXT] * len(valid)
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_an_append_only_file_is_imported_and_exported(tmp_path):
     commands = (b"SELECT 0", b"JSON.NUMINCRBY k $.a[0] 1", b"JSON.MSET k $.b 2 other $ {}", b"JSON.DEL k $.a[1]")

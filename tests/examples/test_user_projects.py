@@ -20,6 +20,7 @@ def code_of(guide):
     return "\n".join(re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guides" / guide).read_text("utf-8")))
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_the_fastapi_service_and_the_testing_guide_pass_their_tests(tmp_path, monkeypatch):
     shutil.copytree(ROOT / "examples", tmp_path / "examples", ignore=shutil.ignore_patterns("__pycache__"))
@@ -30,6 +31,7 @@ def test_the_fastapi_service_and_the_testing_guide_pass_their_tests(tmp_path, mo
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_the_asyncio_guide_can_be_pasted(tmp_path):
     line = [sys.executable, "-c", code_of("asyncio.md")]

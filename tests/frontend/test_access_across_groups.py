@@ -16,6 +16,7 @@ def behind(client) -> list[int]:
     return [each[b"group"] for each in client.ask("RAFT.STATUS")[b"groups"] if each[b"acl_behind"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["ACL DELUSER old", "ACL SETUSER old off", "CONFIG SET requirepass new"])
 def test_a_shard_that_has_missed_a_change_is_named(groups, change) -> None:
     client = groups.connect(at=2, resp3=True)

@@ -105,6 +105,7 @@ def assert_all_over(cluster: Cluster) -> None:
 # ---- commands
 
 
+@pytest.mark.long
 @ANYWHERE
 @pytest.mark.parametrize("resp3", [False, True])
 def test_commands_are_split(three, at, resp3) -> None:
@@ -119,6 +120,7 @@ def test_commands_are_split(three, at, resp3) -> None:
     assert_all_over(three)
 
 
+@pytest.mark.long
 @ANYWHERE
 def test_transactions(three, at) -> None:
     client, other = connect(three, at, 0), connect(three, 3, 0)
@@ -133,6 +135,7 @@ def test_transactions(three, at) -> None:
     assert_all_over(three)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.usefixtures("protocol")
 def test_random_transactions_get_the_replies_of_a_whole_database(three, seed) -> None:
@@ -167,6 +170,7 @@ def test_a_full_group_refuses_the_whole(three) -> None:
     assert_all_over(three)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("long", ["b", "c"], ids=["of a branch", "of the decider"])
 @pytest.mark.usefixtures("protocol")
 def test_a_reply_that_is_too_large_says_what_was_done_and_leaves_no_lock(three, long) -> None:
@@ -200,6 +204,7 @@ def test_rights_are_checked_by_the_commands_of_the_client(three, gate) -> None:
 # ---- reads
 
 
+@pytest.mark.long
 @ANYWHERE
 def test_reads_add_no_entry_while_nobody_writes_their_keys(three, gate, at) -> None:
     client = connect(three, at, 0)
@@ -211,6 +216,7 @@ def test_reads_add_no_entry_while_nobody_writes_their_keys(three, gate, at) -> N
     assert entries(three) == before
 
 
+@pytest.mark.long
 @ANYWHERE
 def test_a_read_notices_a_change_between_its_rounds(three, gate, at) -> None:
     client, writer = connect(three, at, 0), connect(three, 3, 0)
@@ -230,6 +236,7 @@ def test_a_read_that_has_to_lock_stops_no_other_read(three, gate) -> None:
 # ---- locks
 
 
+@pytest.mark.long
 @ANYWHERE
 def test_nobody_sees_half_of_a_write(three, gate, at) -> None:
     client = connect(three, 3, 0)
@@ -272,6 +279,7 @@ def test_a_transaction_does_not_overtake_an_older_one(three, gate) -> None:
     assert [wait(older), wait(newer), ask(older, "GET {b}x")] == [OK, OK, b"2"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("protocol")
 def test_fifty_clients_with_the_same_keys_all_get_on(three) -> None:
     clients = [connect(three, 1 + number % 7, 0) for number in range(50)]
@@ -341,6 +349,7 @@ def test_locks_are_in_snapshots(three, gate) -> None:
 # ---- failures
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_killed", [True, False])
 @pytest.mark.parametrize(("stop", "value"), [(Decide, None), (Commit, b"1")])
 def test_leaders_finish_for_a_member_that_is_gone(three, gate, stop, value, is_killed) -> None:
@@ -366,6 +375,7 @@ def test_a_member_that_comes_late_says_that_the_command_takes_effect(three, gate
     assert says(wait(client), "UNKNOWN The command takes effect")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leader", [1, 4])
 @pytest.mark.parametrize("stop", [Decide, Commit])
 def test_nobody_notices_a_failover(three, gate, stop, leader) -> None:
@@ -377,6 +387,7 @@ def test_nobody_notices_a_failover(three, gate, stop, leader) -> None:
     assert_all_over(three)
 
 
+@pytest.mark.long
 def test_a_group_without_a_majority(three, gate) -> None:
     gate.run_until(Decide, client := connect(three, 3, 0), "MSET b 1 c 1")
     kill(three, 4, 5, 3)
@@ -417,6 +428,7 @@ def test_each_group_has_a_whole_turn_of_a_pipeline(make_cluster, monkeypatch) ->
     assert max(lengths) == 2 * 50
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("odd", ["GET k1", "SET {k1}x 1", "SET", "SELECT 1"])
 def test_long_pipelines_put_each_key_where_a_single_command_finds_it(three, odd) -> None:
     """They take shortcuts, unless one command differs. The first ones are all for one group."""
@@ -443,6 +455,7 @@ def test_a_pipeline_that_is_refused_as_a_whole_goes_one_by_one(three) -> None:
     assert (replies[1::2], [says(each, "OOM") for each in replies[::2]]) == ([1, 2, 3], [True] * 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", [Decide, Commit])
 @pytest.mark.parametrize("move", ["2 SLOTS 0 4999", "1", "3", "1 SLOTS 10000 16383"])
 def test_a_transaction_outlasts_a_move(three, gate, stop, move) -> None:

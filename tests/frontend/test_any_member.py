@@ -57,6 +57,7 @@ def lines_executed(client, command: str) -> int:
     return count
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("load", ["PING", "BLPOP q{} 0", "SUBSCRIBE c{}", "WATCH k{}", "CLIENT TRACKING ON"])
 def test_a_handshake_costs_the_same_with_many_clients(make_cluster, load) -> None:
     cluster = make_cluster(newest=True)

@@ -236,6 +236,7 @@ def test_the_checker_finds_blocked_reads_whose_keys_have_left_the_table(monkeypa
     assert any(stale_values(seed) for seed in range(SEEDS))
 
 
+@pytest.mark.long
 def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tracking, "on_untracked", lambda *_: None)
     assert any(stale_values(seed) for seed in range(SEEDS))

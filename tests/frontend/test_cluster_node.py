@@ -40,6 +40,7 @@ def stored(cluster):
 # ---- flushes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHALL", "EXEC"], [f"{RUN} 0 FLUSHDB"]])
 def test_a_flush_empties_only_the_shard_of_a_master(cluster, nodes, lines):
     assert any(says(reply, "READONLY") for reply in call_all(nodes[4], *lines))
@@ -160,6 +161,7 @@ def test_marked_commands_keep_permissions_and_tracking(cluster, nodes):
     assert stored(cluster) == [[b"b"], []]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("other", ["MSET b 10 a 10", "RAFT.GROUP MOVE 0 1", "RAFT.GROUP MOVE 0 1 SLOTS 15000 16000"])
 def test_no_write_of_such_a_script_is_lost(cluster, nodes, other):
     """A script arrives in each step of a cross-shard transaction, or of a move."""

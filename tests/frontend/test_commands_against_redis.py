@@ -400,7 +400,7 @@ def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Clus
                     assert ours.call(b"COMMAND", how, *line) == expected, line
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: int, cluster: Cluster) -> None:
     ours = cluster.connect()
     different: list[tuple[str, str]] = []

@@ -82,6 +82,7 @@ def outcome(cluster: Cluster, database: int, sequence: str, keys: list[str], *, 
     return replies, events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sequence", SEQUENCES)
 def test_each_placement_has_the_outcome_of_a_whole_database(shared, sequence) -> None:
     for number, tags in enumerate(product("b", "ac", "ab")):

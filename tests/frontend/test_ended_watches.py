@@ -40,6 +40,7 @@ def commit(client):
     return pipeline(client, "MULTI", "SET b 1", "EXEC")[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_pipelined", [False, True])
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_live_watch_outlasts_ended_ones(cluster, monkeypatch, ending, is_pipelined) -> None:

@@ -165,7 +165,7 @@ class Year:
         self.settle()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_year_of_hash_fields_none_expires_early_and_none_stays(
     three: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -104,6 +104,7 @@ def assert_serves(cluster, keys, *members):
 # ---- a lost group
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("slots", "target"), [("", 3), (HALF, 1), (HALF, 3)])
 def test_slots_are_unavailable_until_their_keys_are_back(cluster, monkeypatch, slots, target):
     monkeypatch.setattr(refill, "PORTION_KEYS", 20)

@@ -102,6 +102,7 @@ def count(client, rounds: int = 2) -> None:
     assert all(reply == OK or isinstance(reply, int) for reply in replies)
 
 
+@pytest.mark.long
 @SKEWS
 def test_no_cut_has_a_later_part_of_a_pipeline_without_the_earlier_ones(make_cluster, tmp_path, behind):
     cluster = skewed(make_cluster, behind)

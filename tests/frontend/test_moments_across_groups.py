@@ -85,6 +85,7 @@ def history(directory, capsys, *keys: str) -> list[tuple[str, str]]:
 # ---- restores
 
 
+@pytest.mark.long
 def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tmp_path):
     assert pipeline(client, *COUNT)[-1] == [1] * 3
     fail(three, client, *COUNT[1:-1])
@@ -99,6 +100,7 @@ def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tm
         assert len({*values(state(tmp_path, before=name)).values()}) == 1
 
 
+@pytest.mark.long
 def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, recording, tmp_path, capsys):
     other = connect(three, 3, 0)
     assert [ask(client, "WATCH a"), ask(other, "INCRBY a 0"), ask(other, "WATCH b")] == [OK, 0, OK]
@@ -206,6 +208,7 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
 # ---- history, and moments that are commands
 
 
+@pytest.mark.long
 def test_history_has_each_branch_that_was_executed(protocol, three, client, recording, tmp_path, capsys):
     fail(three, client, "DEL a b c")
     assert ask(client, "EXPIRE b 1000") == 1
@@ -240,6 +243,7 @@ def test_history_names_the_transaction_that_has_removed_many_keys(client, record
     assert values(state(tmp_path, before=name)) == all_at(0) | {"{b}x": 0}
 
 
+@pytest.mark.long
 def test_a_command_stands_for_its_whole_transaction(protocol, three, client, recording, tmp_path):
     for line in ("DEL a b c", "DEL b", "MSET a 1 b 1 c 1", "DEL a b c", "MSET a 2 b 2 c 2"):
         ask(client, line)
@@ -287,6 +291,7 @@ def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, 
     assert values(state(tmp_path, before="MSET b", group=1)) == {}
 
 
+@pytest.mark.long
 def test_a_command_on_copies_is_listed_once_and_restored_whole(client, recording, tmp_path, capsys):
     assert pipeline(client, "MULTI", "RENAME b a", "RENAME a b", "RENAME b a", "EXEC")[-1] == [OK] * 3
     assert ask(client, "RENAME c b") == OK

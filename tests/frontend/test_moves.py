@@ -131,6 +131,7 @@ def meanwhile(cluster: Cluster, operator: Client, client: Client, commands):
     raise AssertionError("the move does not end")
 
 
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize(
     ("members", "limits"), [(40, TINY), (LISTED_MAX + 1, MoveLimits(chunk_pieces=500, chunk_bytes=20_000))]
@@ -161,6 +162,7 @@ def test_a_log_entry_moves_at_least_800_small_keys(make_cluster) -> None:
     assert len(keyspace_at(cluster, 2).databases[0].values) >= 800 * entries > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead_ms", [0, 7_000_000])
 def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
     groups.replicas[1].state.time._bound.ahead_ms += ahead_ms
@@ -175,6 +177,7 @@ def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
     assert ask(client, "HLEN {a}fields") == 39
 
 
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize("seed", range(3))
 def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None:
@@ -201,6 +204,7 @@ def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None
     assert contents(groups) == contents(alone, [1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["FLUSHDB", "SWAPDB 0 3"])
 def test_a_copy_begins_anew_when_the_contents_are_replaced(groups, line) -> None:
     client = groups.connect()
@@ -218,6 +222,7 @@ STEPS = {
 }
 
 
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("leader", [1, 4])
@@ -232,6 +237,7 @@ def test_a_move_goes_on_after_a_failover(groups, move, step, leader) -> None:
     assert contents(groups) == before
 
 
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize(("step", "member"), [("copying", 5), ("given", 2), ("given", 5)])
 def test_a_snapshot_has_the_hidden_keys(groups, move, step, member) -> None:
@@ -248,6 +254,7 @@ def test_a_snapshot_has_the_hidden_keys(groups, move, step, member) -> None:
     assert contents(groups) == before
 
 
+@pytest.mark.long
 @BOTH
 @pytest.mark.parametrize("trouble", ["memory_is_full", "disks_are_full", "gone", "stopped"])
 def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> None:
@@ -275,6 +282,7 @@ def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> N
     assert contents(groups) == before
 
 
+@pytest.mark.long
 def test_a_large_key_that_changes_all_the_time_needs_force(groups) -> None:
     client = groups.connect()
     assert client.call(b"RPUSH", b"hot\xff\r\n", *[b"x" * 100] * 100) == 100

@@ -138,6 +138,7 @@ def test_status_metrics_and_events_name_the_prefix(cluster):
 # ---- backups and lost groups
 
 
+@pytest.mark.long
 def test_every_moment_of_a_move_restores_all_keys(cluster, tmp_path):
     recording = Recording(cluster, tmp_path, (1, 2, 3))
     assert [move(cluster, "2 PREFIX cache:"), move(cluster, "1 PREFIX q:")] == [OK, OK]
@@ -145,6 +146,7 @@ def test_every_moment_of_a_move_restores_all_keys(cluster, tmp_path):
         assert sorted(values_in(tmp_path, name)) == KEYS, name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("prefix", "source"), [("q:", 3), ("cache:", 1)])
 def test_a_portion_on_its_way_to_a_lost_group_survives(cluster, tmp_path, prefix, source):
     recording, held = Recording(cluster, tmp_path / "archive", (1, 2, 3)), keys_at(cluster, source, 0)

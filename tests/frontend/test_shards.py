@@ -95,6 +95,7 @@ def test_a_member_counts_the_keys_of_its_own_slots(groups) -> None:
     assert client.ask("CLUSTER SLOT-STATS SLOTSRANGE 0 200") == [[100, {b"key-count": 0}]]
 
 
+@pytest.mark.long
 def test_a_group_that_is_down_keeps_no_client_from_the_others(groups) -> None:
     client = groups.connect()
     kill(groups, 4, 5)
@@ -108,6 +109,7 @@ def test_a_group_that_is_down_keeps_no_client_from_the_others(groups) -> None:
 # ---- redirections
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_keys_of_another_group_are_redirected_to_its_leader(groups, at) -> None:
     client = groups.connect(at=at)
@@ -203,6 +205,7 @@ def test_each_slot_has_a_tag() -> None:
     assert [hash_slot(tag_of(slot)) for slot in range(SLOTS)] == list(range(SLOTS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["1", "2", "2 SLOTS 2000 5000", "1 SLOTS 9000 12000", "2 PREFIX key1"])
 @pytest.mark.parametrize("pages", [2, 15])
 def test_clusterscan_finds_the_keys_of_all_shards_during_a_move(groups, where, pages) -> None:

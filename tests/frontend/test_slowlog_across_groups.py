@@ -31,6 +31,7 @@ def logged(groups, line):
     return [(member, each[5]) for member, each in entries if each[3] == line.encode().split()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [SCRIPT, "KEYS *", "SET k v"])
 def test_a_command_is_logged_with_its_client(groups, client, line) -> None:
     ask(client, line)

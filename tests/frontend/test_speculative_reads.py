@@ -49,6 +49,7 @@ def test_read_only_scripts_add_no_entry(cluster, client) -> None:
     assert cluster.owner.meter.calls_of(["evalsha"]) == 101
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "write",
     [

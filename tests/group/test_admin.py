@@ -258,7 +258,7 @@ def test_opposite_requests_do_not_undo_each_other_for_ever(cluster: Cluster) -> 
     assert waiting.replies is None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_wait_for_a_member_that_never_starts_has_a_time_limit(cluster: Cluster) -> None:
     cluster.cut_off = {4}
     reply = outcome(cluster, "RAFT.NODE ADD 4 127.0.0.1:8004", within_ms=40_000)
@@ -347,7 +347,7 @@ def test_a_follower_waits_for_a_slow_change_as_long_as_the_leader_does(cluster: 
     assert client.receive().text.startswith("TIMEOUT Member 4 is a learner")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("lost", [{1}, {1, 3}], ids=["another leader", "no leader"])
 @pytest.mark.parametrize("link_breaks", [False, True])
 def test_a_follower_does_not_deny_a_change_whose_leader_is_lost(

@@ -409,7 +409,7 @@ class Model:
         return self.counter
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=200, derandomize=True, database=None)
 @given(replies_max=st.integers(1, 4), seqs=st.lists(st.integers(1, 9), max_size=30), restored_at=st.integers(0, 30))
 def test_sessions_behave_as_their_model(replies_max: int, seqs: list[int], restored_at: int) -> None:
@@ -462,7 +462,7 @@ def test_lower_limits_drop_many_replies_in_one_pass() -> None:
 # ---- snapshots in slices
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.data())
 @settings(max_examples=60)
 def test_a_snapshot_has_the_state_at_its_beginning(data: st.DataObject) -> None:

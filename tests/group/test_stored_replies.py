@@ -42,7 +42,7 @@ _REPLIES = st.recursive(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=300, derandomize=True, database=None)
 @given(_REPLIES)
 def test_every_reply_comes_back_unchanged(reply: Reply) -> None:

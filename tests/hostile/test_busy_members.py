@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.timed]
 SLOW = ("--machine-class", "tests.support.machines:Slow")
 
 

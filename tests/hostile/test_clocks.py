@@ -12,7 +12,7 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.processes]
+pytestmark = [pytest.mark.long, pytest.mark.processes, pytest.mark.timed]
 
 SUPPORT = Path(__file__).parent.parent / "support"
 OLD_DATA = Path(__file__).parent.parent / "data" / "18050e3"

@@ -10,7 +10,7 @@ import pytest
 from tests.hostile.campaign import Campaign, inputs
 from tests.integration.cluster import Cluster
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.timed]
 
 INPUTS = 1000
 

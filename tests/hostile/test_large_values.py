@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, Member
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.timed]
 MIB = 1024 * 1024
 
 

@@ -99,6 +99,7 @@ def cache(site: None, port: int) -> Iterator[Any]:
         caches.close_all()
 
 
+@pytest.mark.long
 def test_django_cache(cache: Any) -> None:
     assert cache.set("a", {"nested": [1, "ä"]}, timeout=100)
     assert cache.get("a") == {"nested": [1, "ä"]}
@@ -161,6 +162,7 @@ def test_django_sessions(cache: Any) -> None:
 # huey
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [RedisHuey, PriorityRedisHuey])
 def test_huey_tasks(port: int, kind: type[RedisHuey]) -> None:
     huey = kind(blocking=False, port=port)
@@ -215,6 +217,7 @@ def test_huey_priorities(port: int) -> None:
     huey.storage.conn.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "options"),
     [(RedisHuey, {"blocking": False}), (RedisHuey, {"notify_result": True}), (PriorityRedisHuey, {})],

@@ -78,6 +78,7 @@ def accident(tmp_path_factory):
         yield SimpleNamespace(archive=archive, member=member, first=first, at=f":{member.port}")
 
 
+@pytest.mark.long
 def test_before_a_command_means_just_before_it(accident, tmp_path):
     with restored(tmp_path / "new", accident.archive, "--before", "flushall", serve=("--redis-databases", "4")) as new:
         assert new("DBSIZE") == 103
@@ -112,6 +113,7 @@ def test_history_of_keys_has_scripts_and_deadlines_and_no_terminal_codes(acciden
     assert "EVAL" in later
 
 
+@pytest.mark.long
 def test_some_keys_go_back_into_the_running_cluster(accident):
     args = ["restore", accident.archive, "--until", accident.first, "--keys", "orders:*", "--into", accident.at]
     with accident.member.client() as client:
@@ -142,6 +144,7 @@ def test_history_gives_no_all_clear_for_a_time_that_it_does_not_have(accident, w
     assert said in " ".join(raftkv("history", accident.archive, *words, code=2).split())
 
 
+@pytest.mark.long
 def test_the_newest_flushall_is_waited_for(tmp_path, monkeypatch):
     archive = tmp_path / "archive"
     with Cluster(tmp_path, 1, *flags(archive, "--backup-log-every", "3s")) as cluster:
@@ -169,6 +172,7 @@ def test_the_newest_flushall_is_waited_for(tmp_path, monkeypatch):
             assert client("GET", "a") == b"old"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "said"),
     [
@@ -188,6 +192,7 @@ def test_refusals_say_why_and_write_nothing(accident, tmp_path, words, said):
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_missing", [False, True])
 def test_a_damaged_part_is_named_and_everything_before_it_can_be_used(accident, tmp_path, is_missing):
     archive = shutil.copytree(accident.archive, tmp_path / "archive", ignore=shutil.ignore_patterns("*.tmp"))
@@ -208,6 +213,7 @@ def is_pruned(archive):
     return 3 <= len(backups) <= 4 and int(logs[0].name[17:33]) > int(backups[0].name[:16])
 
 
+@pytest.mark.long
 def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
     archive, counter = tmp_path / "archive", "tests.machine.declared_examples:Counter"
     more = ("--machine-class", counter, "--backup-every", "100ms", "--backup-keep", "3")
@@ -232,6 +238,7 @@ def test_a_machine_of_your_own_and_old_backups_that_go(tmp_path):
         assert (new("GET", "a"), new("GET", "b")) == (max(totals.values()), None)
 
 
+@pytest.mark.long
 def test_the_cluster_goes_on_without_its_archive_and_says_so(tmp_path):
     archive = tmp_path / "archive"
     with Cluster(tmp_path, 1, *flags(archive)) as cluster:
@@ -250,6 +257,7 @@ def test_the_cluster_goes_on_without_its_archive_and_says_so(tmp_path):
     assert "SET meanwhile 1" in raftkv("history", archive, "--keys", "*")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("writes", [1, 40])
 def test_a_cluster_that_has_lost_entries_leaves_its_old_archive_alone(tmp_path, writes):
     archive = tmp_path / "archive"

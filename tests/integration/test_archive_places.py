@@ -30,6 +30,7 @@ def live(cluster, *commands):
         assert {member.terminate() for member in cluster} == {0}
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_a_member_that_starts_before_the_disk_is_mounted_waits_for_it(tmp_path):
     disk = tmp_path / "mnt"
@@ -44,6 +45,7 @@ def test_a_member_that_starts_before_the_disk_is_mounted_waits_for_it(tmp_path):
         wait_archived(member)
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_an_archive_that_was_deleted_begins_anew_with_a_warning(tmp_path):
     [member] = cluster = Cluster(tmp_path, 1, *flags(tmp_path / "archive"))
@@ -66,6 +68,7 @@ def test_an_empty_mount_point_is_not_taken_for_its_disk(tmp_path):
     ArchivePlace(Files(), str(tmp_path), str(tmp_path)).check()
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("is_of_0_3_0", [False, True])
 def test_two_clusters_with_the_same_id_keep_their_own_archives(tmp_path, is_of_0_3_0):
@@ -127,6 +130,7 @@ def test_a_directory_without_renaming_fails_before_it_gets_a_backup(tmp_path):
     assert [path.stat().st_size for path in tmp_path.glob("*/*")] == [0]
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_encryption_begins_in_the_middle_of_an_archive(tmp_path):
     archive, public = tmp_path / "archive", new_key(tmp_path / "key")
@@ -138,6 +142,7 @@ def test_encryption_begins_in_the_middle_of_an_archive(tmp_path):
     assert "SET b 1" in raftkv("history", archive, "--keys", "*", "--key-file", tmp_path / "key")
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize(
     ("more", "said"),

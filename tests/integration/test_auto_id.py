@@ -76,6 +76,7 @@ def damage(member):
         path.write_bytes(b"damaged" * 1000)
 
 
+@pytest.mark.long
 def test_empty_and_damaged_directories_take_the_place_of_their_old_members(members):
     before = members.numbers()
     members[2].kill()
@@ -94,6 +95,7 @@ def test_empty_and_damaged_directories_take_the_place_of_their_old_members(membe
     assert [members.ask(at, "GET", "a") for at in range(3)] == [b"1"] * 3
 
 
+@pytest.mark.long
 def test_an_old_directory_comes_back_if_it_was_replaced_but_not_if_it_was_removed(members):
     member, old = members[2], members.numbers()[2]
     member.kill()
@@ -115,6 +117,7 @@ def test_an_old_directory_comes_back_if_it_was_replaced_but_not_if_it_was_remove
     assert members.numbers()[2] != number
 
 
+@pytest.mark.long
 def test_emptied_members_wait_until_the_running_survivor_is_recovered(members):
     survivor, number = members[2], members.numbers()[2]
     recover = [sys.executable, "-m", "raftkv", "recover", survivor.data, "--yes", "--members"]
@@ -131,6 +134,7 @@ def test_emptied_members_wait_until_the_running_survivor_is_recovered(members):
     assert members.ask(0, "GET", "a") == b"1"
 
 
+@pytest.mark.long
 def test_data_is_not_given_up_for_a_cluster_with_another_history(members):
     damage(members[2])
     before = sorted(members[2].data.rglob("*.wal"))

@@ -133,6 +133,7 @@ def leads(member: Member) -> bool:
     return status is not None and status["role"] == "leader"
 
 
+@pytest.mark.long
 def test_restored_as_a_lone_cluster_that_others_join(tmp_path: Path, backed_up: BackedUp) -> None:
     """All data that was acknowledged before the backup began is there, and keys still expire."""
     file, expected, acknowledged = backed_up
@@ -156,6 +157,7 @@ def test_restored_as_a_lone_cluster_that_others_join(tmp_path: Path, backed_up: 
                 assert_same(client, expected)
 
 
+@pytest.mark.long
 def test_restored_as_three_members(tmp_path: Path, backed_up: BackedUp) -> None:
     file, expected, _ = backed_up
     cluster = Cluster(tmp_path)
@@ -198,6 +200,7 @@ def test_a_damaged_backup_is_refused(tmp_path: Path, backed_up: BackedUp, damage
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.long
 def test_a_survivor_becomes_the_cluster_and_grows_again(tmp_path: Path) -> None:
     """Two of three members are lost for good. The third keeps its data, and no number of an old member is ever used
     again."""

@@ -61,6 +61,7 @@ def redis_port() -> Iterator[int]:
         yield port
 
 
+@pytest.mark.long
 def test_clients_at_all_members_are_served_as_by_a_redis_server(cluster: Cluster, redis_port: int) -> None:
     _, served = play_all(range(4), lambda: MembersSide(cluster), lambda: RealSide(redis_port))
     assert served > 20

@@ -64,6 +64,7 @@ async def kill_leaders_under_load(cluster: Cluster, load: Load) -> None:
         load.working = False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exactly_once", [False, True])
 async def test_counters_when_leaders_are_killed(tmp_path: Path, exactly_once: bool) -> None:
     with Cluster(tmp_path) as cluster:

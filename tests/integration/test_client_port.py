@@ -306,6 +306,7 @@ def test_a_client_that_never_reads_is_closed_for_its_memory(tmp_path: Path) -> N
         assert "query buffer limit reached" in lines[0]
 
 
+@pytest.mark.long
 def test_idle_clients_are_closed(tmp_path: Path) -> None:
     with Cluster(tmp_path, 1, "--client-idle-timeout-ms", "2000") as cluster:
         member = cluster.wait_leader()
@@ -325,6 +326,7 @@ def test_idle_clients_are_closed(tmp_path: Path) -> None:
 # ---- order
 
 
+@pytest.mark.long
 def test_a_deep_pipeline_starves_nobody(member: Member) -> None:
     """One client sends 200,000 commands at once. Another client is answered long before the last of them."""
     count = 200_000
@@ -353,6 +355,7 @@ def test_a_deep_pipeline_starves_nobody(member: Member) -> None:
         assert received == count
 
 
+@pytest.mark.long
 def test_mixed_pipelines_keep_their_order(member: Member) -> None:
     """Reads, writes, commands of the connection and errors are mixed in one pipeline. The replies are in the right
     order. Each has the RESP version and the database that were selected at that point."""
@@ -459,6 +462,7 @@ def test_replies_never_cross(follower: Member) -> None:
     assert wrong == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1 << 20, 30 << 20])
 def test_big_values(member: Member, bystander: Client, size: int) -> None:
     value = random.Random(size).randbytes(size)

@@ -150,6 +150,7 @@ def _lines(member: Member, event: str) -> str:
     return "\n".join(line for line in member.log_text().splitlines() if f" {event} " in line)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("case", "outcome"),
     [

@@ -88,7 +88,7 @@ async def test_single_server(tmp_path: Path) -> None:
     assert calls["made"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_static_config(tmp_path: Path) -> None:
     async with three_members(tmp_path, Watched, client__routing="redirect", **_underscored(SLOW_ELECTIONS)) as servers:
         await connected(servers)
@@ -147,6 +147,7 @@ async def test_dynamic_config(tmp_path: Path) -> None:
         assert list(server.members) == [server.id]
 
 
+@pytest.mark.long
 async def test_an_election_can_be_triggered_on_a_leader_and_on_a_follower(tmp_path: Path) -> None:
     async with three_members(tmp_path, **_underscored(SLOW_ELECTIONS)) as servers:
         await connected(servers)
@@ -166,7 +167,7 @@ async def test_an_election_can_be_triggered_on_a_leader_and_on_a_follower(tmp_pa
         await let_run_until("the follower leads", lambda: servers[2].role == "leader")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_any_member_takes_commands_and_survives_its_leader(tmp_path: Path) -> None:
     """A follower accepts the same calls. It forwards them to the leader, also after the leader has changed."""
     async with three_members(tmp_path, _redis) as servers:
@@ -191,7 +192,7 @@ def _redis() -> raftkv.StateMachine:
     return RedisMachine()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_member_comes_back_with_its_log(tmp_path: Path) -> None:
     """A member is stopped, and opened again while the others continue."""
     with raftkv.local_members(3) as members:

@@ -34,6 +34,7 @@ def answered_here(member: Member) -> int:
         return int(client.info("raft")["raft_follower_reads"])
 
 
+@pytest.mark.long
 def test_every_acknowledged_write_is_seen_at_once_through_every_member(four: Cluster) -> None:
     leader = four.wait_leader()
     clients = {member.id: redis.Redis(port=member.port) for member in four}

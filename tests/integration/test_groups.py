@@ -90,6 +90,7 @@ def run_long_script(member, database, rounds):
         assert client("EVAL", script, 0, rounds) == rounds
 
 
+@pytest.mark.long
 def test_the_life_of_a_second_group(tmp_path):
     with GroupedCluster(tmp_path, (1, 3), *PATIENT) as cluster:
         first, second = cluster.members[1], cluster.groups[2]

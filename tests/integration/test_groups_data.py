@@ -67,6 +67,7 @@ def keys(client):
 FILLED = [[b"k%d" % database] for database in DATABASES]
 
 
+@pytest.mark.long
 def test_keys_of_all_groups_come_back(cluster):
     client = cluster.client
     client("CONFIG", "SET", "notify-stream", "changes k*")
@@ -115,6 +116,7 @@ def test_a_backup_and_an_export_have_all_groups(cluster, tmp_path):
     assert ask(cluster.client, 0, "FCALL", "f", 0) == 7
 
 
+@pytest.mark.long
 def test_a_backup_tries_a_later_moment_if_a_member_has_missed_one(cluster, tmp_path, monkeypatch):
     fill(cluster.client)
     monkeypatch.setattr(backup, "AHEAD_S", (-60, -30))
@@ -168,6 +170,7 @@ def spread(cluster):
         cluster.move(database, group)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("databases", [(), pytest.param((0, 3), marks=pytest.mark.long)])
 def test_an_import_that_is_interrupted_again_and_again_executes_each_command_once(
     cluster, spread, monkeypatch, databases
@@ -215,6 +218,7 @@ async def test_a_new_import_stops_the_old_one_in_all_groups(cluster):
     assert keys(cluster.client) == [[b"n", STATE_KEY], [b"n", STATE_KEY], [], []]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slots", [(), ("SLOTS", 0, 8191)])
 @pytest.mark.usefixtures("spread")
 async def test_an_import_goes_on_when_a_database_has_moved(cluster, slots):
@@ -230,6 +234,7 @@ async def test_an_import_goes_on_when_a_database_has_moved(cluster, slots):
     assert keys(cluster.client) == [[b"a", b"b"], [], [], [b"a", b"b"]]
 
 
+@pytest.mark.long
 def test_a_spread_database_takes_what_a_redis_sends(cluster, spread):
     """Group 1 has no whole database. The keys a and b are in two groups."""
     spread(0, 3)
@@ -244,6 +249,7 @@ def test_a_spread_database_takes_what_a_redis_sends(cluster, spread):
         assert (client("EVALSHA", sha1(b"return(5)").hexdigest(), 1, name), client("FCALL", "g", 1, name)) == (5, 7)
 
 
+@pytest.mark.long
 def test_a_command_that_copies_too_much_stops_the_import_until_the_database_is_whole(cluster, spread):
     spread(3)
     lines = "SELECT 3", "INCR n", "SETRANGE a 16999999 1", "RENAME a b", "INCR n"

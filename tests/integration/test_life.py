@@ -83,7 +83,7 @@ def lone(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_one_grows_to_five_shrinks_to_three_and_every_member_is_replaced(lone: Cluster) -> None:
     with Load(list(lone), 3) as load:
         wait_until("writes flow", lambda: load.acknowledged > 50)
@@ -114,7 +114,7 @@ def test_one_grows_to_five_shrinks_to_three_and_every_member_is_replaced(lone: C
         load.verify(client)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_are_restarted_one_after_the_other(tmp_path: Path) -> None:
     """The leader hands over when it is its turn."""
     with Cluster(tmp_path, 3) as cluster:
@@ -135,7 +135,7 @@ def test_all_are_restarted_one_after_the_other(tmp_path: Path) -> None:
                 load.verify(client)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_member_that_was_away_catches_up_by_snapshot_and_so_does_one_that_starts_again(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3, *SMALL, "--storage-log-cache-bytes-max", "65536") as cluster:
         first = cluster.wait_leader()
@@ -179,6 +179,7 @@ def test_sigterm_hands_over_first(tmp_path: Path) -> None:
             assert client("GET", "a") == b"1"
 
 
+@pytest.mark.long
 def test_transfer_goes_where_it_is_told(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3) as cluster:
         for target in (1, 2, 3, 1):
@@ -188,7 +189,7 @@ def test_transfer_goes_where_it_is_told(tmp_path: Path) -> None:
             client("RAFT.TRANSFER_LEADER", 9)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_learners_demotion_and_promotion(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3) as cluster:
         cluster.wait_leader()
@@ -214,6 +215,7 @@ def test_learners_demotion_and_promotion(tmp_path: Path) -> None:
         assert leader(cluster).status()["learners"] == [4], "a restart gives no vote back"  # type: ignore[index]
 
 
+@pytest.mark.long
 def test_the_number_of_a_removed_member_is_refused(tmp_path: Path) -> None:
     """One line says so, and a supervisor does not try it again and again."""
     with Cluster(tmp_path, 3) as cluster:

@@ -39,6 +39,7 @@ def run(*words):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("release", "version"), [("a23bdbbd", 10), ("74259c79", 11), ("46b5b564", 12), ("255a8354", 13)]
 )
@@ -73,6 +74,7 @@ def test_an_embedded_machine_replays_with_its_earlier_arguments(tmp_path):
     assert machine.seats() == [3, 1, 3]
 
 
+@pytest.mark.long
 def test_founders_with_different_options_use_those_of_the_leader(tmp_path):
     cluster = Cluster(tmp_path, 3, "--machine", f"{MACHINES}:Seats")
     for member in cluster:
@@ -101,6 +103,7 @@ def backed_up(directory, machine, options, command):
         assert leader.terminate() == 0
 
 
+@pytest.mark.long
 def test_a_restore_needs_no_options(tmp_path):
     backed_up(tmp_path, f"{MACHINES}:Seats", "limit=10", "BUY")
     restored = run("restore", tmp_path / "archive", "--machine", f"{MACHINES}:Seats", "--data", tmp_path / "new")
@@ -109,6 +112,7 @@ def test_a_restore_needs_no_options(tmp_path):
     assert "--machine MODULE:CLASS" in run("restore", tmp_path / "file", "--data", tmp_path / "other").stdout
 
 
+@pytest.mark.long
 def test_a_restore_needs_the_subclass(tmp_path):
     machine = f"{MACHINES}:Hits"
     backed_up(tmp_path, machine, "step=2", "HIT k")

@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.processes]
+pytestmark = [pytest.mark.long, pytest.mark.processes, pytest.mark.timed]
 
 MB = 1024 * 1024
 LIMIT_BYTES = 160 * MB

@@ -168,6 +168,7 @@ def test_valkey_py_finds_one_shard(redirecting: Cluster) -> None:
         assert len(set(client.cluster_myshardid(target_nodes=client.ALL_NODES).values())) == 1
 
 
+@pytest.mark.long
 def test_redis_py_works_off_a_stream(redis_py: Any) -> None:
     first = redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1"))
     assert redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1")) == first

@@ -69,6 +69,7 @@ def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path) -> None:
         member.kill()
 
 
+@pytest.mark.long
 def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
     raftkv("restore", old / "backup.raftkv", "--id", 1, "--data", tmp_path / "data", "--peer-port", 1)
     member = started(tmp_path, "--members", "1=127.0.0.1:1", "--peer-advertise", "127.0.0.1:1")
@@ -80,6 +81,7 @@ def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
         member.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["74259c79", "46b5b564", "255a8354"])
 def test_an_archive_is_restored(version: str, tmp_path: Path) -> None:
     archive = DATA / version / "archive"

@@ -88,6 +88,7 @@ def test_the_logs_have_unfinished_work(version: str, tmp_path: Path) -> None:
         assert_is_unfinished(version, *map(state_after_replay, members))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["log", "snapshot"])
 def test_the_move_and_the_transactions_are_completed(version: str, place: str, tmp_path: Path) -> None:
     shutil.unpack_archive(DATA / version / f"groups-{place}.zip", tmp_path)

@@ -65,6 +65,7 @@ def restore_to_now(running):
     return ["restore", running.archive, "--until", moment, "--keys", "*", "--replace", "--into", running.at]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("user", ["", "plain"])
 def test_restore_adds_to_the_stream_of_changes(running, client, user):
     client("SET", "o:1", "good")
@@ -78,6 +79,7 @@ def test_restore_adds_to_the_stream_of_changes(running, client, user):
     assert (client("GET", "o:1"), unread(client), client("XLEN", "changes")) == (b"good", ["set o:1"], 4)
 
 
+@pytest.mark.long
 def test_an_ordinary_key_of_the_past_does_not_replace_the_stream(running, client):
     client("CONFIG", "SET", "notify-stream", "")
     client("MSET", "later", "a string", "o:1", "good")
@@ -92,6 +94,7 @@ def test_an_ordinary_key_of_the_past_does_not_replace_the_stream(running, client
     assert client("XLEN", "later") == 2
 
 
+@pytest.mark.long
 def test_a_former_stream_of_changes_comes_back_only_if_it_is_gone(running, client):
     client("SET", "o:1", 1)
     restore = restore_to_now(running)
@@ -137,6 +140,7 @@ def test_a_followed_server_cannot_change_the_stream(running, client):
     assert client("PEXPIRETIME", "o:1") == 253_402_300_799_000
 
 
+@pytest.mark.long
 def test_the_keys_of_an_unfinished_import_are_not_copied(running, client, tmp_path):
     position = {"half": [0, "aGFsZg=="]}
     client("MSET", "raftkv:import", json.dumps({"importer": "x", "batch": 1, "position": position}), "whole", 1)
@@ -150,6 +154,7 @@ def test_the_keys_of_an_unfinished_import_are_not_copied(running, client, tmp_pa
     assert sorted(client("KEYS", "*")) == [b"changes", b"whole"]
 
 
+@pytest.mark.long
 def test_far_deadlines_survive_each_way(running, client, tmp_path):
     of_keys, of_fields = [36_000_000_000_000, 253_402_300_799_000, 2**63 - 1], [36_000_000_000_000, 2**46 - 1]
 

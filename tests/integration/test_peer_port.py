@@ -67,6 +67,7 @@ def undisturbed(cluster: Cluster) -> Iterator[None]:
 # ---- unauthenticated callers
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
@@ -110,6 +111,7 @@ def test_a_handshake_cut_anywhere(cluster: Cluster, undisturbed: None) -> None:
     assert len(logged(cluster.members[3], "peer_handshake_failed", reason)) == 1
 
 
+@pytest.mark.long
 def test_silence(cluster: Cluster, undisturbed: None) -> None:
     """Callers that send nothing, or not enough, are disconnected when the time for the handshake is over."""
     with contextlib.ExitStack() as stack:
@@ -348,5 +350,6 @@ def _fuzz(cluster: Cluster, member: Member, data: bytes) -> None:
         assert member.process.poll() is None
 
 
+@pytest.mark.long
 def test_fuzz(without_first: Cluster, asked: Member, undisturbed: None) -> None:
     _fuzz(without_first, asked)

@@ -16,7 +16,7 @@ from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_damaged_member_is_rebuilt_from_the_others(tmp_path: Path) -> None:
     with Cluster(tmp_path, 3) as cluster:
         cluster.wait_leader()
@@ -84,7 +84,7 @@ def is_joining(member: Member, by: Member) -> None:
     begin_joining(Files(), with_values({"node.data_dir": str(member.data), "cluster.join": f"127.0.0.1:{by.port}"}, ""))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_old_data", [True, False])
 def test_a_rebuild_that_was_interrupted_goes_on_at_the_next_start(tmp_path: Path, *, has_old_data: bool) -> None:
     """The member was killed when it had given up its vote. Once, it stayed without a vote if the next start was without

@@ -149,6 +149,7 @@ def test_expiry(connect: Connect) -> None:
     assert client.exists("a") == 0
 
 
+@pytest.mark.long
 def test_a_connection_pool_with_many_threads(member: Member) -> None:
     """More threads than connections: each gets the replies to its own commands."""
     pool: Any = redis.BlockingConnectionPool(port=member.port, max_connections=8, timeout=30)
@@ -185,6 +186,7 @@ def test_a_pool_that_is_empty_says_so(member: Member) -> None:
     pool.disconnect()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_asyncio(member: Member, protocol: int) -> None:
     async def work(client: redis.asyncio.Redis, number: int) -> None:

@@ -163,6 +163,7 @@ def test_a_transaction_over_all_types(client: Any) -> None:
     assert replies[6:] == [{"f": "v"}, ["x"], {"x"}, 1.5]
 
 
+@pytest.mark.long
 def test_the_transaction_helper_tries_until_nobody_interferes(member: Member, protocol: int) -> None:
     """The helper reads, calculates and writes under WATCH. Every increment counts once, even if another client
     interferes."""

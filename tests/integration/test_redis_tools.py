@@ -60,6 +60,7 @@ def test_resp3(member: Member) -> None:
     assert cli(member, "-3", "--no-raw", "config", "get", "port") == f'1# "port" => "{member.port}"\n'
 
 
+@pytest.mark.long
 def test_scan(member: Member) -> None:
     cli(member, "flushall")
     lines = "".join(f"SET key:{number} {number}\n" for number in range(300))
@@ -140,6 +141,7 @@ def test_latency(member: Member) -> None:
     assert int(samples) >= 1
 
 
+@pytest.mark.long
 def test_following_a_member_is_refused_at_once(member: Member) -> None:
     """The command would take over the connection. The client must get an error instead of waiting for data."""
     done = try_cli(member, "--replica")
@@ -215,6 +217,7 @@ def test_benchmark(member: Member, depth: int) -> None:
     assert "WARN" not in output
 
 
+@pytest.mark.long
 def test_benchmark_with_random_keys(member: Member) -> None:
     run("redis-benchmark", "-p", str(member.port), "-n", "5000", "-r", "100000", "-c", "20", "-q", "-t", "set,get")
     run("redis-benchmark", "-p", str(member.port), "-n", "5000", "-q", "-3", "-c", "5", "get", "a")

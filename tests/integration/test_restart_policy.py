@@ -27,6 +27,7 @@ def test_a_member_that_fails_again_and_again_ends_with_exit_code_3(tmp_path: Pat
     assert "2 restarts within 60000 ms did not help" in text
 
 
+@pytest.mark.long
 def test_the_others_go_on_while_one_begins_again(tmp_path: Path) -> None:
     """On one of three members, the machine raises an exception at an entry that works on the others."""
     machine = ("--machine-class", "tests.support.machines:Words", "--supervision-backoff-ms", "0")

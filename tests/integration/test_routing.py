@@ -161,6 +161,7 @@ def test_redis_py_cluster(redirecting: Cluster, protocol: int) -> None:
             assert pipeline.set("c", 1).get("c").incr("d").execute()[:2] == [True, b"1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", [None, LoadBalancingStrategy.RANDOM_REPLICA], ids=["leader", "replicas"])
 def test_redis_py_cluster_rides_through_failovers(redirecting: Cluster, strategy: LoadBalancingStrategy | None) -> None:
     """The client reads from the leader or from followers. Followers must not return old values."""
@@ -236,6 +237,7 @@ def test_redis_py_sentinel(cluster: Cluster, leader: Member) -> None:
     assert sentinel.slave_for("mymaster").get("a") == b"1"
 
 
+@pytest.mark.long
 def test_redis_py_sentinel_rides_through_failovers(cluster: Cluster) -> None:
     def make() -> tuple[redis.Redis, redis.Redis]:
         sentinel = sentinel_client(cluster)

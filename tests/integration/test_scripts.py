@@ -23,6 +23,7 @@ return result
 """
 
 
+@pytest.mark.long
 def test_random_programs_have_the_same_results_as_on_redis(cluster: Cluster, leader: Member) -> None:
     """The programs are sent to all members in turn, and store their results."""
     with ExitStack() as stack:

@@ -11,6 +11,7 @@ from tests.integration.cluster import Cluster, wait_until
 pytestmark = pytest.mark.processes
 
 
+@pytest.mark.long
 def test_damage_is_found_while_serving(tmp_path: Path) -> None:
     with Cluster(tmp_path, 1, "--storage-scrub-interval-s", "1", "--storage-segment-bytes", "65536") as cluster:
         member = cluster.wait_leader()

@@ -50,6 +50,7 @@ def lone(tmp_path: Path, *argv: str) -> Cluster:
 # ---- settings
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("argv", "variables", "said"),
     [
@@ -155,6 +156,7 @@ def test_a_directory_of_somebody_else(tmp_path: Path, argv: list[str], said: str
         cluster.wait_leader()
 
 
+@pytest.mark.long
 def test_a_directory_of_another_member(tmp_path: Path) -> None:
     with Cluster(tmp_path, 2) as cluster:
         cluster.wait_leader()
@@ -264,6 +266,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
 # ---- stopping
 
 
+@pytest.mark.long
 def test_stop_and_start_under_load(tmp_path: Path) -> None:
     """Members end with exit code 0 after SIGTERM while clients write: first one after the other, then all together. No
     acknowledged write is missing afterwards."""
@@ -309,6 +312,7 @@ def test_a_command_in_flight_is_answered_before_the_end(tmp_path: Path) -> None:
             assert int(client("GET", "n")) >= done
 
 
+@pytest.mark.long
 def test_a_member_in_the_background_of_a_script_stops_at_sigint(tmp_path: Path) -> None:
     """Its shell has SIGINT ignored. redis-server stops, too."""
     with lone(tmp_path) as cluster:
@@ -325,6 +329,7 @@ def test_a_member_in_the_background_of_a_script_stops_at_sigint(tmp_path: Path) 
 # ---- members that do not fit together
 
 
+@pytest.mark.long
 def test_members_with_different_lists_refuse_each_other(tmp_path: Path) -> None:
     """Two of three members agree on the member list, and serve. The third has another list. It is told so, and never
     leads or follows."""
@@ -348,6 +353,7 @@ def test_members_with_different_lists_refuse_each_other(tmp_path: Path) -> None:
         assert view["role"] != "leader"
 
 
+@pytest.mark.long
 def test_another_cluster_name(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.wait_leader()
@@ -363,6 +369,7 @@ def test_another_cluster_name(tmp_path: Path) -> None:
 # ---- raftkv dev
 
 
+@pytest.mark.long
 def test_dev(tmp_path: Path) -> None:
     """When the way to connect is shown, three members take every command. Ctrl-C ends them, and no process is left."""
     first = adjacent_ports(9)

@@ -30,6 +30,7 @@ def run(*argv: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("with_certificate", [False, True])
 def test_tools_of_redis(redirecting: Cluster, ca: CertificateAuthority, with_certificate: bool) -> None:
     flags = flags_of(ca, with_certificate)
@@ -46,6 +47,7 @@ def connect(member: Member, ca: CertificateAuthority) -> redis.Redis:
     return redis.Redis(port=member.port, ssl=True, ssl_ca_certs=ca.ca_file, ssl_certfile=ca.client_file)
 
 
+@pytest.mark.long
 def test_every_member_serves_the_tools_and_redis_py_in_a_failover(ca: CertificateAuthority, tmp_path: Path) -> None:
     """With and without a certificate. Their commands wait for the next leader."""
     settings = ca.flags("optional", tls_auth_clients="optional")
@@ -90,6 +92,7 @@ def test_large_values_and_subscribers(redirecting: Cluster, ca: CertificateAutho
         assert messages[1]["data"] == value
 
 
+@pytest.mark.long
 def test_certificates_change_under_load(redirecting: Cluster, ca: CertificateAuthority) -> None:
     """Connections stay, new ones see the new certificate, and nobody notices anything else."""
     leader = redirecting.wait_leader()

@@ -73,6 +73,7 @@ def _check_unauthenticated_clients(ca: CertificateAuthority, member: Member) -> 
     assert "its certificate has neither the name member-2.raftkv" in log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("newest", ["TLSv1.2", "TLSv1.3"])
 def test_everything_of_raftkv_works_with_tls(ca: CertificateAuthority, tmp_path: Path, newest: str) -> None:
     """A member joins, the command line asks and makes a backup, and the client library writes. Nobody has a secret.

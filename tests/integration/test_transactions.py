@@ -25,6 +25,7 @@ def client(member: Member, request: pytest.FixtureRequest) -> Iterator[Any]:
         yield client
 
 
+@pytest.mark.long
 def test_a_pipeline_is_a_transaction(client: Any) -> None:
     """This is the default of redis-py."""
     with client.pipeline() as pipeline:
@@ -64,6 +65,7 @@ def increment(pipeline: Any) -> None:
     pipeline.set("count", number + 1)
 
 
+@pytest.mark.long
 def test_counting_by_transactions_of_many_clients(cluster: Cluster) -> None:
     """Clients of all members count at the same time. Each WATCH, GET and SET makes one increment, or is tried again."""
     ports = [member.port for member in cluster]
@@ -84,6 +86,7 @@ def test_counting_by_transactions_of_many_clients(cluster: Cluster) -> None:
         assert first.get("count") == b"%d" % (15 * len(threads))
 
 
+@pytest.mark.long
 def test_no_increment_is_lost_when_leaders_are_killed(tmp_path: Path) -> None:
     """Each acknowledged increment is there, and no number was given out twice. The result of the other increments is
     unknown."""

@@ -47,6 +47,7 @@ def fill(client: Client, keys: int) -> None:
         client("MSET", *[word for number in range(start, start + 1000) for word in (f"key:{number}", "x" * 20)])
 
 
+@pytest.mark.long
 def test_members_are_equal_under_load(cluster: Cluster, leader: Member) -> None:
     follower = next(member for member in cluster if member is not leader)
     with leader.client() as client:
@@ -60,6 +61,7 @@ def test_members_are_equal_under_load(cluster: Cluster, leader: Member) -> None:
         wait_until("writes still flow", lambda: load.acknowledged > before + 100)
 
 
+@pytest.mark.long
 def test_members_are_equal_after_scripts(cluster: Cluster, leader: Member) -> None:
     """They call all functions of Lua. Members may differ in Python: see TEST_PYTHONS in docs/internals/testing.md."""
     with leader.client() as client:

@@ -123,7 +123,7 @@ CASES: list[Case] = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

@@ -348,7 +348,7 @@ def test_call_depth_has_its_own_limit(script: str) -> None:
     assert CALL_DEPTH_MAX == 400
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "result"),
     [

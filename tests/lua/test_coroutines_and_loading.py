@@ -108,7 +108,7 @@ def test_commands_in_coroutines_and_loaded_texts() -> None:
     assert [client.call(b"FCALL", b"f", b"1", b"k") for _ in range(2)] == [b"v", b"v"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_million_tail_calls() -> None:
     assert run(f"{COUNT_DOWN} return f(1e6)".encode(), steps=1_000_100) == b"end"
 

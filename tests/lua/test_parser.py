@@ -228,7 +228,7 @@ def test_random_words(answer: Callable[[bytes], bytes]) -> None:
         assert our_answer(text) == answer(text), text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_damaged_programs(answer: Callable[[bytes], bytes]) -> None:
     chance = random.Random(5)
     words = PROGRAM.replace(b"(", b" ( ").replace(b")", b" ) ").replace(b"\n", b" \n ").split(b" ")
@@ -277,7 +277,7 @@ def test_limits(before: bytes, repeated: bytes, middle: bytes, after: bytes, ans
         assert our_answer(text) == answer(text)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_own_limits() -> None:
     """These limits keep the compiler fast, and redis-server does not have them."""
     many = b"user_script:1: chunk has more than %d words and signs" % TOKENS_MAX

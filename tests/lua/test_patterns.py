@@ -93,6 +93,7 @@ def use_own_search(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(patterns, "_compile_once", lru_cache(compile_for_own_search))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("own_search", [False, True])
 def test_patterns(own_search: bool, redis_eval: Callable[..., Any], monkeypatch: pytest.MonkeyPatch) -> None:
     if own_search:

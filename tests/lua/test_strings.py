@@ -152,7 +152,7 @@ def test_random_formats(redis_eval: Callable[..., Any]) -> None:
         assert our_result(text) == redis_result(redis_eval(text)), text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "loop",
     [
@@ -182,7 +182,7 @@ READING_CALLS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("call", READING_CALLS)
 def test_long_arguments_take_steps(call: str) -> None:
     """Nothing reads a long text again and again without steps."""

@@ -57,7 +57,7 @@ def test_undoing_is_as_if_nothing_had_been(before: list[tuple[str, int]], undone
     assert len(numbers) == len(model)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(OPERATION), st.lists(st.tuples(st.booleans(), st.lists(OPERATION)), max_size=12))
 def test_a_snapshot_is_the_state_at_its_begin(before: list[tuple[str, int]], between: list[Any]) -> None:
     """Whatever commands come between its slices, done or undone."""

@@ -46,7 +46,7 @@ def exported(backup: str) -> bytes:
     return output.getvalue()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_values_of_all_sizes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Large values are spread over several slices, and others come in between."""
     monkeypatch.setattr(exporting, "IN_MEMORY_BYTES_MAX", 1000)

@@ -45,6 +45,7 @@ def test_a_filter_is_not_dropped_silently():
     assert create_command(b"i", info) == [b"FT.CREATE", b"i", b"FILTER", b"@n>1", b"SCHEMA"]
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_indexes_are_copied_from_a_server_but_not_exported(tmp_path):
     async def copy():

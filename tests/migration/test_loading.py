@@ -255,7 +255,7 @@ def test_keys_that_exist(tmp_path: Path) -> None:
     assert carrier.call(0, "SCARD", "s") == 2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_half_key_is_deleted(tmp_path: Path) -> None:
     """The import dies within a long value. The next one begins by deleting what is there of it."""
     many = payload(1, strings(*(b"element %d" % number for number in range(60_000))))
@@ -269,7 +269,7 @@ def test_a_half_key_is_deleted(tmp_path: Path) -> None:
     assert carrier.call(0, "EXISTS", "long") == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_large_stream(tmp_path: Path) -> None:
     """It comes in parts, with its groups."""
     source, carrier = MachineClient(), MachineCarrier()

@@ -71,7 +71,7 @@ def databases_of(carrier: MachineCarrier, key: str) -> list[int]:
     return [number for number in range(16) if carrier.call(number, "EXISTS", key)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("length", [2, 3])
 async def test_writes_behind_the_copy_come_into_the_right_database(tmp_path: Path, length: int) -> None:
     """A replica passes on the commands of its master as they are. If they are for database 5, no SELECT comes before

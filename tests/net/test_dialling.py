@@ -80,7 +80,7 @@ async def test_errors_say_which_step_has_failed(monkeypatch: pytest.MonkeyPatch)
     has_timed_out.set()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_members_connect(tmp_path: Path) -> None:
     settings = {"peer.handshake_timeout_ms": int(1000 * LIMIT_S), "peer.trust_network": True}
     with local_members(2) as addresses:
@@ -94,7 +94,7 @@ async def test_members_connect(tmp_path: Path) -> None:
             assert await one.write("INCR", "a") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_client_connects_and_a_member_joins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_module, "CONNECT_S_MAX", LIMIT_S)
     monkeypatch.setattr(joining, "ANSWER_S_MAX", LIMIT_S)

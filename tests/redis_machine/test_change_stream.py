@@ -84,7 +84,7 @@ def compare_with_notifications(most: int) -> int:
     return count
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_stream_has_the_events_of_notifications() -> None:
     assert compare_with_notifications(20) > 100
 

@@ -421,6 +421,7 @@ def member(tmp_path_factory):
         yield cluster.wait_leader()
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_restore_into_exports_and_imports_the_values(example, member, tmp_path):
     backup, at = tmp_path / "backup", f":{member.port}"

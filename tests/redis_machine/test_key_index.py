@@ -38,7 +38,7 @@ def test_random_changes(seed: int) -> None:
     check(index, keys)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_random_keys_do_not_depend_on_the_history(seed: int) -> None:
     chance = random.Random(seed)

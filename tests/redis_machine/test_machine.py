@@ -210,7 +210,7 @@ print(seen.hexdigest())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_state_does_not_depend_on_pythons_hash_seed() -> None:
     digests = {_replayed(hash_seed) for hash_seed in ("0", "1", "4711")}
     assert len(digests) == 1

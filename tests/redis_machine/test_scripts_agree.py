@@ -338,7 +338,7 @@ def test_a_script_that_was_long_once_may_be_long_again(client: Client) -> None:
     assert client.machine.steps_of([b"EVALSHA", sha(text), b"0", b"1"], 0) > 80_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_new_library_has_a_limit_for_its_functions(client: Client) -> None:
     """A library that the cluster has already may have more: older versions have accepted it."""
     text = b"#!lua name=%b\nfor i = 1, 10001 do redis.register_function('%b' .. i, function() return i end) end"

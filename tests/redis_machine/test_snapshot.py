@@ -396,7 +396,7 @@ def digest(machine: RedisMachine) -> int:
     return sum(machine.digests()) % HASH_MODULUS
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=40, derandomize=True, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(sequence=sequences)
 def test_a_hash_has_the_state_at_its_beginning_in_any_order(sequence: list[tuple[int, Argv]]) -> None:

@@ -482,7 +482,7 @@ def test_groups_and_consumers_count_as_work(client: MachineClient) -> None:
         assert client.machine.steps_of(argv, 0) >= 100
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: MachineClient) -> None:
     """COPY shares the groups of a stream, and the next change copies one. Once, only the number of groups counted, so a
     short script could stop all members for an hour."""
@@ -495,7 +495,7 @@ def test_a_script_cannot_copy_the_consumers_of_a_group_without_end(client: Machi
     assert "script-steps-max" in reply.text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_snapshot_does_not_see_later_changes(client: MachineClient) -> None:
     ask(client, "XGROUP CREATE s g 0 MKSTREAM")
     for number in range(1000):

@@ -19,17 +19,20 @@ def redis_port() -> Iterator[int]:
         yield port
 
 
+@pytest.mark.long
 def test_clients_are_served_as_by_a_redis_server(redis_port: int) -> None:
     _, served = play_all(range(100), MachineSide, lambda: RealSide(redis_port))
     assert served > 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_a_cluster_serves_clients_in_the_same_order(redis_port: int, at: int) -> None:
     _, served = play_all(range(100, 110), lambda: ClusterSide(at), lambda: RealSide(redis_port))
     assert served > 50
 
 
+@pytest.mark.long
 def test_consumers_of_streams_are_served_as_by_a_redis_server(redis_port: int) -> None:
     _, served = play_all(range(40), MachineSide, lambda: RealSide(redis_port), draw=draw_group_step)
     assert served > 120

@@ -80,7 +80,7 @@ def client() -> MachineClient:
     return filled()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("line", READS, ids=bytes.decode)
 def test_a_lazy_reply_equals_a_complete_one(
     line: bytes, client: MachineClient, monkeypatch: pytest.MonkeyPatch
@@ -161,7 +161,7 @@ RARE = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_reading_changes_nothing_and_sees_no_later_changes(seed: int) -> None:
     chance = Random(seed)

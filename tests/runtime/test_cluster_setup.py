@@ -171,7 +171,7 @@ async def test_of_two_inits_one_founds(open_member: Open, connect: Connect) -> N
             assert sorted(reply[:4] for reply in replies) in (["+OK ", "-ERR"], ["+OK ", "-TRY"])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_join_and_its_wrong_uses(open_member: Open, connect: Connect) -> None:
     with local_members(3) as peers:
         async with AsyncExitStack() as stack:
@@ -196,7 +196,7 @@ async def test_join_and_its_wrong_uses(open_member: Open, connect: Connect) -> N
                 assert "none of these members answers" in await third("RAFT.CLUSTER JOIN 127.0.0.1:1")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_number_that_votes_already_is_not_given_away(open_member: Open, connect: Connect) -> None:
     """Two servers that were both started with the default number."""
     with local_members(2) as peers:
@@ -208,7 +208,7 @@ async def test_a_number_that_votes_already_is_not_given_away(open_member: Open, 
             assert (await (await connect(other))("GET a")).startswith("-CLUSTERDOWN"), "it waits on"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_number_that_another_process_uses_is_not_given_away(
     open_member: Open, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -302,7 +302,7 @@ async def test_a_refusal_is_said_although_another_member_is_silent(monkeypatch: 
     assert isinstance(raised.value.__cause__, YourFault)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_password_is_needed_and_given(open_member: Open, connect: Connect) -> None:
     with local_members(2) as peers:
         secret = {"client_requirepass": "secret"}

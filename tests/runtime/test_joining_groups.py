@@ -125,7 +125,7 @@ async def test_only_group_1_begins_without_the_others(members):
         members.settings(2, cluster_members=members.peers)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("group", [1, 2, 3])
 async def test_members_and_groups_are_added_while_a_database_is_spread(members, group):
     async with first_group(members), members.open(2):

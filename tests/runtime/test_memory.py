@@ -58,7 +58,7 @@ print(full, half / full, (gauge.used_bytes() - before) / full)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("both_measurements")
 def test_freed_memory_does_not_count_even_if_the_process_keeps_it() -> None:
     """In a process of its own: this one has free memory of other tests, which is used before more is asked for."""
@@ -86,7 +86,7 @@ print(was_full, gauge.is_full)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("both_measurements")
 def test_deleting_a_few_large_values_among_many_small_ones_makes_room() -> None:
     """The number of blocks hardly falls, and the allocator keeps the memory."""
@@ -143,7 +143,7 @@ print((full - gauge.used_bytes()) / 20_000_000)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("both_measurements")
 def test_the_log_does_not_count_when_its_entries_are_gone() -> None:
     """They are few large blocks. Once, a member seemed to use as much memory as before, and deleted keys of a cache."""
@@ -176,7 +176,7 @@ for size, count in (400, 400_000), (30, 500_000), (3000, 20_000), (100_000, 500)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_used_memory_does_not_depend_on_the_sizes_of_earlier_values() -> None:
     """The first values fill more pools than are read."""
     printed = subprocess.run([sys.executable, "-c", CHANGING_SIZES], capture_output=True, text=True, check=True)

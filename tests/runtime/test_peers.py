@@ -19,7 +19,7 @@ from raftkv.server.embed import local_members
 from tests.support.waiting import let_run_until
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_copy_of_a_member_that_runs_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A machine was cloned. Once, both processes went on for ever, and each took the place of the other one at some of
     the members. So member 2 could vote twice."""

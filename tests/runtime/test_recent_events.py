@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import raftkv
 from raftkv.runtime.logs import MemberLogger, library_log
 from raftkv.runtime.recent_events import KEPT_MAX, SENTENCES
@@ -39,6 +41,7 @@ def test_frequent_events_do_not_push_out_rare_ones() -> None:
     assert texts(log) == [*flushes, "Member 1 took a snapshot", "The voters are 1, 4"]
 
 
+@pytest.mark.long
 def test_each_sentence_belongs_to_an_event_with_its_fields() -> None:
     """A missing field would raise in the middle of the member's work."""
     source = "".join(path.read_text("utf-8") for path in Path(raftkv.__file__).parent.rglob("*.py"))

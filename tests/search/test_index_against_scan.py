@@ -173,7 +173,7 @@ def check(seeds):
                 raise
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_results_equal_those_of_a_scan():
     check(range(40))
 

@@ -133,7 +133,7 @@ def test_refusals(query):
         filled().found(query, parameters=PARAMETERS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("query", PAST_LIMITS, ids=short)
 def test_a_query_past_a_limit_is_refused_with_little_memory(query):
     tracemalloc.start()

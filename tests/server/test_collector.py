@@ -152,6 +152,7 @@ SCRIPTS = (
 )
 
 
+@pytest.mark.long
 def test_scripts_and_libraries_leave_no_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.redis.scripting.host.SCRIPTS_MAX", 2)
     monkeypatch.setattr("raftkv.redis.scripting.libraries.LIBRARIES_MAX", 2)
@@ -165,6 +166,7 @@ def test_scripts_and_libraries_leave_no_cycles(monkeypatch: pytest.MonkeyPatch) 
     assert not frozen_garbage()
 
 
+@pytest.mark.long
 def test_data_leaves_no_cycles() -> None:
     client = MachineClient()
     many = " ".join(map(str, range(10_000)))

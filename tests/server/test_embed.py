@@ -560,7 +560,7 @@ async def test_stop_answers_what_is_in_flight(opened: Callable[..., Any]) -> Non
     assert replies == [b"OK"] * 10
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_change_of_the_members_that_has_begun_is_not_denied_at_the_end(opened: Callable[..., Any]) -> None:
     outcome: list[BaseException] = []
     [port] = free_ports(1)
@@ -667,7 +667,7 @@ async def test_a_failed_disk_cancels_the_body_and_is_raised(
 # ---- the page
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("number", "shown"), [(0, "b'hello'\nredis-cli -p"), (1, "leads; b'1'")])
 def test_the_examples_of_the_page_can_be_pasted(tmp_path: Path, number: int, shown: str) -> None:
     page = (Path(__file__).parent.parent.parent / "docs" / "guides/embedding.md").read_text("utf-8")

@@ -74,7 +74,7 @@ def test_a_complete_cluster_does_not_wait(members: int) -> None:
     assert node(simulation, leader_of(simulation).id).missing_voters == ()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_majority_waits_until_the_last_member_starts() -> None:
     simulation = started(NEVER, 1, 2)
     simulation.run_for(40_000)
@@ -118,7 +118,7 @@ def test_later_elections_need_only_a_majority() -> None:
     assert leader_of(simulation) is not first
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("machine", ["redis", "register"])
 @pytest.mark.parametrize(("timeout_ms", "pause_ms"), [(TIMEOUT_MS, 0), (TIMEOUT_MS, 1000), (NEVER, 10_000)])
 def test_emptied_members_that_have_met_the_data_never_begin(timeout_ms: int, pause_ms: int, machine: str) -> None:

@@ -39,6 +39,7 @@ def ends_in_time(simulation: Simulation) -> None:
     assert not any(map(has_key, members))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shift_ms", [HOUR_MS, -HOUR_MS, 20 * YEAR_MS])
 def test_a_leader_whose_clock_was_wrong_for_a_second(shift_ms: int) -> None:
     simulation = directed(3, IMPATIENT)
@@ -94,6 +95,7 @@ def test_all_members_are_down_for_an_hour(wrong_ms: int) -> None:
     assert HOUR_MS - 5000 < remaining_ms < HOUR_MS + 5000
 
 
+@pytest.mark.long
 def test_a_leader_whose_clock_stays_wrong_hands_over_once() -> None:
     simulation = directed(3, IMPATIENT)
     leader = leader_of(simulation)
@@ -144,6 +146,7 @@ def test_a_follower_is_paused_after_reading_its_clock_and_then_leads() -> None:
     lock_lasts(simulation, 8000, meanwhile)
 
 
+@pytest.mark.long
 def test_a_follower_finds_only_late_messages_and_then_leads() -> None:
     """The third member still has the right time. It tells the new leader, and then takes over from it."""
     simulation = directed(3, IMPATIENT)

@@ -191,6 +191,7 @@ def test_no_old_value_is_read(story: Callable[[], bool]) -> None:
     assert not story()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("story", "bug"), BUGS)
 def test_each_bug_returns_an_old_value(story: Callable[[], bool], bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
     bug(monkeypatch)

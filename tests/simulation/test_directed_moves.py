@@ -101,6 +101,7 @@ def test_keys_of_all_types_keep_their_values_and_times() -> None:
     assert simulation.between.portions > 3
 
 
+@pytest.mark.long
 def test_keys_change_at_each_step() -> None:
     simulation = grouped(moves=MoveLimits(chunk_pieces=50, portion_keys=20))
     fill(simulation, 1, 60)
@@ -323,6 +324,7 @@ def needs_force(limits: MoveLimits, slots, lines_of, text: str) -> None:
         assert not reason if is_forced else text in reason and "FORCE" in reason
 
 
+@pytest.mark.long
 def test_a_large_key_that_changes_all_the_time_needs_force() -> None:
     limits = MoveLimits(chunk_bytes=400, last_round_bytes_max=400)
     needs_force(limits, LOW, lambda n: [f"SET b {n:0500}"], "the key 'b'")

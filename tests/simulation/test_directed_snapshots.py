@@ -126,7 +126,7 @@ def test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent() -> None
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_removing_these_entries_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     cuts_what_a_snapshot_in_progress_needs(monkeypatch)
     with pytest.raises(AssertionError):

@@ -124,7 +124,7 @@ def test_an_entry_names_only_clients_that_it_may_serve(waiting: Waiting) -> None
     assert [waiter.ticket for waiter in batch.waiters] == [1, 2, 3]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "lines",
     [

@@ -65,6 +65,7 @@ def p50_ms(simulation: Simulation, operations: list[Operation]) -> float:
     return median(operation.returned_us - operation.invoked_us for operation in operations) / 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "at", "kind", "least_ms"),
     [

@@ -70,6 +70,7 @@ def test_durable_effects_happen_at_least_once_and_others_at_most_once(seed: int)
     World(seed).run()
 
 
+@pytest.mark.long
 def test_the_runs_are_not_empty() -> None:
     """If no effects were executed, the tests above would prove nothing."""
     world = World(SEEDS[0])

@@ -108,7 +108,7 @@ def small_histories(draw: st.DrawFn) -> list[KeyOperation]:
     return history(*told)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=400, derandomize=True, database=None)
 @given(small_histories())
 def test_the_checker_agrees_with_trying_every_order(operations: list[KeyOperation]) -> None:

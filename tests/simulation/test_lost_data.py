@@ -21,6 +21,7 @@ def run(*seeds: int) -> None:
         Simulation(Scenario(seed=seed, faults=FAULTS, fault_interval_ms=(60, 300), waiting_clients=1)).run()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_acknowledged_write_is_lost(seed: int) -> None:
     run(seed)

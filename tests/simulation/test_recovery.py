@@ -45,6 +45,7 @@ def with_slow_transfer(restarts_max: int, after_bytes: int = 500) -> tuple[Simul
     return simulation, restarts
 
 
+@pytest.mark.long
 def test_a_transfer_that_restarts_once_has_time_to_finish() -> None:
     """Even getting back to where it was takes longer than PATIENCE_MS."""
     simulation, restarts = with_slow_transfer(restarts_max=1, after_bytes=2300)
@@ -53,6 +54,7 @@ def test_a_transfer_that_restarts_once_has_time_to_finish() -> None:
     assert simulation.schedule.now_us - restarted_us > PATIENCE_MS * 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("log_grows", [False, True])
 def test_a_transfer_that_restarts_again_and_again_is_a_livelock(log_grows: bool) -> None:
     simulation, restarts = with_slow_transfer(restarts_max=50)

@@ -59,6 +59,7 @@ def test_whitespace_around_the_variables_is_dropped(s3, monkeypatch):
     assert request.headers["x-amz-security-token"] == "token"
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_a_member_archives_with_a_newline_after_its_key_and_refuses_one_inside(s3, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key\n")
@@ -105,6 +106,7 @@ def test_a_bucket_that_requires_checksums_gets_them(s3, parts):
     assert s3.objects == {"file": b"".join(parts)}
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_raftkv_backup_gets_through_throttling_and_object_lock(s3, tmp_path):
     refusals = iter([error(503, "SlowDown")] * 4)
@@ -132,7 +134,7 @@ def test_an_upload_is_aborted_if_its_writer_is_interrupted(s3):
     assert (s3.open_uploads, s3.objects) == ({}, {})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_tool_reads_on_where_it_was_throttled(s3, capsys):
     s3.objects["file"] = data = os.urandom(250)
     refusals = iter([error(503, "SlowDown")] * 4)

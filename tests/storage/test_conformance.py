@@ -163,7 +163,7 @@ def test_a_closed_store_refuses_writes_and_may_be_closed_again(store: Store) -> 
         store.store.append([one(2)])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_reading_from_another_thread_while_appending_and_replacing(store: Store) -> None:
     """Each entry has its own index and term as data. So the test sees when entries are mixed up."""
 

@@ -108,7 +108,7 @@ def test_the_nth_call_fails_while_opening_again(tmp_path: Path) -> None:
     assert fail_at > 4
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_failures_of_the_helper_thread_lose_no_data(tmp_path: Path) -> None:
     total = calls_without_failure(tmp_path / "all", prepare_ahead=True)
     for fail_at in range(1, total + 1):

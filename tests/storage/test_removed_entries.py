@@ -172,7 +172,7 @@ class CuttingFails(FailingFiles):
         super().unlink(path)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_crash_at_any_call_leaves_the_state_before_or_after(tmp_path: Path) -> None:
     states = [expected(LOAD[:count]) for count in range(len(LOAD) + 1)]
     for fail_at in range(1, 400):

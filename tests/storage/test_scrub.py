@@ -51,7 +51,7 @@ def test_every_flipped_byte_is_found_except_in_the_padding(wal: Wal) -> None:
     assert not any(data[at] not in (0, 0xFF) for at in missed)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_file_cut_at_any_byte_is_found(wal: Wal) -> None:
     path, end = [*used(wal).items()][1]
     data = Path(path).read_bytes()

@@ -101,6 +101,7 @@ def count_calls(directory: Path, sent: bytes) -> int:
     return files.calls
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["before", "after", "torn"])
 def test_the_process_ends_at_every_call(tmp_path: Path, sent: bytes, how: str) -> None:
     total = count_calls(tmp_path / "all", sent)
@@ -112,6 +113,7 @@ def test_the_process_ends_at_every_call(tmp_path: Path, sent: bytes, how: str) -
         assert all(name.endswith(".snap") for name in names(directory)), "unfinished files must be deleted"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["once", "for good"])
 def test_the_store_continues_after_a_failed_call(tmp_path: Path, sent: bytes, how: str) -> None:
     total = count_calls(tmp_path / "all", sent)
@@ -128,6 +130,7 @@ def test_the_store_continues_after_a_failed_call(tmp_path: Path, sent: bytes, ho
         run.check(open_store(directory))
 
 
+@pytest.mark.long
 def test_a_failed_snapshot_leaves_no_file(tmp_path: Path, sent: bytes) -> None:
     """If deleting the file fails, too, the next start deletes it."""
     total = count_calls(tmp_path / "all", sent)
@@ -178,6 +181,7 @@ def check_disk(directory: Path, disk: dict[str, bytes], run: Run) -> None:
     run.check(open_store(directory))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fsync", [True, False], ids=["fsync", "fsync off"])
 def test_snapshots_found_at_the_start_survive_a_power_cut(tmp_path: Path, sent: bytes, fsync: bool) -> None:
     """The first process ends anywhere, for example between a rename and the sync of the directory. The second process

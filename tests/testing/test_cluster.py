@@ -23,6 +23,7 @@ def nothing_is_left(tmp_path, monkeypatch):
     assert "raftkv-member" not in [thread.name for thread in threading.enumerate()]
 
 
+@pytest.mark.long
 def test_an_extension_survives_a_failover_and_a_full_restart():
     with EmbeddedCluster(extensions=[bloom], settings={"client.requirepass": "secret"}) as cluster:
         assert cluster.client.invoke(add, b"seen", b"a")

@@ -129,7 +129,7 @@ def test_ones_own_generator_makes_half_of_the_commands() -> None:
     assert 0.3 < sum(b"mine" in argv for argv in commands) / len(commands) < 0.7
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_fresh_process_really_is_another() -> None:
     log = make_log(faulty.Table(), 1, 20)
     here, there = apply_log(faulty.AsksTheClock(), log), apply_log_in_new_process(faulty.AsksTheClock, log, 1)
@@ -146,14 +146,14 @@ def call(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(line, capture_output=True, check=False, text=True)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_command_line_passes_and_tells_the_seed() -> None:
     done = call("tests.testing.faulty:Table", "--seed", "7", "--entries", "30")
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout == "tests.testing.faulty:Table: seed 7, 30 entries\nall promises kept\n"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("machine", "lines"),
     [("tests.testing.faulty:Table", 2), ("tests.testing.faulty:LacksKeys", 3)],
@@ -184,7 +184,7 @@ def _read_terminal(terminal: int) -> bytes:
         return b""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_command_line_fails_with_the_command_that_repeats_it() -> None:
     own = ("--commands", "tests.testing.faulty:own_command", "--no-strict")
     done = call("tests.testing.faulty:CountsBatches", *own)
@@ -194,7 +194,7 @@ def test_the_command_line_fails_with_the_command_that_repeats_it() -> None:
     assert done.stdout.endswith(repeat + " ".join(own) + "\n")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
@@ -210,21 +210,21 @@ def test_the_command_line_says_what_is_wrong_with_a_name(name: str, reason: str)
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_command_line_tells_in_one_line_why_a_class_is_no_machine() -> None:
     done = call("raftkv:Machine")
     assert (done.returncode, done.stderr) == (1, "")
     assert done.stdout.splitlines()[1:] == ["FAILED Machine has no commands: mark its methods with @raftkv.write"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_handler_that_raises_is_logged_once_and_fails(caplog: pytest.LogCaptureFixture) -> None:
     with pytest.raises(ConformanceFailed, match=r"raises only Refused: LacksKeys: 'put' raised KeyError"):
         check(faulty.LacksKeys, entries=40, processes=0)
     assert [record.getMessage() for record in caplog.records] == ["LacksKeys: 'put' raised", "LacksKeys: 'get' raised"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("factory", [Counter, Bank, Jobs, Locks])
 def test_the_examples_pass(factory: MachineFactory) -> None:
     check(factory, entries=40, processes=1)

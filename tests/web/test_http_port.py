@@ -110,6 +110,7 @@ async def test_the_page_needs_the_password(tmp_path: Path) -> None:
         assert (await ask("/api/state", X_Raftkv_Token="0" * 64)).status == 401
 
 
+@pytest.mark.long
 async def test_the_page_gets_version_free_disk_and_events(tmp_path: Path) -> None:
     async with member(tmp_path) as (server, ask):
         token = await log_in(ask)
@@ -124,7 +125,7 @@ async def test_the_page_gets_version_free_disk_and_events(tmp_path: Path) -> Non
         assert own["info"]["raftkv_version"] == version("raftkv")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_page_gets_the_members_of_all_groups_and_no_backup_of_one(tmp_path: Path) -> None:
     first, second = free_ports(2)
     async with member(tmp_path / "1", peer_port=first) as (server, ask):
@@ -294,7 +295,7 @@ async def test_unauthenticated_clients_cannot_take_all_room(tmp_path: Path, monk
             each.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("way", unauthenticated_http.WAYS)
 async def test_unauthenticated_clients_do_not_stop_a_health_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: unauthenticated_http.Way

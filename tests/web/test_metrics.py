@@ -178,7 +178,7 @@ def test_each_alert_is_seen_to_fire_and_to_stay_quiet() -> None:
         assert re.search(rf"alertname: {name}}}\n", text), f"{name} is never quiet"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_alerts(cluster: Cluster, tmp_path: Path) -> None:
     """They fire as deploy/prometheus/alerts_test.yml says. With the metrics of a healthy cluster, all stay quiet."""
     samples = {"up": "1"} | samples_of(cluster)

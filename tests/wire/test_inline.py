@@ -66,7 +66,7 @@ def test_redis_splits_the_same(redis_exchange: Exchange, line: bytes, expected: 
 letters = st.sampled_from([bytes([b]) for b in b" \t\v\f\r\"'\\x4fnab\xff"])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.redis
 @steady
 @given(line=st.lists(letters, max_size=12).map(b"".join))

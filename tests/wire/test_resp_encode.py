@@ -126,7 +126,7 @@ def test_a_double_comes_back_exactly(number: float) -> None:
     assert struct.pack("d", float(double_text(number))) == struct.pack("d", number)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(st.recursive(
     st.none() | st.integers(-(2**63), 2**63 - 1) | st.binary() | st.booleans() | doubles,
@@ -200,7 +200,7 @@ HUGE: list[Any] = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("resp3", [False, True])
 @pytest.mark.parametrize("reply", HUGE, ids=lambda reply: type(reply).__name__)
 def test_a_huge_reply_is_encoded_in_pieces(reply: Any, resp3: bool) -> None:

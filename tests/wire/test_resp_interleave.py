@@ -35,7 +35,7 @@ VALUES = st.recursive(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("resp3", [False, True])
 @given(elements=st.lists(st.tuples(VALUES, st.booleans()), max_size=8), at_once=st.sampled_from([1, 2, 5, 4096]))
 def test_as_if_all_had_been_encoded_together(resp3: bool, elements: list[tuple[Any, bool]], at_once: int) -> None:

@@ -72,7 +72,7 @@ def all_ways(data: bytes) -> Outcome:
     return outcome
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
@@ -314,7 +314,7 @@ odd_bits = st.sampled_from([
 streams = st.lists(st.one_of(odd_bits, commands.map(lambda argv: command(*argv)), st.binary(max_size=8))).map(b"".join)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(st.lists(commands))
 def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
@@ -323,7 +323,7 @@ def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
     assert run(RequestParser(), chop(data, 4096)) == (argvs, None)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(streams, st.lists(st.integers(1, 6000), min_size=1, max_size=5), st.integers(1, 5))
 @example(b"*1\r\n$1\r\na\r\x00PING\n", [1], 1)
@@ -339,7 +339,7 @@ def test_any_bytes(data: bytes, sizes: list[int], commands_max: int) -> None:
     assert run(without_hot_path(), [data]) == outcome
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(st.lists(commands, min_size=1, max_size=4), st.data())
 def test_one_wrong_byte(argvs: list[list[bytes]], data: st.DataObject) -> None:

@@ -114,7 +114,7 @@ FEW = settings(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("kind", FILLINGS)
 def test_dump_gives_the_same_bytes_and_restore_the_same_value(redis: RespConnection, kind: str) -> None:
     @FEW

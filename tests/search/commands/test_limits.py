@@ -86,7 +86,7 @@ def refuse_all():
     assert harness.call("FT._LIST") == [b"i"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_input_past_each_limit_is_refused_under_a_memory_cap():
     subprocess.run([sys.executable, "-m", __name__], cwd=Path(__file__).parents[3], check=True)
 

@@ -138,6 +138,7 @@ LEFT_OUT = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("index", "hj")
 def test_searches(reader, index):
     for query, total, keys in SEARCHES:
