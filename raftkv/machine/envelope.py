@@ -26,6 +26,7 @@ from raftkv.machine.internal_commands import (
     ON_BEHALF,
     ON_COPIES,
     ON_SHARD,
+    PUT_BACK,
     REWATCH,
     WITH_MESSAGES,
     WRAPPERS,
@@ -64,6 +65,7 @@ class Envelope(msgspec.Struct, gc=False):
     permissions: the ACL rules of a script's user.
     held_stamp: for a repeated WATCH, the lowest stamp of the watches that the sender still holds, or 0.
     is_probe: whether a blocking command only waits, and takes nothing.
+    put_back_ticket: for a write that requeues what was popped for a client that is gone, the ticket of that client.
     """
 
     argv: list[bytes]
@@ -76,6 +78,7 @@ class Envelope(msgspec.Struct, gc=False):
     permissions: bytes | None = None
     held_stamp: int | None = None
     is_probe: bool = False
+    put_back_ticket: int | None = None
 
     def encode(self) -> list[bytes]:
         """The order is part of the log format."""
@@ -98,6 +101,8 @@ class Envelope(msgspec.Struct, gc=False):
             prefix += REWATCH, b"%d" % self.held_stamp
         if self.is_probe:
             prefix += AWAIT, b""
+        if self.put_back_ticket is not None:
+            prefix += PUT_BACK, b"%d" % self.put_back_ticket
         return prefix + self.argv if prefix else self.argv
 
     @property
@@ -151,6 +156,8 @@ def _read_wrapper(envelope: Envelope, name: bytes, argument: bytes) -> None:
         envelope.is_at_replica = True
     elif name == AWAIT:
         envelope.is_probe = True
+    elif name == PUT_BACK:
+        envelope.put_back_ticket = parse_integer(argument)
 
 
 def unwrap(command: list[bytes]) -> list[bytes]:
@@ -171,6 +178,12 @@ def client_commands(command: list[bytes], database: int) -> Iterator[tuple[Envel
         return
     for position, queued in enumerate(transaction.commands):
         yield decode_envelope(queued), transaction.databases.get(position, 0)
+
+
+def queued_in(command: list[bytes]) -> list[list[bytes]]:
+    """Return the `client_commands` with their wrappers."""
+    transaction = decode_envelope(command).transaction()
+    return [command] if transaction is None else transaction.commands
 
 
 def commands_in(command: list[bytes]) -> list[list[bytes]]:

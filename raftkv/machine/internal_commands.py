@@ -1,7 +1,7 @@
 """Commands that raftkv itself puts into the log on behalf of a client, such as EXEC for a transaction.
 
 Clients cannot send these commands, because no command table has them. If a client sends EXEC, its connection makes the
-internal command from the queued ones.
+internal command from the queued ones. Those that contain other commands are made and read by `envelope.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Scope
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error
 
 EXEC: Final = b"EXEC"
@@ -57,48 +56,18 @@ def watch_command(keys: list[bytes]) -> list[bytes]:
 
 
 REWATCH: Final = b"REWATCH"
-
-
-def rewatch_command(stamp: int, keys: list[bytes]) -> list[bytes]:
-    """Make the internal command for a WATCH of keys that are watched again and again.
-
-    stamp: the sender holds an unreleased watch of each key, and this is their lowest stamp. 0: it does not.
-
-    A negative reply is a new stamp for these watches, negated. A positive reply is the stamp of additional watches.
-    """
-    return [REWATCH, b"%d" % stamp, *watch_command(keys)]
-
+"""Marks a WATCH of keys that are watched again and again. Its argument is `Envelope.held_stamp`. A negative reply is a
+new stamp for the held watches, negated. A positive reply is the stamp of additional watches."""
 
 ON_BEHALF: Final = b"ONBEHALF"
-
-
-def on_behalf_command(ticket: int, argv: list[bytes]) -> list[bytes]:
-    """Make the internal command that executes `argv` on behalf of the client with this ticket (`Context.origin`).
-    Its reply is the reply to `argv`. The machine knows it from the version `Changes.knows_origins_since` on."""
-    return [ON_BEHALF, b"%d" % ticket, *argv]
-
+"""Its argument is the ticket of a client (`Context.origin`). A machine knows it from `Changes.knows_origins_since`."""
 
 LIMITED: Final = b"LIMITED"
-
-
-def limited_command(rights: bytes, argv: list[bytes]) -> list[bytes]:
-    """Make the internal command that runs a script with the rights of its user. Its reply is the reply to `argv`.
-
-    rights: the text of the user without passwords (`acl/rules.py`). It stands in the log with the command, and not
-        only the name of the user: so every member decides alike, whatever it knows of the users, and the state machine
-        need not know them.
-    """
-    return [LIMITED, rights, *argv]
-
+"""Runs a script with the permissions of its user. Its argument has the rules without passwords (`acl/rules.py`), and
+not only the user's name. So every member decides alike, and the state machine need not know the users."""
 
 WITH_MESSAGES: Final = b"WITHMESSAGES"
-
-
-def with_messages_command(argv: list[bytes]) -> list[bytes]:
-    """Make the internal command that runs a script, and returns its messages instead of publishing them. It replies
-    the script's reply, and an array of (channel, message, whether it is from SPUBLISH)."""
-    return [WITH_MESSAGES, b"", *argv]
-
+"""Runs a script, and replies its reply and an array of (channel, message, whether it is from SPUBLISH)."""
 
 ON_COPIES: Final = b"ONCOPIES"
 """Marks a write in a branch of a round. Its argument is `CommandNeeds`. It is never executed: the sequencer replaces it
@@ -148,57 +117,10 @@ AS_REPLICA: Final = b"ASREPLICA"
 PUT_BACK: Final = b"PUTBACK"
 """Marks a write that requeues what was popped for a client that is gone. Its argument is the client's ticket."""
 
-WRAPPERS: Final = (ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT, PUT_BACK)
-"""Each has one argument, followed by a command. They nest in this order."""
-
-
-def as_sent(argv: list[bytes]) -> list[bytes]:
-    """Return a command as its client has sent it, without what its member has added."""
-    while len(argv) > 2 and argv[0] in WRAPPERS:
-        argv = argv[2:]
-    return argv
-
-
-def shard_mark(group: int) -> list[bytes]:
-    return [ON_SHARD, b"%d" % group]
-
-
-def marked_shard(command: list[bytes]) -> int | None:
-    """Return the group that a command's ONSHARD names, if it has one."""
-    while len(command) > 2 and command[0] in WRAPPERS:
-        if command[0] == ON_SHARD:
-            return parse_integer(command[1])
-        command = command[2:]
-    return None
-
-
-def with_marks(command: list[bytes], marks: list[bytes]) -> list[bytes]:
-    """Return a command with these instead of its own ONSHARD and ASREPLICA."""
-    start = stop = 2 if command[0] == ON_BEHALF else 0
-    while command[stop] in (ON_SHARD, AS_REPLICA):
-        stop += 2
-    return command[:start] + marks + command[stop:]
-
-
-def commands_in(argv: list[bytes]) -> list[list[bytes]]:
-    """Return the commands that `argv` executes, as their client has sent them: those of a transaction, or else
-    `argv` itself."""
-    return list(map(as_sent, prepared_in(argv)[0]))
-
-
-def prepared_in(argv: list[bytes], db: int = 0) -> tuple[list[list[bytes]], dict[int, int]]:
-    """Like `commands_in`, but scripts still have the rights of their user with them. Also return the databases of the
-    commands, as in `WatchedTransaction`. `db`: that of `argv`."""
-    if len(argv) > 2 and argv[0] == ON_BEHALF:
-        argv = argv[2:]
-    if len(argv) == 2 and argv[0] == EXEC:
-        try:
-            transaction = decode_transaction(argv[1])
-        except msgspec.DecodeError:
-            return [], {}
-        return transaction.commands, transaction.databases
-    return [argv], {0: db}
-
+WRAPPERS: Final = frozenset(
+    {ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT, PUT_BACK}
+)
+"""Each has one argument, followed by a command."""
 
 CONFIGURE: Final = b"CONFIGURE"
 

@@ -27,8 +27,9 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_ari
 from raftkv.compiled import has_compiled
 from raftkv.machine import internal_commands
 from raftkv.machine.changes import Changes
+from raftkv.machine.envelope import commands_in, decode_envelope
 from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachine, Waiter
-from raftkv.machine.internal_commands import CONFIGURE
+from raftkv.machine.internal_commands import CONFIGURE, WatchedTransaction
 from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiting
@@ -244,7 +245,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return is_script_without_flags(self.keyspace, argv)
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
-        return internal_commands.commands_in(argv)
+        return commands_in(argv)
 
     def steps_of(self, argv: list[bytes], database: int) -> int:
         specs = self.keyspace.registry.commands
@@ -531,7 +532,7 @@ def _speculative_table(registry: Registry) -> _Handlers:
     for name, read_only in READ_ONLY_FORMS.items():
         handlers[name] = handlers[name.upper()] = handlers[read_only]
     handlers |= _internal(internal_commands.REWATCH, transactions.rewatch_as_read, -4)
-    return _with_messages(_with_shard(_with_replica(_with_limits(handlers))))
+    return _with_origins(_with_messages(_with_shard(_with_replica(_with_limits(handlers)))))
 
 
 def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
@@ -592,7 +593,7 @@ def _with_shard(handlers: _Handlers) -> _Handlers:
 
     def on_shard(db: Database, argv: list[bytes]) -> Reply:
         caller = db.keyspace.host.runner.caller
-        caller.covers_shard = internal_commands.marked_shard(argv) == db.keyspace.group
+        caller.covers_shard = parse_integer(argv[1]) == db.keyspace.group
         try:
             return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
         finally:
@@ -635,7 +636,8 @@ def _with_origins(handlers: _Handlers) -> _Handlers:
 
     def on_behalf(db: Database, argv: list[bytes]) -> Reply:
         entry = db.keyspace.entry
-        assert entry is not None
+        if entry is None:  # a speculative read invalidates nothing
+            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
         entry.origin = parse_integer(argv[1]) or 0
         try:
             return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
@@ -657,9 +659,10 @@ def _with_put_back(handlers: _Handlers) -> _Handlers:
 
 def work_of(keyspace: Keyspace, argv: list[bytes], units_max: int) -> int | None:
     """Return the cost units of an internal EXEC, or None if they exceed this limit. All members find the same."""
+    transaction = decode_envelope(argv).transaction() or WatchedTransaction([argv], {}, [])
     budget = Budget(units_max)
     try:
-        _spend_ahead(keyspace.databases, *internal_commands.prepared_in(argv), budget)
+        _spend_ahead(keyspace.databases, transaction.commands, transaction.databases, budget)
     except Refused:
         return None
     return budget.units

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.commands.replies import Reply
+from raftkv.machine.envelope import ENVELOPE_NAMES, decode_envelope
 from raftkv.machine.inspection import NeedsEntry, Speculation
 from raftkv.machine.interface import ReadContext
-from raftkv.machine.internal_commands import ON_BEHALF, REWATCH, WRAPPERS, as_sent
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.notifications import MISSING
 from raftkv.redis.scripting.host import sha_of
@@ -24,7 +24,7 @@ SKIPS_MAX: Final = 63
 """A script that always writes goes straight to the log this many times between two attempts."""
 
 _BACKOFFS_MAX: Final = 10_000
-_NAMES: Final = frozenset({*READ_ONLY_FORMS, *map(bytes.upper, READ_ONLY_FORMS), *WRAPPERS})
+_NAMES: Final = frozenset({*READ_ONLY_FORMS, *map(bytes.upper, READ_ONLY_FORMS), *ENVELOPE_NAMES})
 
 
 @dataclass(slots=True)
@@ -56,16 +56,19 @@ class KeyspaceSpeculation(Speculation):
         return found
 
     def _may_only_read(self, command: list[bytes]) -> bool:
-        if command[0] == REWATCH:
-            return command[1:2] != [b"0"]
-        script, store = _script_of(command), self._keyspace().scripts
+        envelope = decode_envelope(command)
+        if envelope.held_stamp is not None:
+            return envelope.held_stamp != 0
+        if envelope.session is not None:  # the session has to store the reply
+            return False
+        script, store = _script_of(envelope.argv), self._keyspace().scripts
         if script is None:
             return False
         backoff = self._backoffs.get(script)
         if backoff is not None and backoff.skips_left:
             backoff.skips_left -= 1
             return False
-        if as_sent(command)[0].lower() == b"fcall":
+        if envelope.argv[0].lower() == b"fcall":
             return script in store.functions
         return store.is_far_from_eviction(script)  # only an entry can cache a script, or mark it as used
 
@@ -77,7 +80,7 @@ class KeyspaceSpeculation(Speculation):
         lookups = meter.keys_found, meter.keys_missing
         runner.speculated = scripts = list[bytes]()
         try:
-            replies = self._read(context, [argv[2:] if argv[0] == ON_BEHALF else argv for argv in commands])
+            replies = self._read(context, commands)
         except NeedsEntry as needed:
             meter.keys_found, meter.keys_missing = lookups
             if needed.script:
@@ -97,9 +100,8 @@ class KeyspaceSpeculation(Speculation):
             del self._backoffs[next(iter(self._backoffs))]
 
 
-def _script_of(command: list[bytes]) -> bytes | None:
+def _script_of(argv: list[bytes]) -> bytes | None:
     """Return the SHA-1 of the script that a command runs, or the name of its function."""
-    argv = as_sent(command)
     name = argv[0].lower()
     if name not in READ_ONLY_FORMS or len(argv) < 3:
         return None

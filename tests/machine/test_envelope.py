@@ -26,6 +26,7 @@ PREFIXES = {
     b"ONCOPIES packed WITHMESSAGES ": {"needs": b"packed", "returns_messages": True},
     b"REWATCH 0": {"held_stamp": 0},
     b"AWAIT ": {"is_probe": True},
+    b"PUTBACK 5": {"put_back_ticket": 5},
 }
 
 

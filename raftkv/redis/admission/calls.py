@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import WRITE, Command
-from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent
+from raftkv.machine.envelope import decode_envelope, name_in_effects, unwrap
 from raftkv.redis.engine.database import Keyspace
 
 _METERED_BY_OPTION: Final = frozenset({"set", "delex", "xadd", "xtrim", "xdelex", "xackdel"})
@@ -58,7 +58,7 @@ def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
 
 def scripts_in(keyspace: Keyspace, commands: list[list[bytes]]) -> Iterator[list[bytes]]:
     """Yield the commands that run or manage scripts and functions."""
-    for argv in map(as_sent, commands):
+    for argv in map(unwrap, commands):
         spec = _spec_of(keyspace, argv)
         if spec is not None and spec.group == "scripting":
             yield argv
@@ -68,11 +68,12 @@ def calls_in(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping
     """Yield the valid commands that this group executes, except scripts, which have their own limit."""
     for position, command in enumerate(commands):
         database = databases.get(position, 0)
-        if not command or command[0] == ON_COPIES or not 0 <= database < len(keyspace.databases):
+        envelope = decode_envelope(command)
+        if not command or envelope.needs is not None or not 0 <= database < len(keyspace.databases):
             continue
-        argv = as_sent(command)
+        argv = envelope.argv
         spec = _spec_of(keyspace, argv)
-        if argv[0] == EFFECTS:
+        if name_in_effects(argv) is not None:
             yield QueuedCall(argv, database, spec=None, keys=None, writes=True, is_metered=False)
         elif spec is not None and spec.group != "scripting":
             is_metered = spec.cost is not None or _has_metered_option(spec, argv)

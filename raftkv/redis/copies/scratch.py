@@ -12,8 +12,9 @@ from raftkv.commands.refusals import Refused, undeclared_key
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.machine.changes import EVERY_KEY
+from raftkv.machine.envelope import unwrap
 from raftkv.machine.interface import Context
-from raftkv.machine.internal_commands import KeyNeed, as_sent
+from raftkv.machine.internal_commands import KeyNeed
 from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.copies.effects import GroupEffects, KeyWrite
 from raftkv.redis.copies.needs import as_partial
@@ -118,7 +119,7 @@ class Scratch:
 
         Raises Refused if a group's copier is full, or if the command lacks a key that it would reach in its own group.
         """
-        db, argv = self._db, as_sent(command)
+        db, argv = self._db, unwrap(command)
         effects = {group: GroupEffects() for group in groups.values()}
         before = {key: (db.values.get(key), db.expires.get(key)) for key in groups}
         fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []

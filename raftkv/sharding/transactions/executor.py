@@ -12,14 +12,16 @@ from functools import partial
 from itertools import chain
 
 import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.refusals import Refused, too_large_to_copy
 from raftkv.commands.replies import Reply
 from raftkv.group.part import ReplicaContext
 from raftkv.group.system.stored_replies import is_longer, pack
+from raftkv.machine.envelope import Envelope, client_commands, decode_envelope, effects_command, unwrap
 from raftkv.machine.interface import Context
-from raftkv.machine.internal_commands import EFFECTS, ON_COPIES, as_sent, decode_needs, exec_command, prepared_in
+from raftkv.machine.internal_commands import decode_needs, exec_command
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.copies.copying import PIECE_BYTES, Copier, KeyCopy, decode_copies
 from raftkv.redis.copies.scratch import Scratch
@@ -97,7 +99,9 @@ class Executor:
         with self._loaded(database, copies, libraries_of(keyspace)) as scratch:
             copiers = defaultdict[int, Copier](partial(scratch.copier, self.bytes_max))
             for id_, transaction in transactions.items():
-                commands = {group: prepared_in(argv)[0] for group, argv in transaction.items()}
+                commands = {
+                    group: [each for each, _ in client_commands(argv, database)] for group, argv in transaction.items()
+                }
                 if result.commands and _must_be_first(keyspace.registry.keys, commands.values()):
                     continue
                 if scratch.units > ENTRY_COST_MAX or not outdated.admit([*chain(*commands.values())]):
@@ -109,15 +113,17 @@ class Executor:
                     break
                 del result.refusals[id_]
                 for group, own in commands.items():
-                    wrapper, databases = transaction[group][:-2], dict.fromkeys(range(len(own)), database)
-                    result.commands.setdefault(group, {})[id_] = wrapper + exec_command(own, databases, [])
+                    branch = decode_envelope(transaction[group])
+                    databases = dict.fromkeys(range(len(own)), database)
+                    branch.argv = exec_command([each.encode() for each in own], databases, [])
+                    result.commands.setdefault(group, {})[id_] = branch.encode()
             result.units = scratch.units + sum(each.size_bytes for each in copiers.values()) // PIECE_BYTES
         return result
 
     def _replace_marked(
         self,
         scratch: Scratch,
-        commands: Mapping[int, list[list[bytes]]],
+        commands: Mapping[int, list[Envelope]],
         copiers: Mapping[int, Copier],
         full_groups: Container[int],
     ) -> None:
@@ -126,19 +132,20 @@ class Executor:
             if scratch.units > TRANSACTION_COST_MAX:
                 raise Refused(TRANSACTION_TOO_LONG)
             reply, effects = scratch.write(marked.command, marked.groups, copiers)
-            scratch.check_memory(as_sent(marked.command), effects, full_groups)
+            scratch.check_memory(unwrap(marked.command), effects, full_groups)
             first_key, first_group = next(iter(marked.groups.items()))
             if is_longer(reply, self.bytes_max):
                 raise Refused(too_large_to_copy(first_key, self.bytes_max))
             effects[first_group].reply = pack(reply)
             copiers[first_group].count(first_key, [effects[first_group].reply])
             for group, place in marked.places.items():
-                commands[group][place] = [EFFECTS, msgspec.msgpack.encode(effects[group]), as_sent(marked.command)[0]]
+                packed = msgspec.msgpack.encode(effects[group])
+                commands[group][place] = Envelope(effects_command(packed, unwrap(marked.command)))
 
 
-def _must_be_first(lookups: CommandKeys, branches: Iterable[list[list[bytes]]]) -> bool:
+def _must_be_first(lookups: CommandKeys, branches: Iterable[list[Envelope]]) -> bool:
     """A group admits a transaction by its own effects, so no earlier one of the round may give it more data."""
-    in_groups = ([argv for argv in commands if argv[0] != ON_COPIES] for commands in branches)
+    in_groups = ([each.encode() for each in commands if each.needs is None] for commands in branches)
     return any(needs_admission(lookups.commands, commands) for commands in in_groups)
 
 
@@ -150,13 +157,13 @@ class _Marked(msgspec.Struct):
     places: dict[int, int] = {}
 
 
-def _marked_in(commands: Mapping[int, list[list[bytes]]]) -> list[_Marked]:
+def _marked_in(commands: Mapping[int, list[Envelope]]) -> list[_Marked]:
     by_position: dict[int, _Marked] = {}
     for group, own in commands.items():
-        for place, argv in enumerate(own):
-            if argv[0] == ON_COPIES:
-                needs = decode_needs(argv[1])
-                marked = by_position.setdefault(needs.position, _Marked(argv[2:]))
+        for place, envelope in enumerate(own):
+            if envelope.needs is not None:
+                needs = decode_needs(envelope.needs)
+                marked = by_position.setdefault(needs.position, _Marked(replace(envelope, needs=None).encode()))
                 marked.groups |= dict.fromkeys(needs.keys, group)
                 marked.places[group] = place
     return [by_position[position] for position in sorted(by_position)]
@@ -170,13 +177,13 @@ class _Outdated:
         self._keys: set[bytes] = set()
         self._has_script = False
 
-    def admit(self, commands: list[list[bytes]]) -> bool:
+    def admit(self, commands: list[Envelope]) -> bool:
         """Return whether a transaction with these commands can use the copies. If so, note what it writes."""
         lookups = self._lookups
-        copied = (key for argv in commands if argv[0] == ON_COPIES for key in decode_needs(argv[1]).keys)
+        copied = (key for each in commands if each.needs is not None for key in decode_needs(each.needs).keys)
         if self._has_script or not self._keys.isdisjoint(copied):
             return False
-        for argv in (as_sent(each) for each in commands if each[0] != ON_COPIES):
+        for argv in (each.argv for each in commands if each.needs is None):
             if (spec := lookups.spec_of(argv)) is not None and spec.kind is WRITE:
                 self._keys.update(lookups.named_keys(argv))
                 self._has_script = self._has_script or spec.group == "scripting"

@@ -20,7 +20,8 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.group.admission import Admission
 from raftkv.group.request import Request
-from raftkv.machine.internal_commands import EXEC, ON_COPIES, KeyNeed, as_sent, decode_needs, exec_command, prepared_in
+from raftkv.machine.envelope import client_commands, decode_envelope, queued_in, unwrap
+from raftkv.machine.internal_commands import KeyNeed, decode_needs, exec_command
 from raftkv.redis import transactions
 from raftkv.redis.admission.calls import scripts_in
 from raftkv.redis.admission.check import admits, needs_admission
@@ -67,10 +68,10 @@ def _leader_refusal(admission: Admission, argv: list[bytes], *, checks_effects: 
     refusal = admission.branch_refusal(WRITE, argv)
     if refusal is not MEMORY_FULL or not checks_effects or admission.disks_are_full:
         return refusal
-    for command in prepared_in(argv)[0]:
+    for command in queued_in(argv):
         refusal = admission.branch_refusal(WRITE, command)
-        if refusal is MEMORY_FULL and command[0] == ON_COPIES:
-            other_refusals = (check(WRITE, as_sent(command)) for check in admission.checks)
+        if refusal is MEMORY_FULL and decode_envelope(command).needs is not None:
+            other_refusals = (check(WRITE, unwrap(command)) for check in admission.checks)
             refusal = next(filter(None, other_refusals), None)
         if refusal is not None:
             return refusal
@@ -101,7 +102,7 @@ def vote_on_effects(keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
     refusals: Refusals = {}
     for branch in prepare.work.branches():
         commands = _commands_of(branch)
-        if any(argv[0] == ON_COPIES for argv in commands):
+        if any(decode_envelope(argv).needs is not None for argv in commands):
             continue  # the sequencer has not executed it
         if needs_admission(keyspace.registry.commands, commands) and not _admits(keyspace, commands, prepare.database):
             refusals[branch.id] = TRANSACTION_TOO_LONG.text
@@ -109,7 +110,7 @@ def vote_on_effects(keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
 
 
 def _commands_of(branch: RoundBranch) -> list[list[bytes]]:
-    return [command for argv in branch.commands for command in prepared_in(argv)[0]]
+    return [command for argv in branch.commands for command in queued_in(argv)]
 
 
 def _admits(keyspace: Keyspace, commands: list[list[bytes]], database: int) -> bool:
@@ -163,7 +164,7 @@ class _Voter:
     def _admission_refusal(self, branch: RoundBranch) -> str | None:
         """A transaction has to be admitted by itself, and with the data that its round may give it."""
         keyspace = self._keyspace
-        commands = prepared_in(branch.commands[0])[0]
+        commands = queued_in(branch.commands[0])
         if not needs_admission(keyspace.registry.commands, commands):
             return None
         if keyspace.budget.units > ENTRY_COST_MAX:  # by earlier dry runs
@@ -196,7 +197,7 @@ class _Voter:
 
     def _work_of(self, commands: list[list[bytes]]) -> int | None:
         """A pipeline has a lower limit, because its commands can go one by one instead."""
-        if as_sent(commands[0])[0] == EXEC:
+        if decode_envelope(commands[0]).is_transaction:
             return work_of(self._keyspace, commands[0], TRANSACTION_COST_MAX)
         databases = dict.fromkeys(range(len(commands)), self._database)
         return work_of(self._keyspace, exec_command(commands, databases, []), ENTRY_COST_MAX)
@@ -241,10 +242,10 @@ def copies_for(keyspace: Keyspace, prepare: PrepareRound) -> VoteCopies:
 
 
 def _copies(keyspace: Keyspace, prepare: PrepareRound, branches: list[RoundBranch]) -> list[KeyCopy]:
-    marked = (argv for branch in branches for argv in prepared_in(branch.commands[0])[0] if argv[0] == ON_COPIES)
+    envelopes = (each for branch in branches for each, _ in client_commands(branch.commands[0], prepare.database))
     needs = defaultdict[bytes, list[KeyNeed]](list)
-    for argv in marked:
-        for key, need in decode_needs(argv[1]).keys.items():
+    for packed in filter(None, (each.needs for each in envelopes)):
+        for key, need in decode_needs(packed).keys.items():
             needs[key].append(need)
     copier = Copier(keyspace.databases[prepare.database], prepare.copy_bytes_max)
     return copier.copies({key: KeyNeed.total(own) for key, own in needs.items()})

@@ -31,8 +31,8 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
+from raftkv.machine.envelope import Envelope
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import PUT_BACK
 from raftkv.net.rate_limit import RateLimit
 from raftkv.redis.engine.versions import PUT_BACK_SINCE
 from raftkv.redis.handlers.blocking import wait_of
@@ -275,7 +275,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
             return
         is_built_in = replica.machine_view.can_have_groups and wait_of(waiting.argv) is not None
         if is_built_in and self._all_record_deliveries:
-            command = [PUT_BACK, b"%d" % waiting.ticket, *command]
+            command = Envelope(command, put_back_ticket=waiting.ticket).encode()
         databases = {0: waiting.database} if waiting.database else IN_DATABASE_0
         responder = ErrorResponder(self._report_return)
         replica.router.submit(Request(Kind.WRITE, [command], databases, sum(map(len, command)), responder, INTERNAL))

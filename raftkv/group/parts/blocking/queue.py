@@ -245,7 +245,7 @@ class WaitingQueue(Part):
         client.queues = [self._queue_of(waiter.database, key, kind) for key in dict.fromkeys(keys)]
         if waiter.session:
             # A repeated command gets its first reply, even if others wait longer for the same key.
-            client.queues.append(self._queue_of(0, b"RAFT.ONCE", b"%d %d" % (waiter.session, waiter.seq)))
+            client.queues.append(self._queue_of(0, b"(session)", b"%d %d" % (waiter.session, waiter.seq)))
         for queue in client.queues:
             insort(queue.clients, client, key=_order_of)
         last_index = self._node.log.last_index
