@@ -15,6 +15,7 @@ measuring them one by one.
 
 from __future__ import annotations
 
+import operator
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -220,6 +221,9 @@ class Meter:
         self.is_muted = False
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
+        self.run_read: Callable[..., Any] = operator.call
+        """Calls the function of a user's read. A member limits its time (`runtime/read_timeout.py`)."""
+
         self.key_sampler: Callable[[Sequence[list[bytes]], Mapping[int, int], bool], None] | None = None
         self.reset()
 

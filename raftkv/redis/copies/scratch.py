@@ -71,6 +71,7 @@ class Scratch:
         keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
         keyspace.missed_keys = []
         keyspace.extension_settings = model.extension_settings
+        keyspace.meter.run_read = model.meter.run_read
         keyspace.scripts.steps_max = model.scripts.steps_max
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0
