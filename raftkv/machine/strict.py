@@ -11,7 +11,8 @@ and are allowed there:
 - the clock and source files, while `logging` writes a line;
 - `hash` inside of a `__hash__` method;
 - `hash` and `id` in the standard library (copy.deepcopy needs `id`);
-- `id` in the Redis machine, its Lua and the meter, which only ask whether two variables are the same object.
+- `id` in raftkv and its default extensions, which only ask whether two variables are the same object;
+- everything in work that is no part of the replicated state: the slow log, statistics, and views such as indexes.
 
 The guard does not notice the order of a set, calls from C code to C code, a `repr` with a memory address, and
 snapshots. The conformance suite (`raftkv.testing.conformance`) finds such bugs.
@@ -64,6 +65,7 @@ _BUILTINS: Final[dict[tuple[str, str], str]] = {
 }
 """(module, function) of a function written in C -> what to use instead."""
 
+_LOCAL_WORK: Final = ("raftkv.machine.meter", "raftkv.runtime.logs", "raftkv.redis.extensions.views.")
 _DATES: Final = ("now", "utcnow", "today")
 _Machine = TypeVar("_Machine", bound=StateMachine)
 
@@ -91,7 +93,7 @@ def _guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
                 if event == "call"
                 else None
             )
-            if forbidden is not None and not found:
+            if forbidden is not None and not found and not _is_local_work(frame):
                 found.append(NonDeterministic(where, *forbidden))
                 raise found[0]
 
@@ -106,6 +108,15 @@ def _guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
         return result
 
     return guarded
+
+
+def _is_local_work(frame: FrameType | None) -> bool:
+    """Whether the guarded method has reached `frame` through the member's meter, its log, or a view."""
+    while frame is not None and frame.f_globals is not globals():
+        if str(frame.f_globals.get("__name__")).startswith(_LOCAL_WORK):
+            return True
+        frame = frame.f_back
+    return False
 
 
 def _forbidden_c_call(frame: FrameType, called: Any) -> tuple[str, str] | None:
@@ -129,7 +140,7 @@ def _is_harmless(frame: FrameType, instead: str) -> bool:
         return True  # the collector may run at any moment, and tools time it
     module = str(frame.f_globals.get("__name__", ""))
     caller = module.partition(".")[0]
-    if instead == _IDENTITY and module.startswith(("raftkv.redis.", "raftkv.lua.", "raftkv.machine.meter")):
+    if instead == _IDENTITY and caller == "raftkv":
         return True
     if instead in (_HASH, _IDENTITY):
         return frame.f_code.co_name == "__hash__" or caller in sys.stdlib_module_names

@@ -12,8 +12,9 @@ COUNTER = "tests.machine.declared_examples:Counter"
 
 
 @pytest.mark.parametrize(("command", "exception"), [("INCR a 13", "ZeroDivisionError"), ("MEDDLE", "StateError")])
-def test_each_exception_is_counted_and_the_first_is_logged(make_cluster, command, exception):
-    client = make_cluster(machine_class=COUNTER).connect()
+@pytest.mark.parametrize("strict", ["no", "yes"])
+def test_each_exception_is_counted_and_the_first_is_logged(make_cluster, command, exception, strict):
+    client = make_cluster(machine_class=COUNTER, machine_strict=strict).connect()
     client.pipeline(command, command, command)
     assert b"\ninternal_errors:3\r" in client.ask("INFO stats")
     [event] = internal_errors.take()

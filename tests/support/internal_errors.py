@@ -20,7 +20,7 @@ import pytest
 from raftkv.runtime.logs import LIBRARY_LOGGER
 
 EVENT_START = re.compile(r"^(?=\d{4}-\d\d-\d\dT|\{\")", re.MULTILINE)
-INTERNAL_ERROR = re.compile(r"Traceback \(most recent call last\)|machine.raised")
+INTERNAL_ERROR = re.compile(r"Traceback \(most recent call last\)|machine_raised.*asked")
 """An exception that is reported without being raised has no traceback."""
 
 FAILED_EFFECT = re.compile(r"effect.failed")
