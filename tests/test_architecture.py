@@ -29,6 +29,7 @@ LAYERS = {
     "compiled": 0,
     "extensions": 0,  # the list of defaults. The folders in it follow `extensions_apart`
     "wording": 0,
+    "forking": 0,
     "commands": 1,
     "lua": 1,
     "raft": 1,

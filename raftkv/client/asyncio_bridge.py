@@ -67,11 +67,12 @@ async def _running(thread: TrioThread[T]) -> AsyncIterator[T]:
         raise
     finally:
         thread.leave()
-        try:
-            await _wait(loop, thread.ended, thread.cancel)
-        finally:
-            thread.join()
-        thread.ended.result()
+        if thread.can_run:
+            try:
+                await _wait(loop, thread.ended, thread.cancel)
+            finally:
+                thread.join()
+            thread.ended.result()
 
 
 def _expire(body: asyncio.Timeout) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import os
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
@@ -19,12 +21,35 @@ class SyncClient:
 
     The client is thread-safe. Replies, exceptions, retries and stale reads work as in `Client`. A call takes at most
     `retry_for_ms` plus `silence_ms_max`, so lower those options for a shorter timeout. Ctrl-C interrupts a call
-    immediately, but an interrupted write may still be executed.
+    immediately, but an interrupted write may still be executed. In a forked child, the client opens its own
+    connections and session.
     """
 
-    def __init__(self, client: Client, thread: TrioThread[Client]) -> None:
-        self._client = client
-        self._thread = thread
+    def __init__(self, opening: Callable[[], AbstractAsyncContextManager[Client]], cleanup: ExitStack) -> None:
+        self._opening = opening
+        self._cleanup = cleanup
+        self._starting: dict[int, threading.Lock] = {}
+        """A lock for each process ID, because an inherited lock may be held by a thread of the parent."""
+
+        self._started = self._start()
+
+    def _start(self) -> TrioThread[Client]:
+        thread = TrioThread(self._opening(), THREAD_NAME, closed_error)
+        self._cleanup.enter_context(blocking_on(thread))
+        return thread
+
+    @property
+    def _thread(self) -> TrioThread[Client]:
+        """The client's thread in this process."""
+        if self._started.is_inherited and not self._started.is_left:
+            with self._starting.setdefault(os.getpid(), threading.Lock()):
+                if self._started.is_inherited:
+                    self._started = self._start()
+        return self._started
+
+    @property
+    def _client(self) -> Client:
+        return self._thread.value
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -63,6 +88,5 @@ def connect_sync(addresses: Sequence[str], **options: Any) -> Iterator[SyncClien
     Arguments and errors are as for `connect`. Leaving the block closes the connections and stops the client's thread,
     and pending calls fail with `NotDone` or `OutcomeUnknown`. The thread does not prevent the program from exiting.
     """
-    thread = TrioThread(connect(addresses, **options), THREAD_NAME, closed_error)
-    with blocking_on(thread) as client:
-        yield SyncClient(client, thread)
+    with ExitStack() as cleanup:
+        yield SyncClient(partial(connect, addresses, **options), cleanup)

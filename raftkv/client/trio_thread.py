@@ -2,10 +2,15 @@
 
 The thread enters the same async context manager as a trio program does, and runs each call as a task. Only calls,
 results and cancellations cross between the threads. `asyncio_bridge.py` awaits them, and `blocking_on` blocks.
+
+The thread does not exist in a forked child, and stops when the interpreter exits. Nothing may wait for it then.
 """
 
 from __future__ import annotations
 
+import os
+import select
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
@@ -14,7 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import trio
 
-from raftkv.errors import NotDone, OutcomeUnknown
+from raftkv.errors import NotDone, OutcomeUnknown, Unsupported
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -32,7 +37,10 @@ class TrioThread(threading.Thread, Generic[T]):
     _token: trio.lowlevel.TrioToken
 
     def __init__(self, resource: AbstractAsyncContextManager[T], name: str, closed: Callable[[], NotDone]) -> None:
+        _refuse_monkey_patching()
         super().__init__(name=name, daemon=True)
+        self._pid = os.getpid()
+        self.is_left = False
         self.entered: Future[bool] = Future()
         """Whether the resource could be opened."""
 
@@ -48,16 +56,32 @@ class TrioThread(threading.Thread, Generic[T]):
 
     # ---- for other threads
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process was forked from the one in which the thread runs."""
+        return self._pid != os.getpid()
+
+    @property
+    def can_run(self) -> bool:
+        return not self.is_inherited and not sys.is_finalizing()
+
     def leave(self) -> None:
         """Close the resource, as at the end of an `async with` block."""
-        self._left.cancel()
+        self.is_left = True
+        if self.can_run:
+            self._left.cancel()
 
     def cancel(self) -> None:
         """Close the resource, as if its `async with` block were cancelled."""
-        self._cancelled.cancel()
+        if self.can_run:
+            self._cancelled.cancel()
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> tuple[Future[Result], Callable[[], None]]:
         """Start a call. Return its future, and the function that cancels it."""
+        if self.is_inherited:
+            raise NotDone("this object was opened before a fork, and belongs to the parent: open a new client here")
+        if not self.can_run:
+            raise self._closed()
         future: Future[Result] = Future()
         scope = trio.CancelScope()
 
@@ -124,6 +148,17 @@ class TrioThread(threading.Thread, Generic[T]):
                 await left.wait()
 
 
+def _refuse_monkey_patching() -> None:
+    """trio needs epoll, and would block all other greenlets of its thread."""
+    gevent = sys.modules.get("gevent.monkey")
+    has_green_threads = gevent is not None and gevent.is_module_patched("threading")
+    if has_green_threads or (sys.platform == "linux" and not hasattr(select, "epoll")):
+        raise Unsupported(
+            "raftkv's client and embedded members do not work with the monkey patching of gevent or eventlet."
+            " Use redis-py in this process"
+        )
+
+
 async def _settle(future: Future[Result], function: Callable[[], Awaitable[Result]], scope: trio.CancelScope) -> None:
     try:
         with scope:
@@ -153,6 +188,6 @@ def blocking_on(thread: TrioThread[T]) -> Iterator[T]:
         raise
     finally:
         thread.leave()
-        if thread.ident is not None:  # Ctrl-C may come before the start
+        if thread.can_run and thread.ident is not None:  # Ctrl-C may come before the start
             thread.join()
             thread.ended.result()

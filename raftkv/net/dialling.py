@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import trio
 
+from raftkv.forking import close_on_fork
 from raftkv.settings import join_address
 
 LOOK_UP_S_MAX = 30.0
@@ -49,6 +50,7 @@ async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
     async def attempt(family: int, address: Any, failed: trio.Event) -> None:
         try:
             opened.append(sock := trio.socket.socket(family))
+            close_on_fork(sock.fileno())
             await sock.connect(address)
         except OSError as error:
             errors.append(error)

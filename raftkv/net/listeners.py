@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 import trio
 
 from raftkv.errors import ConfigError, Unavailable
+from raftkv.forking import close_on_fork
 from raftkv.net.linux import require_linux
 from raftkv.net.rate_limit import RateLimit
 from raftkv.settings import Settings, join_address
@@ -40,6 +41,8 @@ class Listeners:
         self._clients = clients
         self._peers = peers
         self._http = http
+        for listener in (*clients, *peers, *http):
+            close_on_fork(listener.socket.fileno())
 
     @classmethod
     async def listen(cls, settings: Settings) -> Listeners:
@@ -69,14 +72,14 @@ class Listeners:
 
     def clients(self) -> list[socket.socket]:
         """Return the clients' sockets for `accept_clients`, as plain sockets."""
-        return [socket.socket(fileno=listener.socket.dup().detach()) for listener in self._clients]
+        return [socket.socket(fileno=_duplicate(listener).detach()) for listener in self._clients]
 
     def peers(self) -> list[trio.SocketListener]:
-        return [trio.SocketListener(listener.socket.dup()) for listener in self._peers]
+        return [trio.SocketListener(_duplicate(listener)) for listener in self._peers]
 
     def http(self) -> list[trio.SocketListener]:
         """Empty if there is no HTTP port."""
-        return [trio.SocketListener(listener.socket.dup()) for listener in self._http]
+        return [trio.SocketListener(_duplicate(listener)) for listener in self._http]
 
     def close_clients(self) -> None:
         """Refuse new clients from now on. The incarnation's own duplicates must be closed as well."""
@@ -95,6 +98,12 @@ async def listen(host: str, port: int, key: str) -> list[trio.SocketListener]:
     except OSError as error:
         wrong = ConfigError if error.errno == errno.EACCES else Unavailable
         raise wrong("settings", key, f"{host}:{port}", f"cannot listen there: {error.strerror}") from error
+
+
+def _duplicate(listener: trio.SocketListener) -> trio.socket.SocketType:
+    duplicate = listener.socket.dup()
+    close_on_fork(duplicate.fileno())
+    return duplicate
 
 
 def _number(listeners: list[trio.SocketListener]) -> int:
@@ -151,6 +160,7 @@ async def _accept_from(
 
 def _admit(connection: socket.socket, add: Callable[[socket.socket, str, str], None]) -> None:
     try:
+        close_on_fork(connection.fileno())
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # A client whose machine loses power does not close its connection.

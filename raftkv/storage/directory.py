@@ -20,6 +20,7 @@ from zlib import crc32
 
 import msgspec
 
+from raftkv import forking
 from raftkv.errors import Unavailable
 from raftkv.storage.files import NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
 
@@ -69,6 +70,7 @@ class DirectoryLock:
                 f"directory in use by process {holder}. What to do: stop that process, or give this member a directory"
                 " of its own",
             )
+        forking.close_on_fork(self._fd)
 
     def write_process_id(self, *, dsync: bool) -> bool:
         """Write the process id into the file, for others who find it locked. A full disk may refuse it.
@@ -89,6 +91,7 @@ class DirectoryLock:
 
     def release(self) -> None:
         """Free the directory. The file stays: if it was removed, two processes could each lock a file of this name."""
+        forking.forget(self._fd)
         self._files.close(self._fd)
 
 

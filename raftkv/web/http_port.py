@@ -28,6 +28,7 @@ import h11
 import msgspec
 import trio
 
+from raftkv.forking import close_on_fork
 from raftkv.frontend.frontend import Frontend
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.runtime import clock
@@ -157,6 +158,7 @@ class HttpServer(abc.ABC):
     async def _serve(self, stream: trio.SocketStream, task_status: trio.TaskStatus[None]) -> None:
         """Answer the requests of one connection. The next one is accepted as soon as this one has a place."""
         with stream.socket:
+            close_on_fork(stream.socket.fileno())
             try:
                 host, port = stream.socket.getpeername()[:2]
             except OSError:  # the other side is gone

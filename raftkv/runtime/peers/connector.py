@@ -33,6 +33,7 @@ from msgspec.structs import replace
 
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import Fatal, ProtocolError
+from raftkv.forking import close_on_fork
 from raftkv.net.dialling import open_tcp_stream
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.raft.node import Node
@@ -317,6 +318,7 @@ class Peers:
         """Do the handshake with a new connection. An exception in here must never harm another connection."""
         caller: int | None = None
         try:
+            close_on_fork(plain.socket.fileno())
             with self._handshake.time_limit():
                 with self._among_unauthenticated(plain):
                     first = await first_bytes(plain)
