@@ -16,14 +16,13 @@ import msgspec
 
 from raftkv.archive.replay import ArchivedEntry, Replay
 from raftkv.archive.search import Sent, moves_keys, writes_in
-from raftkv.archive.transactions import branch_of, changes_in
+from raftkv.archive.transactions import changes_in
 from raftkv.group.moments import US_PER_MS
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.entries import Commit, DecideRound, Prepared, StoreEffects
-from raftkv.sharding.transactions.unbatched.entries import Decide
+from raftkv.sharding.transactions.entries import AnyDecision, Commit, DecideRound, Prepared, StoreEffects
 from raftkv.wording import counted
 
 MANY_KEYS: Final = 100
@@ -90,8 +89,8 @@ def _applied(
                 originals.setdefault(change.id, table.prepared[change.id])
             elif isinstance(change, Commit | DecideRound) and change.id in table.prepared:
                 prepared = originals.get(change.id, table.prepared[change.id])
-                waiting[change.id] = position, branch_of(prepared.prepare, change.left_out)
-            elif isinstance(change, Decide):
+                waiting[change.id] = position, prepared.prepare.as_branch(change.left_out)
+            elif isinstance(change, AnyDecision) and change.branch is not None:
                 decided[change.id] = position, change.branch
         context = replay.apply(archived)
         executed = [each for id_, each in waiting.items() if id_ not in table.prepared or id_ in table.executed]

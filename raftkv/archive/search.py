@@ -19,7 +19,7 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
-from raftkv.sharding.transactions.unbatched.entries import Branch
+from raftkv.sharding.transactions.entries import ExecutedBranch
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 
@@ -51,7 +51,7 @@ class Sent(msgspec.Struct, frozen=True):
 
 
 def writes_in(
-    archived: ArchivedEntry, machine: StateMachine, branches: Mapping[int, Branch] | None = None
+    archived: ArchivedEntry, machine: StateMachine, branches: Mapping[int, ExecutedBranch] | None = None
 ) -> Iterator[Sent]:
     """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords.
 
@@ -61,7 +61,9 @@ def writes_in(
         yield from writes_of(archived, position, machine, branches.get(position) if branches else None)
 
 
-def writes_of(archived: ArchivedEntry, position: int, machine: StateMachine, branch: Branch | None) -> Iterator[Sent]:
+def writes_of(
+    archived: ArchivedEntry, position: int, machine: StateMachine, branch: ExecutedBranch | None
+) -> Iterator[Sent]:
     """The same for one position."""
     assert archived.batch is not None
     whole = branch.command if branch else archived.batch.commands[position]

@@ -8,7 +8,7 @@ A round counts as one transaction.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 from heapq import merge
 from typing import Final, NamedTuple
@@ -19,14 +19,19 @@ from raftkv.archive.replay import NEVER, ArchivedEntry, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
-from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.internal_commands import GROUPS, exec_command
-from raftkv.redis.engine.locks import KeySet
+from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.entries import decode_change
-from raftkv.sharding.transactions.entries import Abort, Commit, DecideRound, PrepareRound, TransactionChange
-from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
+from raftkv.sharding.transactions.entries import (
+    Abort,
+    AnyDecision,
+    AnyPrepare,
+    Commit,
+    DecideRound,
+    ExecutedBranch,
+    TransactionChange,
+)
 from raftkv.storage.archive import Archive, read_logs
 from raftkv.storage.files import Files
 
@@ -38,11 +43,11 @@ class PastTransaction(NamedTuple):
     """decision: the change that has committed it, or one that has prepared it if no archive has that.
     archive, archived, position: where this stands. branches: by group. left_out: of a round."""
 
-    decision: DecideRound | PrepareRound | Decide | Prepare
+    decision: AnyDecision | AnyPrepare
     archive: Archive
     archived: ArchivedEntry
     position: int
-    branches: dict[int, Branch]
+    branches: dict[int, ExecutedBranch]
     left_out: tuple[int, ...] = ()
 
     def involves(self, group: int) -> bool:
@@ -68,19 +73,7 @@ class PastTransaction(NamedTuple):
 
 
 def _participants(decision: TransactionChange) -> list[int]:
-    if isinstance(decision, DecideRound):
-        return decision.groups
-    return decision.others if isinstance(decision, Decide) else []
-
-
-def branch_of(change: PrepareRound | Prepare | Decide, left_out: Iterable[int]) -> Branch:
-    """Return all that a group executes of a round or a transaction."""
-    if not isinstance(change, PrepareRound):
-        return change.branch
-    commands = [
-        each for branch in change.work.branches({*left_out}) for argv in branch.commands for each in commands_in(argv)
-    ]
-    return Branch(KeySet(change.database), exec_command(commands, {}, []), [], change.writes, is_pipeline=False)
+    return decision.groups if isinstance(decision, AnyDecision) else []
 
 
 def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:
@@ -132,19 +125,22 @@ class _Search:
 
     def on_step(self, step: PastTransaction, *, is_wanted: bool) -> None:
         change, group = step.decision, step.archive.group
-        if isinstance(change, DecideRound | Decide):
+        if isinstance(change, AnyDecision):
+            self._note_left_out(change)
             self._executed_in.pop(change.id, None)
             is_decision = self._aborted_in.pop(change.id, set()).isdisjoint(_participants(change))
         else:
             is_decision = group in self._executed_in.get(change.id, ())
-        if isinstance(change, DecideRound):
-            self._note_left_out(change)
+        left_out = self._left_out.get(change.id, ())
         if is_decision and is_wanted:
-            self.found[change.id] = step._replace(left_out=(*self._left_out.get(change.id, ()),))
-        if not isinstance(change, DecideRound) and change.id in self.found:
-            self.found[change.id].branches[group] = branch_of(change, self._left_out.get(change.id, ()))
+            self.found[change.id] = step._replace(left_out=(*left_out,))
+        if change.id not in self.found:
+            return
+        branch = change.branch if isinstance(change, AnyDecision) else change.as_branch(left_out)
+        if branch is not None:
+            self.found[change.id].branches[group] = branch
 
-    def _note_left_out(self, change: Commit | DecideRound) -> None:
+    def _note_left_out(self, change: Commit | AnyDecision) -> None:
         if change.left_out:
             self._left_out[change.id] = change.left_out
 
@@ -162,7 +158,7 @@ def committed_between(
         for position, change in reversed(changes_in(archived)):
             if isinstance(change, Commit | Abort):
                 search.on_end(archive.group, change)
-            elif isinstance(change, DecideRound | PrepareRound | Decide | Prepare):
+            elif isinstance(change, AnyDecision | AnyPrepare):
                 step = PastTransaction(change, archive, archived, position, {})
                 search.on_step(step, is_wanted=first_us <= archived.moment_us <= last_us)
         while found and (newest := next(iter(found.values()))).is_complete(archives):

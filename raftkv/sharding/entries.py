@@ -9,7 +9,7 @@ other groups copy it into their logs.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast, get_args
 
 import msgspec
 
@@ -21,8 +21,7 @@ from raftkv.sharding.moves.entries import MoveChange
 from raftkv.sharding.recovery.entries import RecoveryChange
 from raftkv.sharding.scripts.entries import ScriptChange
 from raftkv.sharding.table import GroupMembers, GroupTable, MoveEnd, Natural
-from raftkv.sharding.transactions.entries import TransactionChange
-from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
+from raftkv.sharding.transactions.entries import AnyPrepare, BranchChange, TransactionChange
 
 
 class Shared(msgspec.Struct, array_like=True, frozen=True):
@@ -133,5 +132,18 @@ def change_in(argv: list[bytes], kind: type[_Kind]) -> _Kind | None:
         return None
 
 
-def change_with_branch(argv: list[bytes]) -> Prepare | Decide | None:
-    return change_in(argv, Prepare) or change_in(argv, Decide)
+def _change_among(argv: list[bytes], kinds: Any) -> Any:
+    """Like `change_in`, for a union of kinds."""
+    if len(argv) == 2 and argv[0] == GROUPS:
+        for kind in get_args(kinds):
+            if (change := change_in(argv, kind)) is not None:
+                return change
+    return None
+
+
+def change_with_branch(argv: list[bytes]) -> BranchChange | None:
+    return cast("BranchChange | None", _change_among(argv, BranchChange))
+
+
+def prepare_in(argv: list[bytes]) -> AnyPrepare | None:
+    return cast("AnyPrepare | None", _change_among(argv, AnyPrepare))

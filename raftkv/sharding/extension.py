@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import TypeVar, get_args
 
 from raftkv.commands.replies import Reply
 from raftkv.group.system.state import SystemState
@@ -13,8 +13,7 @@ from raftkv.sharding.moves.entries import Fill
 from raftkv.sharding.moves.room import needed_bytes
 from raftkv.sharding.recovery.entries import Refill
 from raftkv.sharding.state import ShardState
-from raftkv.sharding.transactions.entries import Abort, Commit, DecideRound
-from raftkv.sharding.transactions.unbatched.entries import Decide
+from raftkv.sharding.transactions.entries import Abort, AnyDecision, Commit
 
 _System = TypeVar("_System", bound=SystemState)
 
@@ -52,4 +51,4 @@ class ShardingExtension(ShardState):
         return is_change(argv, OpenSession)
 
     def may_serve_waiters(self, argv: list[bytes]) -> bool:
-        return any(is_change(argv, kind) for kind in (Commit, DecideRound, Decide, Abort))
+        return any(is_change(argv, kind) for kind in (Commit, *get_args(AnyDecision), Abort))

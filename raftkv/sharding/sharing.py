@@ -9,19 +9,15 @@ applied. So a deposed leader of group 1 cannot bring back a right that a user ha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import Kind
-from raftkv.commands.failures import Failure
-from raftkv.commands.replies import Reply
 from raftkv.errors import NotDone, ProtocolError
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import INTERNAL, OwnResponder, Request
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.group.read_index import read_index_request
 from raftkv.raft.state import Role
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.settings import FIRST_GROUP
@@ -98,11 +94,16 @@ class Sharing(Part):
 
     def _on_wanted(self, member: int, wanted: SharedWanted) -> None:
         group = self.group
-        if group.node.role is Role.LEADER and group.settings.group == FIRST_GROUP:
-            responder = _Confirmation(lambda: self._answer(member, wanted))
-            group.pending.reads.add(
-                Request(Kind.READ, [], IN_DATABASE_0, 0, responder, INTERNAL, since_ms=group.node.now_ms)
-            )
+        if group.node.role is not Role.LEADER or group.settings.group != FIRST_GROUP:
+            return
+
+        def on_index(index: int | None) -> None:
+            if index is None:  # a quorum has confirmed this leader. Otherwise, the other leader asks again
+                self._answer(member, wanted)
+
+        request = read_index_request(on_index, lambda _: None, remote=True)
+        request.since_ms = group.node.now_ms
+        group.pending.reads.add(request)
 
     def _answer(self, member: int, wanted: SharedWanted) -> None:
         if (table := self._state.groups) is None:
@@ -140,21 +141,3 @@ class Sharing(Part):
         if report != self._report or now_ms >= self._report_due_ms:
             self._report, self._report_due_ms = report, now_ms + AGAIN_MS
             self._routing.submit_change(FIRST_GROUP, report, lambda _: None)
-
-
-class _Confirmation(OwnResponder):
-    """Calls `then` when a quorum has confirmed this leader. Otherwise the other leader asks again."""
-
-    remote = True
-
-    def __init__(self, then: Callable[[], None]) -> None:
-        self._then = then
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self._then()
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        pass
-
-    def on_failed(self, error: Failure) -> None:
-        pass

@@ -71,7 +71,7 @@ MUTANTS = {
     "a waiting client gets a locked key": (serving.is_locked, "not keyspace.locks", "True", SPARED),
     "Commit wakes no waiting client": (
         ShardingExtension.may_serve_waiters,
-        "(Commit, DecideRound, Decide, Abort)",
+        "(Commit, *get_args(AnyDecision), Abort)",
         "()",
         SPARED,
     ),

@@ -106,7 +106,7 @@ MUTANTS = {
     ),
     "the decision wakes no waiting client": (
         ShardingExtension.may_serve_waiters,
-        "DecideRound, ",
+        "*get_args(AnyDecision), ",
         "",
         directed.test_a_round_serves_waiting_clients,
     ),
@@ -158,9 +158,9 @@ MUTANTS = {
         "False",
         directed.test_a_batch_that_is_sent_again_on_a_new_link_runs_once,
     ),
-    "a resolver leaves nothing out": (Resolver._on_resolved, "isinstance(note, list)", "False", RESOLVED),
+    "a resolver leaves nothing out": (Resolver._on_resolved, "isinstance(record, list)", "False", RESOLVED),
     # ---- groups that are down
-    "a silent group agrees": (Sequencer._go_on, "sorted(round_.awaited)", "()", SILENT),
+    "a silent group agrees": (Sequencer._end_voting, "sorted(round_.awaited)", "()", SILENT),
     "a round waits for ever": (Sequencer._has_waited_enough, "waited_ms <", "0 <", SILENT),
     "each round waits for a silent group": (Sequencer._begin, "self._unanswered & round_.work.keys()", "()", SILENT),
     "reads wait for each other's groups": (ReadBatch.on_tick, "self._separate()", "pass", SILENT),

@@ -19,16 +19,14 @@ flight at a time: while the member catches up, S grows until it has caught up wi
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.failures import TOO_STALE, Failure
 from raftkv.commands.numbers import parse_integer
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Error
 from raftkv.frontend.part import FrontendPart, PartClient
-from raftkv.group.request import INTERNAL, OwnResponder, Request
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.group.read_index import read_index_request
 from raftkv.runtime.member import Member
 
 WANTED_MS: Final = 10_000
@@ -36,10 +34,8 @@ WANTED_MS: Final = 10_000
 """
 
 
-class Staleness(FrontendPart[PartClient], OwnResponder):
-    """Asks the leader for its read index, and remembers the answer. It is the `Responder` of its own questions."""
-
-    readonly = True
+class Staleness(FrontendPart[PartClient]):
+    """Asks the leader for its read index, and remembers the answer."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)
@@ -100,20 +96,13 @@ class Staleness(FrontendPart[PartClient], OwnResponder):
         if not self._is_asking and self._is_applied():
             self._asked_ms = now_ms
             self._is_asking = True
-            self.member.replica.router.submit(Request(Kind.READ, [], IN_DATABASE_0, 0, self, INTERNAL))
+            self.member.replica.router.submit(read_index_request(self._on_index, self._on_failure, readonly=True))
 
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
-        """This member leads. Everything that it has applied by now is at or above the read index."""
-        self._on_answer(self.member.replica.applied)
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self._on_answer(int(replies[0]))
-
-    def _on_answer(self, index: int) -> None:
+    def _on_index(self, index: int | None) -> None:
         self._is_asking = False
-        self._index = index
+        self._index = self.member.replica.applied if index is None else index
 
-    def on_failed(self, error: Failure) -> None:  # noqa: ARG002
+    def _on_failure(self, _error: Failure) -> None:
         self._is_asking = False
 
 

@@ -10,18 +10,18 @@ does no permanent harm.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import FENCED, Failure
-from raftkv.commands.replies import Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.events import GroupDamaged, WaitEnded
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Part
+from raftkv.group.read_index import read_index_request
 from raftkv.group.replica import Replica
-from raftkv.group.request import INTERNAL, OwnResponder, Request
-from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.group.request import Request
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import shard_state
 from raftkv.wire.peer import Forward
@@ -36,8 +36,8 @@ class Fence(Part):
         self.router: FencedRouter | None = None
         self._replica = replica
         self._use_router = use_router
-        self._reads: dict[int, _ReadIndex] = {}
-        """Unlisted group -> the read that has begun after its handshake."""
+        self._reads: dict[int, int | None] = {}
+        """Unlisted group -> the read index from after its handshake. None: the leader has not answered yet."""
 
     def on_told_removed(self, peer: int) -> None:
         self._close(f"member {peer} says that group {self.group.settings.group} was removed from the cluster")
@@ -46,14 +46,21 @@ class Fence(Part):
         """A member of this other group of the same cluster has begun a handshake."""
         if self.group.settings.group != FIRST_GROUP or self.reason or number in self._reads or self._lists(number):
             return
-        self._reads[number] = _ReadIndex(self._replica)
+        self._reads[number] = None
+        # After a failure, the group dials again.
+        request = read_index_request(partial(self._on_index, number), lambda _: self._reads.pop(number, None))
+        self._replica.submit(request)
         self.wake()
 
+    def _on_index(self, number: int, index: int | None) -> None:
+        if number in self._reads:
+            self._reads[number] = self.group.state.applied if index is None else index
+
     def poll(self) -> bool:
-        for number, read in list(self._reads.items()):
-            if self.reason or self._lists(number) or read.has_failed:  # after a failure, the group dials again
+        for number, index in list(self._reads.items()):
+            if self.reason or self._lists(number):
                 del self._reads[number]
-            elif read.index is not None and read.index <= self.group.state.applied:
+            elif index is not None and index <= self.group.state.applied:
                 self._close(f"group 1 has lost data: the cluster has a group {number}, which its log does not list")
         return bool(self._reads)
 
@@ -113,21 +120,3 @@ class FencedRouter(Part):
     def stop(self, ticket: int) -> None:
         if ticket in self._replica.waiting.tickets:
             self._replica.waiting.stop(ticket)
-
-
-class _ReadIndex(OwnResponder):
-    """Asks for the read index."""
-
-    def __init__(self, replica: Replica) -> None:
-        self.index: int | None = None
-        self.has_failed = False
-        replica.submit(Request(Kind.READ, [], IN_DATABASE_0, 0, self, INTERNAL))
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self.index = 0  # this member has applied it
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self.index = int(replies[0])
-
-    def on_failed(self, error: Failure) -> None:
-        self.has_failed = True

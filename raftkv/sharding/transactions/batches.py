@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable
+from functools import partial
 from itertools import accumulate
 from typing import Final, NamedTuple, TypeVar
 
@@ -48,17 +49,31 @@ class _Lane(NamedTuple):
     has_copies: bool
 
 
+class _Sent(NamedTuple):
+    batch: ReadBatch | WriteBatch
+    clients: int
+
+
+class _Expected(NamedTuple):
+    """How many clients the next batch of a lane waits for, and until when."""
+
+    clients: int
+    due_ms: int
+
+
+_ANY_CLIENT: Final = _Expected(clients=1, due_ms=0)
+
+
 class Batches:
     def __init__(self, routes: Routes) -> None:
-        self._routes, self._group = routes, routes.group
+        self._routes = routes
+        self._group = routes.group
         self._state = shard_state(routes.group.state.system_machine)
         self._lanes: dict[_Lane, list[SplitRequest]] = {}
-        self._newest: dict[_Lane, tuple[ReadBatch | WriteBatch, int]] = {}
-        """The batch that each lane waits for, and the number of its clients."""
+        self._newest: dict[_Lane, _Sent] = {}
+        """The batch that each lane waits for."""
 
-        self._expected: dict[_Lane, tuple[int, int]] = {}
-        """How many clients the next batch waits for, and until when."""
-
+        self._expected: dict[_Lane, _Expected] = {}
         self._paces = {takes_locks: Pace() for takes_locks in (False, True)}
         self._in_flight: dict[int, ReadBatch | WriteBatch] = {}
         self._next_number = 0
@@ -97,7 +112,8 @@ class Batches:
         return next((each for each in refusals if each is not None), None)
 
     def _queue(self, request: SplitRequest, *, takes_locks: bool = True) -> None:
-        resp3, flush = request.request.responder.resp3, min(request.names) if request.is_flush else b""
+        resp3 = request.request.responder.resp3
+        flush = min(request.names) if request.is_flush else b""
         lane = _Lane(
             takes_locks, request.placement, request.database, resp3, request.has_watches, flush, request.has_copies
         )
@@ -121,8 +137,8 @@ class Batches:
             if batch.is_over or batch.began_ms <= since_ms:
                 del self._newest[lane]
         for lane in [*filter(self._is_ready, self._lanes)]:
-            expected, _ = self._expected.pop(lane, (1, 0))
-            self._paces[lane.takes_locks].was_in_vain |= _clients_of(self._lanes[lane]) < expected
+            expected = self._expected.pop(lane, _ANY_CLIENT)
+            self._paces[lane.takes_locks].was_in_vain |= _clients_of(self._lanes[lane]) < expected.clients
             if requests := self._with_leaders(lane, self._take_batch(lane)):
                 self._send(lane, requests)
 
@@ -130,13 +146,13 @@ class Batches:
         if isinstance(batch, ReadBatch):
             self._contention.on_attempt(self._group.node.now_ms, has_conflict=batch.has_conflict)
         expected = self._paces[lane.takes_locks].on_answered(answered, _clients_of(self._lanes.get(lane, ())))
-        self._expected[lane] = expected, self._group.node.now_ms + RETURN_MS
+        self._expected[lane] = _Expected(expected, self._group.node.now_ms + RETURN_MS)
 
     def _is_ready(self, lane: _Lane) -> bool:
         if lane in self._newest:
             return False
-        expected, due_ms = self._expected.get(lane, (1, 0))
-        return self._group.node.now_ms >= due_ms or _clients_of(self._lanes[lane]) >= expected
+        expected = self._expected.get(lane, _ANY_CLIENT)
+        return self._group.node.now_ms >= expected.due_ms or _clients_of(self._lanes[lane]) >= expected.clients
 
     def _take_batch(self, lane: _Lane) -> list[SplitRequest]:
         requests = self._lanes.pop(lane)
@@ -148,7 +164,8 @@ class Batches:
 
     def _with_leaders(self, lane: _Lane, requests: list[SplitRequest]) -> list[SplitRequest]:
         """Return the requests whose groups all have a leader, and take care of the others."""
-        routes, ready = self._routes, []
+        routes = self._routes
+        ready = []
         leaderless = [each for each in (*lane.placement.with_databases, FIRST_GROUP) if not routes.has_leader(each)]
         if not leaderless:
             return requests
@@ -174,9 +191,14 @@ class Batches:
         number = self._next_number or self._group.random.getrandbits(61)  # no other member or incarnation has these
         self._next_number = number + len(requests)
         routes = self._routes
-        batch = WriteBatch(routes, requests, number) if lane.takes_locks else ReadBatch(routes, requests, self._queue)
+        batch: ReadBatch | WriteBatch
+        if lane.takes_locks:
+            batch = WriteBatch(routes, requests, number)
+        else:
+            batch = ReadBatch(routes, requests, on_conflict=self._queue, on_silence=partial(coordinate, routes))
         if batch.size_bytes <= self._group.settings.message_bytes_max:
-            self._newest[lane], self._in_flight[number] = (batch, _clients_of(requests)), batch
+            self._newest[lane] = _Sent(batch, _clients_of(requests))
+            self._in_flight[number] = batch
             batch.send()
         elif half := len(requests) // 2:
             self._send(lane, requests[:half])

@@ -48,7 +48,8 @@ class Branches:
 
     def __init__(self, database: int, placement: Placement, executor: Executor, *, resp3: bool) -> None:
         self.has_copies = False
-        self._executor, self._resp3 = executor, resp3
+        self._executor = executor
+        self._resp3 = resp3
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
         self._owner = placement.spread.get(database, NEVER_MOVED)
         self._keys = placement.keys
@@ -69,9 +70,13 @@ class Branches:
         if (simple := partition(commands, self._keys.key_steps, self._owner.tables)) is None:
             on_copies = self._writes_on_copies(commands)
             for position, argv in enumerate(commands):
-                self._add_on_copies(position, argv) if position in on_copies else self._add(argv)
+                if position in on_copies:
+                    self._add_on_copies(position, argv)
+                else:
+                    self._add(argv)
             return
-        self._places[:], pieces = simple
+        places, pieces = simple
+        self._places += places
         for group, (own_commands, keys) in pieces.items():
             own = self.of_group[group]
             own.commands += own_commands
@@ -111,7 +116,8 @@ class Branches:
 
     def _writes_on_copies(self, commands: list[list[bytes]]) -> set[int]:
         """Return the positions of the writes that cannot be split, and of the earlier writes to their keys."""
-        positions, copied = set[int](), Locks()
+        positions = set[int]()
+        copied = Locks()
         for position, command in reversed([*enumerate(commands)]):
             argv = unwrap(command)
             if argv[0].lower() in self._keys.only_reading or (not copied and argv[0] in self._keys.key_steps):

@@ -4,25 +4,25 @@ The client's member cuts each transaction into one *branch* for each group, and 
 leader of group 1, the *sequencer*. It joins all waiting batches into a *round*, and runs one two-phase commit for it::
 
     each group   PrepareRound      stores its branches, locks their keys, and votes on each transaction
-    group 1      DecideRound       notes the round, and which transactions are left out. This commits all others
+    group 1      DecideRound       stores the commit record. This commits all transactions that are not left out
                  Verdict           in the same entry, for each batch: tells its member which are left out, and why
     each group   Commit or Abort   executes the branches or drops them, and unlocks
 
 Only one round is undecided at a time, so transactions cannot deadlock. Each group sends its replies straight to the
 clients' members (`outcomes.py`). Nothing is ever undone. The leaders see to the rest::
 
-    group 1      Resolve   of a leader whose lock is old, or whose sequencer is gone: is the round noted?
-    each group   Inquire   of group 1's leader: which of the noted rounds are still prepared?
-    group 1      Forget    drops the notes of all others
+    group 1      Resolve   of a leader whose lock is old, or whose sequencer is gone: has the round committed?
+    each group   Inquire   of group 1's leader: which of the committed rounds are still prepared?
+    group 1      Forget    drops the commit records of all others
 
 **Writes on copies** have rounds of their own, with one more step. The votes bring copies of the keys, the sequencer
 executes the commands (`executor.py`), and each group stores their effects before the decision::
 
     each group   StoreEffects      replaces these commands in its branches
 
-**The fence.** No decision may follow a `Resolve` that has found no note. So the deciding group has a counter, and a
-round names its value from before `PrepareRound`. Such a `Resolve` raises the counter above this value, and a decision
-with a lower one is refused. So nobody has to remember aborted rounds.
+**The fence.** No decision may follow a `Resolve` that has found no commit record. So the deciding group has a fence
+counter, and a round names its value from before `PrepareRound`. Such a `Resolve` raises the counter above this value,
+and a decision with a lower one is refused. So nobody has to remember aborted rounds.
 
 **Exactly once.** A batch is a forwarded write whose place in the log its `Verdict` takes. After a failover, its member
 sends it again unless an entry names it (`group/forwarding/forwarder.py`).
@@ -30,19 +30,20 @@ sends it again unless an entry names it (`group/forwarding/forwarder.py`).
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import ClassVar, Final
 
 import msgspec
 
 from raftkv.commands.replies import Error
-from raftkv.machine.internal_commands import WatchStamp
+from raftkv.machine.envelope import commands_in
+from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.redis.copies.copying import KeyCopy
 from raftkv.redis.engine.locks import KeySet, union
 from raftkv.redis.sharing import Libraries
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import Natural
-from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
+from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
 
 NOT_PREPARED: Final = Error("ERR this transaction is not prepared here; nothing was changed")
 
@@ -136,6 +137,16 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
     """
 
     decider: ClassVar[int] = FIRST_GROUP
+    """The group that stores the commit record."""
+
+    may_wait: ClassVar[bool] = True
+    """Whether it waits for the locks of others, instead of failing."""
+
+    stops_clocks: ClassVar[bool] = True
+    """Whether its keys cannot expire while they are locked."""
+
+    commit_has_reply: ClassVar[bool] = False
+    """Whether only the sender of the first `Commit` gets the client's reply."""
 
     id: Natural
     member: Natural
@@ -160,6 +171,18 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
     def written(self) -> KeySet:
         return self.work.written
 
+    def is_orphaned_in(self, term: int) -> bool:
+        """Whether its coordinator cannot decide any more, once group 1 has this term."""
+        return term > self.term
+
+    def as_branch(self, left_out: Iterable[int]) -> Branch:
+        """Return all that the group executes, as one transaction."""
+        commands: list[list[bytes]] = []
+        for branch in self.work.branches({*left_out}):
+            for argv in branch.commands:
+                commands += commands_in(argv)
+        return Branch(KeySet(self.database), exec_command(commands, {}, []), [], self.writes, is_pipeline=False)
+
 
 class VoteCopies(msgspec.Struct, array_like=True, frozen=True):
     """refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here."""
@@ -181,6 +204,9 @@ class StoreEffects(msgspec.Struct, array_like=True, frozen=True, tag="effects"):
 
 class DecideRound(msgspec.Struct, array_like=True, frozen=True, tag="decide round"):
     """Replies whether the round is committed. It includes group 1's `Commit`. groups: those that have prepared."""
+
+    branch: ClassVar[None] = None
+    """Work that the deciding group executes without preparing it. Only an unbatched decision has some."""
 
     id: Natural
     term: Natural
@@ -224,6 +250,16 @@ class Forget(msgspec.Struct, array_like=True, tag="forget"):
     ids: list[Natural]
 
 
+AnyPrepare = PrepareRound | Prepare
+AnyDecision = DecideRound | Decide
+"""The records of rounds and of unbatched transactions have the same interface."""
+
+BranchChange = Prepare | Decide
+"""These have the `branch` of one transaction, so they are routed and admitted like its commands."""
+
+ExecutedBranch = Branch
+"""What one group executes of a round or a transaction."""
+
 RoundChange = SubmitBatch | PrepareRound | StoreEffects | DecideRound | Verdict
 TransactionChange = RoundChange | Prepare | Decide | Commit | Abort | Resolve | Inquire | Forget
 
@@ -231,7 +267,7 @@ TransactionChange = RoundChange | Prepare | Decide | Commit | Abort | Resolve | 
 class Prepared(msgspec.Struct, array_like=True, frozen=True):
     """time_ms: the running time of its entry. deadlines: those that a `Prepare` has taken from its watched keys."""
 
-    prepare: PrepareRound | Prepare
+    prepare: AnyPrepare
     time_ms: int
     deadlines: dict[bytes, int] = {}
 
@@ -248,8 +284,9 @@ class TransactionTable(msgspec.Struct, array_like=True):
     """All by the id of a round, or of an unbatched transaction.
 
     prepared: those that have locks here, oldest first.
-    committed: the notes. For each that this group has decided: the groups that have prepared it, until all are done.
-    left_out: the rest of a note, if transactions are left out.
+    committed: the commit records of this group's decisions: the groups that have prepared, until all have committed.
+    fence: the fence counter, below which decisions are refused.
+    left_out: the transactions that a committed round has left out, if there are any.
     executed: the rounds that this group has committed, while another one may not have. They outlast a loss of group 1.
     libraries: those that a prepared round has found, if it calls functions.
     """

@@ -28,19 +28,25 @@ from raftkv.group.request import Request, apart, by_age
 from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks
-from raftkv.sharding.entries import change_in
+from raftkv.sharding.entries import change_with_branch, prepare_in
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import Move
-from raftkv.sharding.transactions.entries import PrepareRound
+from raftkv.sharding.transactions.entries import AnyPrepare
 from raftkv.sharding.transactions.limits import together_ms_max, waited_too_long_ms
-from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
 
 class _Needs(NamedTuple):
     """All that a request uses, and those of its commands that lock."""
 
     used: list[KeySet]
-    prepares: list[PrepareRound | Prepare]
+    prepares: list[AnyPrepare]
+
+
+class _Proposed(NamedTuple):
+    """The entry at `last_index`, or an earlier one, will take the locks of `prepare`."""
+
+    last_index: int
+    prepare: AnyPrepare
 
 
 class Locking(Part):
@@ -50,25 +56,26 @@ class Locking(Part):
         self._proposer = proposer
         self._state = shard_state(group.state.system_machine)
         self._waiting: dict[Request, _Needs] = {}
-        """Oldest first."""
+        """The requests that wait for locks, oldest first."""
 
         self._judged: dict[Request, _Needs] = {}
-        """Those that are being judged again, unless the table of groups has changed since the last time."""
+        """The requests that are being judged again, unless the table of groups has changed since the last time."""
 
         self._judged_by = self._state.groups
 
         self._wanted = Locks()
-        """What they wait for."""
+        """The keys that the waiting requests need."""
 
         self._leaving = Locks()
-        self._proposed: deque[tuple[int, PrepareRound | Prepare]] = deque()
-        """(an entry, what it or one before it will lock)"""
+        """The slots that a move has reserved."""
 
-        self._let_in: list[PrepareRound | Prepare] = []
-        """The same for the entry that is being made. Deletions may get an entry before it."""
+        self._proposed: deque[_Proposed] = deque()
+        self._let_in: list[AnyPrepare] = []
+        """The prepare records of the entry that is being made. Deletions may get an entry before it."""
 
-        self._coming, self._coming_writes = Locks(), Locks()
-        """The keys of all of these, and those that they may write."""
+        self._coming = Locks()
+        self._coming_writes = Locks()
+        """The keys of `_proposed` and `_let_in`: all of them, and those that may be written."""
 
         self._gathering: tuple[Move | None, Mapping[int, DatabaseOwner]] = None, {}
         """The cache of `_coming_owners`."""
@@ -81,7 +88,8 @@ class Locking(Part):
 
     def reserve(self, slots: KeySet | None) -> None:
         """A move waits until these slots have no locks. They get no new ones, until the next call."""
-        self._leaving, self._is_due = Locks([slots] if slots else []), True
+        self._leaving = Locks([slots] if slots else [])
+        self._is_due = True
 
     def is_locked(self, keys: KeySet) -> bool:
         self._drop_applied()
@@ -118,7 +126,7 @@ class Locking(Part):
                 left.extendleft(reversed(apart(request)))
             elif is_mixed or not _is_of_one_client(request):
                 request.responder.on_not_done(LEADERSHIP_LOST)  # its member sends each client's commands alone
-            elif prepares and isinstance(prepares[0], Prepare) and not prepares[0].may_wait:
+            elif prepares and not prepares[0].may_wait:
                 _refuse(request, LOCKED)
             else:
                 self._hold(request, needs)
@@ -142,6 +150,7 @@ class Locking(Part):
         return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.group)
 
     def _hold(self, request: Request, needs: _Needs) -> None:
+        assert request not in self._waiting
         self._waiting[request] = needs
         for keys in needs.used:
             self._wanted.add(keys)
@@ -151,11 +160,11 @@ class Locking(Part):
     def _needs_of(self, request: Request) -> _Needs:
         needs = _Needs(self._keys_of(request), [])
         for argv in request.commands if request.system else ():
-            if (prepare := change_in(argv, PrepareRound) or change_in(argv, Prepare)) is not None:
+            if (prepare := prepare_in(argv)) is not None:
                 needs.used.append(prepare.used)
                 needs.prepares.append(prepare)
-            elif (decide := change_in(argv, Decide)) is not None:
-                needs.used.append(decide.branch.used)
+            elif (decision := change_with_branch(argv)) is not None:
+                needs.used.append(decision.branch.used)
         return needs
 
     def _keys_of(self, request: Request, *, only_written: bool = False) -> list[KeySet]:
@@ -195,11 +204,12 @@ class Locking(Part):
 
     def _drop_applied(self) -> None:
         """The state has these locks by now. Or they never come, because the entry was not made."""
-        applied, last_index = self.group.state.applied, self.group.node.log.last_index
+        applied = self.group.state.applied
+        last_index = self.group.node.log.last_index
         while self._let_in:
-            self._proposed.append((last_index, self._let_in.pop()))
-        while self._proposed and applied >= self._proposed[0][0]:
-            _, prepare = self._proposed.popleft()
+            self._proposed.append(_Proposed(last_index, self._let_in.pop()))
+        while self._proposed and applied >= self._proposed[0].last_index:
+            prepare = self._proposed.popleft().prepare
             self._coming.remove(prepare.used)
             self._coming_writes.remove(prepare.written)
             self._is_due = True
@@ -212,12 +222,15 @@ class Locking(Part):
     def poll(self) -> bool:
         self._drop_applied()
         if self._waiting and self._is_due and self.group.may_propose and self._proposer.has_room:
-            waiting, self._waiting, self._wanted = self._waiting, {}, Locks()
+            waiting = self._waiting
+            self._waiting = {}
+            self._wanted = Locks()
             self._judged = waiting if self._state.groups is self._judged_by else {}
             self._judged_by = self._state.groups
             for requests in _in_entries(waiting, self.group.settings.entry_bytes_max):
                 self._proposer.propose_requests(requests)
-            self._judged, self._is_due = {}, False
+            self._judged = {}
+            self._is_due = False
         return bool(self._waiting)
 
     def _take(self, requests: list[Request]) -> list[Request]:
@@ -237,8 +250,10 @@ class Locking(Part):
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
             self.group.pending.requeue(self._take(list(self._waiting)))
-            self._proposed, self._let_in = deque(), []
-            self._coming, self._coming_writes = Locks(), Locks()
+            self._proposed = deque()
+            self._let_in = []
+            self._coming = Locks()
+            self._coming_writes = Locks()
 
     def on_tick(self, tick: Tick) -> None:
         if not all(_is_of_one_client(request) or self._may_wait_together(request) for request in self._waiting):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 import msgspec
@@ -19,7 +18,6 @@ from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.limits import vote_ms_max
 from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
-from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 from raftkv.wire.resp_values import error_in, is_null, unavailability_in, value_of
 
 CONFLICTS_MIN: Final = 3
@@ -47,14 +45,23 @@ class ReadBatch:
     """The requests have one database, placement and RESP version.
 
     on_conflict: takes each of them if any key of the batch is locked or has changed.
+    on_silence: takes each of them if a group does not answer.
     """
 
     def __init__(
-        self, routes: Routes, requests: list[SplitRequest], on_conflict: Callable[[SplitRequest], None]
+        self,
+        routes: Routes,
+        requests: list[SplitRequest],
+        *,
+        on_conflict: Callable[[SplitRequest], None],
+        on_silence: Callable[[SplitRequest], None],
     ) -> None:
         self.began_ms = routes.group.node.now_ms
         self.is_over = self.has_conflict = False
-        self._routes, self._requests, self._on_conflict = routes, requests, on_conflict
+        self._routes = routes
+        self._requests = requests
+        self._on_conflict = on_conflict
+        self._on_silence = on_silence
         self._system = routes.group.state.system_machine
         self._users_index = self._system.users.index
         self._keys = defaultdict[int, list[bytes]](list)
@@ -72,13 +79,15 @@ class ReadBatch:
 
     def _step(self, group: int, commands: list[list[bytes]], cost: int = 0) -> Request:
         """The owner checks a share much faster than keys. But during a move, shares are often outdated."""
-        first, table = self._requests[0], shard_state(self._system).groups
+        first = self._requests[0]
+        table = shard_state(self._system).groups
         is_moving = table is None or table.move is not None
         share = b"" if is_moving else first.placement.share(group, first.database)
         databases = dict.fromkeys(range(len(commands)), first.database) if first.database else {}
         size_bytes = len(msgspec.msgpack.encode((commands, databases)))
         step = Request(READ, commands, databases, size_bytes, first.request.responder, INTERNAL, cost=cost)
-        step.goes_alone, step.route = True, Step(group=group, placement=first.placement, share=share)
+        step.goes_alone = True
+        step.route = Step(group=group, placement=first.placement, share=share)
         return step
 
     def send(self) -> None:
@@ -117,7 +126,7 @@ class ReadBatch:
 
     def _separate(self) -> None:
         """A group does not answer, and some requests may not need it."""
-        self._hand_over(partial(coordinate, self._routes))
+        self._hand_over(self._on_silence)
 
     def _hand_over(self, take: Callable[[SplitRequest], None]) -> None:
         if not self.is_over:

@@ -17,9 +17,8 @@ from raftkv.raft.state import Role
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions.entries import Abort, Commit, Forget, Inquire, PrepareRound, Resolve
+from raftkv.sharding.transactions.entries import Abort, AnyPrepare, Commit, Forget, Inquire, Resolve
 from raftkv.sharding.transactions.limits import lock_ms_max
-from raftkv.sharding.transactions.unbatched.entries import Prepare
 from raftkv.wire.resp_values import error_in, value_of
 
 LOOK_INTERVAL_MS: Final = 50
@@ -35,17 +34,18 @@ class Resolver(Part):
         self._state = shard_state(group.state.system_machine)
         self._look_due_ms = self._forget_due_ms = 0
         self._inquired: set[int] = set()
-        """The groups that have not answered yet."""
+        """The groups that have not answered their `Inquire` yet."""
 
         self._finished_elsewhere: dict[int, set[int]] = {}
-        """Noted transaction -> the groups that have executed it."""
+        """Committed transaction -> the groups that have executed it."""
 
         self._resolving: dict[int, int | None] = {}
         """Prepared transaction -> from when on this leader may commit it. None: it waits for an answer."""
 
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
-            self._finished_elsewhere, self._resolving = {}, {}
+            self._finished_elsewhere = {}
+            self._resolving = {}
 
     def on_tick(self, tick: Tick) -> None:
         if self.group.node.role is not Role.LEADER or tick.now_ms < self._look_due_ms:
@@ -57,14 +57,15 @@ class Resolver(Part):
             self._inquire()
 
     def _is_removed(self, number: int) -> bool:
-        """A group has no locks and no notes when it is removed (`Mover`). One that is not listed yet is new."""
+        """A removed group has no locks and no commit records (`Mover`). One that is not listed yet is new."""
         listed = None if self._state.groups is None else self._state.groups.groups.get(number)
         return listed is not None and not listed.addresses
 
     # ---- locks
 
     def _resolve_old(self, tick: Tick) -> None:
-        prepared, settings = self._state.transactions.prepared, self.group.settings
+        prepared = self._state.transactions.prepared
+        settings = self.group.settings
         self._resolving = {id_: due_ms for id_, due_ms in self._resolving.items() if id_ in prepared}
         age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(self.group)
         for id_, each in prepared.items():
@@ -75,29 +76,32 @@ class Resolver(Part):
             elif (due_ms := self._resolving[id_]) is not None and (is_gone or tick.now_ms >= due_ms):
                 self._finish(Commit(id_))
 
-    def _is_coordinator_gone(self, prepare: PrepareRound | Prepare) -> bool:
-        node, links, member = self.group.node, self.group.links, prepare.member
+    def _is_coordinator_gone(self, prepare: AnyPrepare) -> bool:
+        node = self.group.node
+        links = self.group.links
+        member = prepare.member
         first = node if self._routing.number == FIRST_GROUP else self._routing.remote_group(FIRST_GROUP)
-        if isinstance(prepare, PrepareRound) and first.term > prepare.term:
+        if prepare.is_orphaned_in(first.term):
             return True
         return member != node.id and member not in links.connected and member not in links.foreign
 
-    def _resolve(self, prepare: PrepareRound | Prepare) -> None:
+    def _resolve(self, prepare: AnyPrepare) -> None:
         self._resolving[prepare.id] = None
         if self._is_removed(prepare.decider):
             self._finish(Abort(prepare.id))
         else:
             self._routing.ask(prepare.decider, Resolve(prepare.id, prepare.fence), partial(self._on_resolved, prepare))
 
-    def _on_resolved(self, prepare: PrepareRound | Prepare, reply: Reply) -> None:
+    def _on_resolved(self, prepare: AnyPrepare, reply: Reply) -> None:
         if error_in(reply) is not None:
             self._resolving.pop(prepare.id, None)
-        elif not (note := value_of(reply)):
+        elif not (record := value_of(reply)):
             self._finish(Abort(prepare.id))
-        elif isinstance(prepare, PrepareRound):
-            self._finish(Commit(prepare.id, note if isinstance(note, list) else []))
-        else:  # its member may have just heard the decision, too. Only its own `Commit` brings the client's reply
+        elif prepare.commit_has_reply:  # the client's member may have just heard the decision, too, so it goes first
             self._resolving[prepare.id] = self.group.node.now_ms + self.group.settings.raft.election_timeout_ms_max
+        else:
+            left_out = record if isinstance(record, list) else []
+            self._finish(Commit(prepare.id, left_out))
 
     def _finish(self, change: Commit | Abort) -> None:
         def on_end(_: Reply) -> None:
@@ -106,10 +110,11 @@ class Resolver(Part):
         self._resolving[change.id] = None
         self._routing.ask(self._routing.number, change, on_end)
 
-    # ---- notes
+    # ---- commit records
 
     def _inquire(self) -> None:
-        committed, by_group = self._state.transactions.committed, defaultdict[int, list[int]](list)
+        committed = self._state.transactions.committed
+        by_group = defaultdict[int, list[int]](list)
         self._finished_elsewhere = {id_: self._finished_elsewhere.get(id_, set()) for id_ in committed}
         for id_, others in committed.items():
             for number in others:
@@ -133,7 +138,8 @@ class Resolver(Part):
             self._forget(sorted(finished))
 
     def _forget(self, ids: Iterable[int]) -> None:
-        committed, finished = self._state.transactions.committed, self._finished_elsewhere
+        committed = self._state.transactions.committed
+        finished = self._finished_elsewhere
         over = (id_ for id_ in ids if id_ in committed and finished[id_].issuperset(committed[id_]))
         if forgotten := list(islice(over, INQUIRED_MAX)):
             self._routing.ask(self._routing.number, Forget(forgotten), lambda _: None)

@@ -1,5 +1,11 @@
 """The leader of group 1 commits the batches of all members in rounds. `entries.py` has the protocol.
 
+A round passes through these phases. The next one can begin when it is past DECIDING::
+
+    VOTING --> STORING (only with copies) --> DECIDING --> COMMITTING --> ENDED
+
+It ends early if it has no transaction left, if its decision fails, or if this member stops leading before DECIDING.
+
 A group that does not vote in time is *silent*: the round goes on without the transactions that need this group, and so
 do later rounds until it has answered. Their members send them again. So other transactions see one short pause.
 
@@ -10,6 +16,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import Final
 
@@ -52,27 +59,57 @@ _UNITS_PER_MS: Final = 100
 """A tenth of what an ordinary machine does, so that a round with large effects gets enough time."""
 
 
-class _Round(msgspec.Struct, eq=False):
-    """batches: those whose members wait for this round. work: by group.
-    awaited: the groups whose votes are missing. prepared: those that have voted in time, and have locks.
-    copies: those of the votes so far. None: the round needs none.
-    executed: the transactions that were executed on them. None: it has not happened yet.
-    unstored, stored_by_ms: the groups that have not confirmed their effects, and how long the round waits for them.
+class _Phase(Enum):
+    VOTING = auto()
+    STORING = auto()
+    DECIDING = auto()
+    COMMITTING = auto()
+    ENDED = auto()
+
+
+_NEXT_PHASES: Final = {
+    _Phase.VOTING: (_Phase.STORING, _Phase.DECIDING, _Phase.ENDED),
+    _Phase.STORING: (_Phase.DECIDING, _Phase.ENDED),
+    _Phase.DECIDING: (_Phase.COMMITTING, _Phase.ENDED),
+    _Phase.COMMITTING: (_Phase.ENDED,),
+    _Phase.ENDED: (),
+}
+
+
+class _Round(msgspec.Struct, eq=False, kw_only=True):
+    """batches: the batches whose members wait for this round. work: their branches, by group.
+    awaited: the groups whose votes are missing. prepared: the groups that have voted in time, and have locks.
+    due_ms: while STORING, when the round stops waiting for its groups. While COMMITTING, when the next round stops
+        waiting for this one. Conflicting keys would wait anyway, and meanwhile more batches arrive.
+
+    Only with `has_copies`:
+
+    copies, full_groups: the keys that the votes have brought, and the groups that are above `maxmemory`.
+    executed: the transactions that were executed on the copies.
+    unstored: the groups that have not confirmed their effects. has_store_failed: whether one has replied an error.
     """
 
     id: int
     fence: int
     began_ms: int
+    database: int
     batches: dict[Request, SubmitBatch]
     work: dict[int, GroupWork]
+    phase: _Phase = _Phase.VOTING
     refusals: Refusals = {}
     awaited: set[int] = set()
     prepared: list[int] = []
-    copies: list[KeyCopy] | None = None
+    due_ms: int = 0
+    has_copies: bool
+    copies: list[KeyCopy] = []
     full_groups: set[int] = set()
-    executed: set[int] | None = None
+    executed: set[int] = set()
     unstored: set[int] = set()
-    stored_by_ms: int = 0
+    has_store_failed: bool = False
+
+    def enter(self, phase: _Phase) -> None:
+        assert phase in _NEXT_PHASES[self.phase], (self.phase, phase)
+        self.phase = phase
 
     def refuse(self, refusals: Refusals) -> None:
         self.refusals |= {id_: reason or self.refusals.get(id_, AGAIN) for id_, reason in refusals.items()}
@@ -90,11 +127,8 @@ class Sequencer(Part):
         self._proposer = proposer
         self._state = shard_state(self.group.state.system_machine)
         self._waiting: dict[Request, SubmitBatch] = {}
-        self._voting: _Round | None = None
-        self._is_deciding = False
-        self._committing: tuple[int, int] | None = None
-        """The newest round whose `Commit` is on its way, and until when the next round waits for it. Conflicting keys
-        would wait anyway, and meanwhile more batches arrive."""
+        self._round: _Round | None = None
+        """The newest round, until it ends."""
 
         self._unanswered: set[int] = set()
         """The groups that have not answered their last `PrepareRound`."""
@@ -103,7 +137,7 @@ class Sequencer(Part):
         """Group -> how long its last vote took."""
 
         self._finished: set[int] = set()
-        """The noted rounds that all their groups have committed."""
+        """The decided rounds that all their groups have committed."""
 
     def take_batches(self, requests: list[Request]) -> None:
         """Take the batches out of the requests for the next entry."""
@@ -115,58 +149,87 @@ class Sequencer(Part):
 
     def poll(self) -> bool:
         if self.group.may_propose:
-            if self._voting is not None:
-                self._go_on(self._voting)
+            if (round_ := self._open_round) is not None:
+                self._advance(round_)
             while self._waiting and self._may_begin:
                 self._begin()
-        return bool(self._waiting) or self._voting is not None
+        return bool(self._waiting) or self._open_round is not None
 
-    def _go_on(self, round_: _Round) -> None:
-        if round_.executed is None:
-            if not self._has_waited_enough(round_):
-                return
-            for number in sorted(round_.awaited):
-                round_.postpone(round_.work[number])
-            if round_.copies is not None and round_.batches:
-                self._execute(round_, round_.copies)
-        is_storing = round_.unstored and all(map(self._routes.has_leader, round_.unstored))
-        if not is_storing or self.group.node.now_ms >= round_.stored_by_ms:
-            self._decide(round_)
+    @property
+    def _open_round(self) -> _Round | None:
+        """The round whose transactions can still be left out."""
+        if self._round is not None and self._round.phase in (_Phase.VOTING, _Phase.STORING):
+            return self._round
+        return None
 
     @property
     def _may_begin(self) -> bool:
-        if self._voting is not None or self._is_deciding:
-            return False
-        return self._committing is None or self.group.node.now_ms > self._committing[1]
+        if self._round is None:
+            return True
+        return self._round.phase is _Phase.COMMITTING and self.group.node.now_ms > self._round.due_ms
+
+    def _advance(self, round_: _Round) -> None:
+        if round_.phase is _Phase.VOTING and self._has_waited_enough(round_):
+            self._end_voting(round_)
+        if round_.phase is _Phase.STORING and not self._awaits_storing(round_):
+            self._decide(round_)
+
+    def _end(self, round_: _Round) -> None:
+        round_.enter(_Phase.ENDED)
+        if round_ is self._round:
+            self._round = None
 
     # ---- voting
 
     def _begin(self) -> None:
-        batches, node, table = self._next_batches(), self.group.node, self._state.transactions
-        round_ = _Round(self.group.random.getrandbits(62), table.fence, node.now_ms, batches, _work_of(batches))
+        assert self._may_begin, "only one round is undecided at a time"
+        table = self._state.transactions
+        batches = self._next_batches()
+        first = next(iter(batches.values()))
+        round_ = _Round(
+            id=self.group.random.getrandbits(62),
+            fence=table.fence,
+            began_ms=self.group.node.now_ms,
+            database=first.database,
+            batches=batches,
+            work=_work_of(batches),
+            has_copies=first.has_copies,
+        )
+        self._round = round_
         for number in self._unanswered & round_.work.keys():
             round_.postpone(round_.work[number])
         self._finished &= table.committed.keys()
         unfinished = sorted(table.committed.keys() - self._finished)
-        first = next(iter(batches.values()))
-        round_.copies, bytes_max = ([], self._routes.executor.bytes_max) if first.has_copies else (None, 0)
-        for number, work in round_.work.items():
-            refusals = _refusals_in([work], round_.refusals)
-            if _has_accepted(work, refusals):
-                sequencer = node.id, node.term, self.group.state.applied
-                prepare = PrepareRound(
-                    round_.id, *sequencer, round_.fence, unfinished, first.database, work, refusals, bytes_max
-                )
-                round_.awaited.add(number)
-                self._unanswered.add(number)
-                self._routes.ask(number, prepare, partial(self._on_vote, round_, number))
-        self._voting = round_
+        for number in round_.work:
+            self._ask_for_vote(round_, number, unfinished)
         if not round_.awaited:
             self._decide(round_)
 
+    def _ask_for_vote(self, round_: _Round, number: int, unfinished: list[int]) -> None:
+        work = round_.work[number]
+        refusals = _refusals_in([work], round_.refusals)
+        if not _has_accepted(work, refusals):
+            return
+        prepare = PrepareRound(
+            id=round_.id,
+            member=self.group.node.id,
+            term=self.group.node.term,
+            index=self.group.state.applied,
+            fence=round_.fence,
+            unfinished=unfinished,
+            database=round_.database,
+            work=work,
+            refusals=refusals,
+            copy_bytes_max=self._routes.executor.bytes_max if round_.has_copies else 0,
+        )
+        round_.awaited.add(number)
+        self._unanswered.add(number)
+        self._routes.ask(number, prepare, partial(self._on_vote, round_, number))
+
     def _next_batches(self) -> dict[Request, SubmitBatch]:
         """Take the oldest batch, and those that can share its round."""
-        oldest, room_bytes = next(iter(self._waiting.values())), round_bytes_max(self.group)
+        oldest = next(iter(self._waiting.values()))
+        room_bytes = round_bytes_max(self.group)
         chosen = []
         for request, batch in self._waiting.items():
             is_alike = _kind_of(batch) == _kind_of(oldest)
@@ -178,19 +241,22 @@ class Sequencer(Part):
         return {request: self._waiting.pop(request) for request in chosen}
 
     def _on_vote(self, round_: _Round, number: int, reply: Reply) -> None:
+        assert number in round_.awaited, "a group votes once"
         self._unanswered.discard(number)
         has_voted = error_in(reply) is None
         if has_voted:
             self._vote_ms[number] = self.group.node.now_ms - round_.began_ms
-        if has_voted and round_ is self._voting and round_.executed is None:
+        if has_voted and round_.phase is _Phase.VOTING:
             vote = value_of(reply)
-            if round_.copies is not None:
-                vote, copied = vote[0], msgspec.msgpack.decode(vote[1], type=VoteCopies)
+            if round_.has_copies:
+                vote, packed_copies = vote
+                copied = msgspec.msgpack.decode(packed_copies, type=VoteCopies)
                 round_.copies += copied.copies
                 round_.refuse(copied.refusals)
                 if copied.memory_is_full:
                     round_.full_groups.add(number)
-            round_.refuse(refusals := decode_refusals(vote))
+            refusals = decode_refusals(vote)
+            round_.refuse(refusals)
             if _has_accepted(round_.work[number], refusals):
                 round_.prepared.append(number)
         else:
@@ -206,94 +272,126 @@ class Sequencer(Part):
             for number in round_.awaited
         )
 
+    def _end_voting(self, round_: _Round) -> None:
+        for number in sorted(round_.awaited):
+            round_.postpone(round_.work[number])
+        if round_.has_copies and round_.batches:
+            self._execute(round_)
+        else:
+            self._decide(round_)
+
     # ---- writes on copies
 
-    def _execute(self, round_: _Round, copies: list[KeyCopy]) -> None:
+    def _execute(self, round_: _Round) -> None:
+        round_.enter(_Phase.STORING)
         digest = keyspace_of(self._state).scripts.libraries_digest
         branches = (branch for work in round_.work.values() for branch in work.branches())
         round_.refuse({branch.id: AGAIN for branch in branches if branch.libraries not in (b"", digest)})
-        database, transactions = next(iter(round_.batches.values())).database, _accepted_in(round_)
-        result = self._routes.executor.write(transactions, database, copies, round_.full_groups)
+        transactions = _accepted_in(round_)
+        result = self._routes.executor.write(transactions, round_.database, round_.copies, round_.full_groups)
         round_.refuse(result.refusals)
-        round_.executed, round_.unstored = transactions.keys() - result.refusals.keys(), set(result.commands)
+        round_.executed = transactions.keys() - result.refusals.keys()
+        round_.unstored = set(result.commands)
         slowest_ms = max((self._vote_ms.get(number, 0) for number in round_.unstored), default=0)
         wait_ms = vote_ms_max(self.group, slowest_ms) + result.units // _UNITS_PER_MS
-        round_.stored_by_ms = self.group.node.now_ms + wait_ms
+        round_.due_ms = self.group.node.now_ms + wait_ms
         for number, commands in result.commands.items():
             self._routes.ask(number, StoreEffects(round_.id, commands), partial(self._on_stored, round_, number))
 
     def _on_stored(self, round_: _Round, number: int, reply: Reply) -> None:
+        assert number in round_.unstored, "a group confirms its effects once"
         if error_in(reply) is None:
             round_.unstored.remove(number)
             if isinstance(stored := value_of(reply), list):
                 round_.refuse(decode_refusals(stored[0]))
         else:
-            round_.stored_by_ms = 0
+            round_.has_store_failed = True
         self.wake()
+
+    def _awaits_storing(self, round_: _Round) -> bool:
+        if not round_.unstored or round_.has_store_failed:
+            return False
+        return all(map(self._routes.has_leader, round_.unstored)) and self.group.node.now_ms < round_.due_ms
 
     # ---- deciding
 
     def _decide(self, round_: _Round) -> None:
+        assert round_ is self._open_round
         users_index = self._state.system.users.index
         _send_back(self._take(lambda _, batch: batch.users_index < users_index))
         if round_.executed and (round_.unstored or not round_.executed.isdisjoint(round_.refusals)):
             round_.refuse(dict.fromkeys(round_.executed, AGAIN))  # each may depend on the one that is missing
-        self._voting = None
         verdicts = {
             request: Verdict(round_.id, _refusals_in(batch.work.values(), round_.refusals))
             for request, batch in round_.batches.items()
         }
         if not any(_has_accepted(round_.work[number], round_.refusals) for number in round_.prepared):
+            self._end(round_)
             for request, verdict in verdicts.items():
                 give_replies(request.responder, [msgspec.msgpack.encode(verdict.refusals)])
             self._abort(round_, round_.prepared)
             return
-        decision = DecideRound(round_.id, self.group.node.term, round_.fence, round_.prepared, list(round_.refusals))
+        self._propose_decision(round_, verdicts)
+
+    def _propose_decision(self, round_: _Round, verdicts: dict[Request, Verdict]) -> None:
+        """Each verdict takes the place of its batch in the log."""
+        round_.enter(_Phase.DECIDING)
+        decision = DecideRound(
+            id=round_.id,
+            term=self.group.node.term,
+            fence=round_.fence,
+            groups=round_.prepared,
+            left_out=list(round_.refusals),
+        )
         own = system_request(groups_command(decision))
         own.responder = StepResponder(own, partial(self._on_decided, round_, decision))
-        own.route, own.since_ms = Step(group=FIRST_GROUP), self.group.node.now_ms
+        own.route = Step(group=FIRST_GROUP)
+        own.since_ms = self.group.node.now_ms
         named = [
             replace(request, commands=[groups_command(verdict)], size_bytes=0, cost=0)
             for request, verdict in verdicts.items()
         ]
-        self._is_deciding = True
         self._proposer.propose_requests([own, *named])
 
     def _on_decided(self, round_: _Round, decision: DecideRound, replies: list[Reply]) -> None:
-        self._is_deciding = False
+        assert round_.phase is _Phase.DECIDING
         self.wake()
         if error_in(replies[0]) is not None:
-            return  # it may still be committed
-        if value_of(replies[0]):
+            self._end(round_)  # it may still be committed, so the leaders resolve it
+        elif value_of(replies[0]):
+            round_.enter(_Phase.COMMITTING)
             now_ms = self.group.node.now_ms
-            self._committing = round_.id, now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group))
-            run_plan(self._routes, self._commit(decision))
+            round_.due_ms = now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group))
+            run_plan(self._routes, self._commit(round_, decision))
         else:
+            self._end(round_)
             self._abort(round_, round_.prepared)
 
-    def _commit(self, decision: DecideRound) -> Plan[None]:
+    def _commit(self, round_: _Round, decision: DecideRound) -> Plan[None]:
         commit = system_request(groups_command(Commit(decision.id, decision.left_out)))
         is_done_here = decision.id not in self._state.transactions.prepared
         groups = [number for number in decision.groups if number != FIRST_GROUP or not is_done_here]
-        replies = (yield {number: step_of(commit, Step(group=number)) for number in groups}) if groups else {}
+        replies: dict[int, list[Reply]] = {}
+        if groups:
+            replies = yield {number: step_of(commit, Step(group=number)) for number in groups}
         if not any(error_in(reply) for [reply] in replies.values()):
             self._finished.add(decision.id)
-        if self._committing is not None and self._committing[0] == decision.id:
-            self._committing = None
-            self.wake()
+        self._end(round_)
+        self.wake()
 
     def _abort(self, round_: _Round, groups: list[int]) -> None:
+        assert round_.phase is _Phase.ENDED or {*groups}.isdisjoint(round_.prepared), "these groups may have to commit"
         for number in groups:
             self._routes.ask(number, Abort(round_.id), lambda _: None)
 
     # ---- batches that are not decided here
 
     def _take(self, is_taken: Callable[[Request, SubmitBatch], bool]) -> list[Request]:
-        """Take batches from the queue, and from the round that is being voted on."""
+        """Take batches from the queue, and from the open round."""
         taken = [request for request, batch in self._waiting.items() if is_taken(request, batch)]
         for request in taken:
             del self._waiting[request]
-        if (round_ := self._voting) is not None:
+        if (round_ := self._open_round) is not None:
             for request in [request for request, batch in round_.batches.items() if is_taken(request, batch)]:
                 taken.append(request)
                 for work in round_.batches.pop(request).work.values():
@@ -307,9 +405,9 @@ class Sequencer(Part):
         if not entered:
             return
         self.group.pending.requeue(self._take(lambda *_: True))
-        if self._voting is not None:
-            self._abort(self._voting, self._voting.prepared)
-            self._voting = None
+        if (round_ := self._open_round) is not None:
+            self._end(round_)
+            self._abort(round_, round_.prepared)
 
     def on_tick(self, tick: Tick) -> None:
         since_ms = waited_too_long_ms(self.group, tick)

@@ -41,11 +41,13 @@ class WriteBatch:
     """The requests have one database, placement and RESP version. Their ids count up from the batch's `number`."""
 
     def __init__(self, routes: Routes, requests: list[SplitRequest], number: int) -> None:
+        assert requests
         self.began_ms = self._progress_ms = routes.group.node.now_ms
-        self._routes, self._number = routes, number
+        self._routes = routes
+        self._number = number
         self._system = routes.group.state.system_machine
         self._requests = requests
-        """From the verdict on, only those that are committed."""
+        """From the verdict on, only the requests that are committed."""
 
         self._unanswered = set(requests)
         self._expected: Counter[int] | None = None
@@ -57,11 +59,19 @@ class WriteBatch:
             for group in request.of_group:
                 of_groups[group][id_] = request
         self._replies: dict[int, list[Reply]] = {group: [] for group in of_groups}
-        first, work = requests[0], {group: self._work_for(group, own) for group, own in of_groups.items()}
-        users_index = self._system.users.index
-        batch = SubmitBatch(first.database, first.is_flush, first.has_watches, users_index, work, first.has_copies)
+        first = requests[0]
+        work = {group: self._work_for(group, own) for group, own in of_groups.items()}
+        batch = SubmitBatch(
+            database=first.database,
+            is_flush=first.is_flush,
+            has_watches=first.has_watches,
+            users_index=self._system.users.index,
+            work=work,
+            has_copies=first.has_copies,
+        )
         self._step = system_request(groups_command(batch))
-        self._step.goes_alone, self._step.route = True, Step(group=FIRST_GROUP)
+        self._step.goes_alone = True
+        self._step.route = Step(group=FIRST_GROUP)
         self.size_bytes = self._step.size_bytes
 
     @property
@@ -69,7 +79,8 @@ class WriteBatch:
         return not self._unanswered
 
     def _work_for(self, group: int, requests: dict[int, SplitRequest]) -> GroupWork:
-        first, routes = self._requests[0], self._routes
+        first = self._requests[0]
+        routes = self._routes
         branches = [
             RoundBranch(id_, each.commands_for(group), each.of_group[group].watched, each.libraries)
             for id_, each in requests.items()
@@ -80,7 +91,9 @@ class WriteBatch:
         received = None if group == routes.number else routes.remote_group(group).applied
         address = ReplyAddress(routes.group.node.id, self._number, first.request.responder.resp3, received)
         if first.is_flush:
-            share, read, written = first.placement.share_of(group, first.request), KeySet(first.database), EVERYTHING
+            share = first.placement.share_of(group, first.request)
+            read = KeySet(first.database)
+            written = EVERYTHING
         else:
             share = first.placement.share(group, first.database)
             read, written = self._keys_in(group, requests.values())
@@ -88,8 +101,10 @@ class WriteBatch:
 
     def _keys_in(self, group: int, requests: Iterable[SplitRequest]) -> tuple[KeySet, KeySet]:
         """Return `GroupWork.read` and `GroupWork.written`."""
-        database, keys = self._requests[0].database, self._requests[0].placement.keys
-        read, written = [KeySet(database)], [KeySet(database)]
+        database = self._requests[0].database
+        keys = self._requests[0].placement.keys
+        read = [KeySet(database)]
+        written = [KeySet(database)]
         for each in requests:
             own = each.of_group[group]
             if not own.watched and keys.only_reading.isdisjoint(each.names):
@@ -119,6 +134,7 @@ class WriteBatch:
                 request.retry()
 
     def _on_verdict(self, refusals: Refusals) -> None:
+        assert self._expected is None, "a batch gets one verdict"
         for id_, reason in refusals.items():
             request = self._requests[id_ - self._number]
             self._unanswered.remove(request)
@@ -144,7 +160,8 @@ class WriteBatch:
             self._on_progress()
 
     def _on_progress(self) -> None:
-        self._progress_ms, self._has_news = self._routes.group.node.now_ms, True
+        self._progress_ms = self._routes.group.node.now_ms
+        self._has_news = True
         if self._expected is not None and not self._owing():
             self._answer()
 

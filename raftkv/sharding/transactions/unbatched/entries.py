@@ -7,6 +7,9 @@ the others   Commit or Abort   executes the stored branch or drops it, and unloc
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import ClassVar
+
 import msgspec
 
 from raftkv.machine.internal_commands import WatchStamp
@@ -30,7 +33,12 @@ class Branch(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Prepare(msgspec.Struct, array_like=True, frozen=True, tag="prepare"):
-    """Replies OK, or what EXEC would reply if it did nothing. member: the client's. may_wait: for locks of others."""
+    """Replies OK, or what EXEC would reply if it did nothing. member: the client's. may_wait: for locks of others.
+
+    `PrepareRound` documents the interface that both have.
+    """
+
+    commit_has_reply: ClassVar[bool] = True
 
     id: Natural
     branch: Branch
@@ -51,6 +59,18 @@ class Prepare(msgspec.Struct, array_like=True, frozen=True, tag="prepare"):
     def written(self) -> KeySet:
         return self.used if self.writes else KeySet(self.used.database)
 
+    @property
+    def stops_clocks(self) -> bool:
+        """A write takes the deadlines from its watched keys instead (`apply.py`)."""
+        return not self.writes
+
+    def is_orphaned_in(self, _term: int) -> bool:
+        """Its coordinator is the client's member, whoever leads group 1."""
+        return False
+
+    def as_branch(self, _left_out: Iterable[int]) -> Branch:
+        return self.branch
+
 
 class Decide(msgspec.Struct, array_like=True, frozen=True, tag="decide"):
     """Replies what EXEC does, or the group's fence if `fence` is lower. others: the groups that have prepared."""
@@ -59,3 +79,11 @@ class Decide(msgspec.Struct, array_like=True, frozen=True, tag="decide"):
     branch: Branch
     others: list[Natural]
     fence: Natural
+
+    @property
+    def groups(self) -> list[int]:
+        return self.others
+
+    @property
+    def left_out(self) -> list[int]:
+        return []
