@@ -212,7 +212,7 @@ class FastPath:
             for destination, part in parts.items():
                 part.destination = destination
         else:
-            parts = batch.divided(batch.group_of_each(routing.placement.groups_of(batch.commands, batch.databases)))
+            parts = batch.divided(batch.group_of_each(routing.placement.routes_of(batch.commands, batch.databases)))
         for group, part in list(parts.items()) if redirects else ():
             if group != routing.number and len(part.databases) < len(part.commands):
                 self._hand_back(parts.pop(group))

@@ -206,7 +206,7 @@ def _for_own_shard(
         return None
     pairs = zip(map(decode_envelope, commands), shards, strict=True)
     argv = exec_command([replace(envelope, shard=shard).encode() for envelope, shard in pairs], {}, stamps)
-    return argv if routing.placement.group_of(argv, client.db) == routing.number else None
+    return argv if routing.placement.route_of(argv, client.db) == routing.number else None
 
 
 def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:

@@ -118,7 +118,7 @@ class CrossShardWaits:
                 self._send_probe(queue)
 
     def _send_probe(self, queue: _Queue) -> None:
-        group = self._routes.placement.group_of(list(queue.command), queue.database)
+        group = self._routes.placement.route_of(list(queue.command), queue.database)
         assert isinstance(group, int)
         waiting, ticket = queue.probe = self._waiting_in(group), self._group.random.getrandbits(61)
         waiting.listeners[ticket] = partial(self._on_probe, queue)

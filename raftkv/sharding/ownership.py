@@ -118,11 +118,11 @@ class Ownership:
             return False
         if own.groups[database] == self.number == hinted.groups[database]:
             return True
-        return own.group_of(argv, database) == self.number == hinted.group_of(argv, database)
+        return own.route_of(argv, database) == self.number == hinted.route_of(argv, database)
 
     def has_part_of(self, database: int) -> bool:
         return self.table is not None and self.number in self._own_placement.holders.get(database, ())
 
     def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
-        group = self.placement.group_of(argv, database) if database in self.placement.spread else None
-        return group if isinstance(group, Error) else None
+        route = self.placement.route_of(argv, database) if database in self.placement.spread else None
+        return route if isinstance(route, Error) else None

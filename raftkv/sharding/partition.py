@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import islice, pairwise
+from typing import TypeVar
 
 from raftkv.commands.slots import SlotTables, group_in
 from raftkv.compiled import has_compiled
 from raftkv.redis.used_keys import KeySteps, simple_keys_of
+
+_T = TypeVar("_T")
 
 Place = int | tuple[list[bytes], list[int]]
 """The group of a command. If it is split: the command, and the group of each key."""
@@ -33,8 +36,8 @@ def _places(commands: list[list[bytes]], steps: KeySteps, tables: SlotTables) ->
 
 @has_compiled
 def groups_of_commands(
-    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, several: int
-) -> list[int] | None:
+    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, several: _T
+) -> list[int | _T] | None:
     """Return the group of each command, or `several`."""
     places = _places(commands, steps, tables)
     return None if places is None else [place if isinstance(place, int) else several for place in places]

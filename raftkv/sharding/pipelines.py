@@ -7,18 +7,18 @@ changes with nearly every command. Such a run of commands goes as one transactio
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from itertools import chain, groupby
 from typing import Final
 
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import EARLIER_FAILED
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, apart, names_of
 from raftkv.redis.used_keys import CommandKeys
-from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
+from raftkv.sharding.placement import CommandRoute, Fanout, Placement
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import unavailability_in
 
@@ -26,15 +26,12 @@ PARTS_MAX: Final = 3
 """A transaction across groups takes as many commits as this many parts."""
 
 
-def stops_of(groups: Sequence[int | Error]) -> list[int]:
-    """Return the position behind each part. `groups`: see `Placement.groups_of`."""
-    alone = {group for group in set(groups) if _goes_alone(group)}
-    stops = [stop for stop in range(1, len(groups)) if groups[stop - 1] != groups[stop] or groups[stop] in alone]
-    return [*stops, len(groups)]
-
-
-def _goes_alone(group: int | Error) -> bool:
-    return isinstance(group, Error) or group in (ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS)
+def stops_of(routes: Sequence[CommandRoute]) -> list[int]:
+    """Return the position after each part. A part is a run of commands for one group, or any other single command."""
+    stops = [
+        stop for stop in range(1, len(routes)) if routes[stop - 1] != routes[stop] or type(routes[stop]) is not int
+    ]
+    return [*stops, len(routes)]
 
 
 @cache
@@ -54,30 +51,47 @@ def may_all_join(commands: list[list[bytes]], keys: CommandKeys) -> bool:
     return _joinable(keys).issuperset(names_of(commands))
 
 
-def joining(stops: list[int], request: Request, groups: Sequence[object], placement: Placement) -> list[int]:
-    """Return fewer `stops`: more than PARTS_MAX parts in a row are one, if they may go as a transaction."""
+def merge_parts(stops: list[int], request: Request, routes: Sequence[CommandRoute], placement: Placement) -> list[int]:
+    """Merge each long run of parts into one cross-shard transaction, which takes fewer commits. Return the stops."""
     if len(stops) <= PARTS_MAX:
         return stops
-    joinable = _joinable(placement.keys)
-    if SEVERAL_GROUPS in groups:  # a command on copies may be refused for their size, so it goes alone
-        steps, pairs = placement.keys.key_steps, zip(request.commands, groups, strict=True)
-        groups = [None if group == SEVERAL_GROUPS and argv[0] not in steps else group for argv, group in pairs]
-    is_one_run = may_all_join(request.commands, placement.keys) and {*map(type, groups)} == {int}
+    alone = _routed_alone(request.commands, routes, placement.keys)
+    is_one_run = not alone and may_all_join(request.commands, placement.keys)
     if is_one_run and placement.spread_for(request.commands, request.databases):  # hot
         return stops[-1:]
-    database_of = request.databases.get
-    databases = [
-        database_of(at, 0) if argv[0] in joinable and type(group) is int else None
-        for at, (argv, group) in enumerate(zip(request.commands, groups, strict=True))
-    ]
-    left, start = {*stops}, 0
-    for database, run in groupby(databases):
+    merged = set(stops)
+    start = 0
+    for database, run in groupby(_joinable_databases(request, alone, placement.keys)):
         stop = start + len(list(run))
-        if database in placement.spread and len(inside := left.intersection(range(start + 1, stop))) >= PARTS_MAX:
-            left.difference_update(inside)
-            left.update((start or stop, stop))
+        inside = merged.intersection(range(start + 1, stop))
+        if database in placement.spread and len(inside) >= PARTS_MAX:
+            merged -= inside
+            merged |= {start, stop}
         start = stop
-    return sorted(left)
+    merged.discard(0)
+    return sorted(merged)
+
+
+def _routed_alone(commands: list[list[bytes]], routes: Sequence[CommandRoute], keys: CommandKeys) -> set[int]:
+    """Return the positions of the commands that neither have one group nor can be split. One that runs on copies must
+    not join others, because it may be refused for their size."""
+    if {*map(type, routes)} == {int}:  # hot
+        return set()
+    alone = set()
+    for position, route in enumerate(routes):
+        if type(route) is not int and (route is not Fanout.CROSS_SHARD or commands[position][0] not in keys.key_steps):
+            alone.add(position)
+    return alone
+
+
+def _joinable_databases(request: Request, alone: set[int], keys: CommandKeys) -> Iterator[int | None]:
+    """Yield the database of each command, or None if it cannot join a transaction."""
+    joinable = _joinable(keys)
+    for position, argv in enumerate(request.commands):
+        if argv[0] in joinable and position not in alone:
+            yield request.databases.get(position, 0)
+        else:
+            yield None
 
 
 def in_order(request: Request, stops: list[int], keys: CommandKeys) -> Plan[None]:

@@ -9,7 +9,8 @@ refused if it has several slots, even if one group has them all, so that a move 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum, auto
 from itertools import chain
 from typing import Final
 
@@ -35,32 +36,46 @@ from raftkv.sharding.entries import change_with_branch
 from raftkv.sharding.partition import groups_of_commands
 from raftkv.sharding.table import NEVER_MOVED, share_digest
 
-ALL_GROUPS: Final = -1
-"""The client's member sends the command to each group, and each one takes it."""
 
-ALL_OWNERS: Final = -2
-"""The command is about all keys of a spread database, or of the cluster. Each group that has some does its share
-(`gathering.py`)."""
+class Fanout(Enum):
+    """How a command reaches several groups."""
 
-SEVERAL_GROUPS: Final = -3
-"""The keys that the command names are in several groups (`transactions/`)."""
+    BROADCAST = auto()
+    """Every group executes the whole command (`broadcast.py`)."""
+
+    GATHER = auto()
+    """The command is about all keys of a spread database, or of the cluster. Each owner does its share
+    (`gathering.py`)."""
+
+    CROSS_SHARD = auto()
+    """The keys that the command names are in several groups (`transactions/`)."""
+
+    __hash__ = object.__hash__  # that of `Enum` is slow
+
+
+CommandRoute = int | Fanout | Error
+"""The number of the only group, a way to several groups, or the reply if no group can execute the command. The number
+stays a plain integer, because compiled code finds it for nearly every command."""
+
+_CROSS_SHARD: Final = Fanout.CROSS_SHARD
+"""For the hot path: Python 3.11 is slow to look up a member of an enum."""
 
 _FEW: Final = 8
 """So many commands nearly always show whether a pipeline needs several groups."""
 
-_FIXED_GROUPS: Final[Mapping[Scope, int]] = {
+_FIXED_ROUTES: Final[Mapping[Scope, int | Fanout]] = {
     "first group": FIRST_GROUP,
-    "all groups": ALL_GROUPS,
-    "all databases": ALL_OWNERS,
+    "all groups": Fanout.BROADCAST,
+    "all databases": Fanout.GATHER,
 }
 
 
 def _special_names(commands: Mapping[bytes, Command]) -> Iterator[bytes]:
     """Yield the commands whose group may not be that of their client's database, even if the database is whole."""
     yield from ROUTED_BY_CONTENT
-    yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_GROUPS)
+    yield from (name for name, scope in INTERNAL_SCOPES.items() if scope in _FIXED_ROUTES)
     for name, spec in chain(commands.items(), SYSTEM_COMMANDS.items()):
-        if any(each.scope in (*_FIXED_GROUPS, "named database") for each in (spec, *spec.subcommands)):
+        if any(each.scope in (*_FIXED_ROUTES, "named database") for each in (spec, *spec.subcommands)):
             yield name
 
 
@@ -86,40 +101,43 @@ class Placement:
         self.with_databases = sorted({group for groups in self.holders.values() for group in groups})
         self._shares: dict[tuple[int, int | None], bytes] = {}
 
-    def fixed_group(self, command: list[bytes]) -> int | None:
-        """Return FIRST_GROUP, ALL_GROUPS or ALL_OWNERS if the group of a command depends on no database."""
-        return _FIXED_GROUPS.get(_scope_of(self.keys.resolve(command)))
+    def is_for_first_group(self, command: list[bytes]) -> bool:
+        """Whether a command goes to group 1, which has what all groups share."""
+        return _scope_of(self.keys.resolve(command)) == "first group"
 
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
-        if self.spread and (simple := self._groups_of_simple(commands, databases)):
-            return simple[0] if simple[0] != SEVERAL_GROUPS and simple.count(simple[0]) == len(simple) else None
+        if self.spread and (simple := self._routes_of_simple(commands, databases)):
+            first = simple[0]
+            return first if type(first) is int and simple.count(first) == len(simple) else None
         if not self._special.isdisjoint(names_of(commands)):
             return None
-        groups: set[int | Error | None] = set(map(self.groups.get, databases_of(commands, databases)))
-        if SPREAD in groups:
-            groups = set(self.groups_of(commands[:_FEW], databases))
-            if len(groups) == 1 and len(commands) > _FEW:
-                groups = set(self.groups_of(commands, databases))
-        group = groups.pop() if len(groups) == 1 else None
-        return group if isinstance(group, int) and group >= FIRST_GROUP else None
+        routes: set[CommandRoute | None] = set(map(self.groups.get, databases_of(commands, databases)))
+        if SPREAD in routes:
+            routes = set(self.routes_of(commands[:_FEW], databases))
+            if len(routes) == 1 and len(commands) > _FEW:
+                routes = set(self.routes_of(commands, databases))
+        route = routes.pop() if len(routes) == 1 else None
+        return route if isinstance(route, int) else None
 
-    def groups_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Error]:
-        """Return `group_of` for each command. Hot in a spread database."""
-        spread, database_of, with_one_key = self.spread.get, databases.get, self.keys.with_one_key
-        if (simple := self._groups_of_simple(commands, databases)) is not None:
-            return [*simple]
-        return [
-            owner.group_of(argv[1])
-            if (owner := spread(database_of(at, 0))) and argv[0] in with_one_key and len(argv) > 1
-            else self.group_of(argv, database_of(at, 0))
-            for at, argv in enumerate(commands)
-        ]
+    def routes_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> Sequence[CommandRoute]:
+        """Return `route_of` for each command. Hot in a spread database."""
+        if (simple := self._routes_of_simple(commands, databases)) is not None:
+            return simple
+        routes: list[CommandRoute] = []
+        for position, argv in enumerate(commands):
+            database = databases.get(position, 0)
+            owner = self.spread.get(database)
+            if owner is not None and argv[0] in self.keys.with_one_key and len(argv) > 1:
+                routes.append(owner.group_of(argv[1]))
+            else:
+                routes.append(self.route_of(argv, database))
+        return routes
 
-    def _groups_of_simple(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int] | None:
+    def _routes_of_simple(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Fanout] | None:
         if (owner := self.spread_for(commands, databases)) is None:
             return None
-        return groups_of_commands(commands, self.keys.key_steps, owner.tables, SEVERAL_GROUPS)
+        return groups_of_commands(commands, self.keys.key_steps, owner.tables, _CROSS_SHARD)
 
     def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> DatabaseOwner | None:
         """Return the owner, if all these commands are for the same spread database."""
@@ -128,29 +146,30 @@ class Placement:
         first, *others = databases_of(commands, databases)
         return None if others else self.spread.get(first)
 
-    def group_of(self, command: list[bytes], database: int) -> int | Error:
-        """Return the group of a command, one of the constants above, or the error if no group can execute it."""
+    def route_of(self, command: list[bytes], database: int) -> CommandRoute:
         resolved = self.keys.resolve(command)
         argv = resolved.envelope.argv
         scope = _scope_of(resolved)
         if (marked := self._marked_group(resolved, database)) is not None:
-            return marked if scope == "keys" else ALL_OWNERS
-        group = _FIXED_GROUPS.get(scope)
+            return marked if scope == "keys" else Fanout.GATHER
         if scope == "named database" and len(argv) > 1 and (first := parse_integer(argv[1])) in self.groups:
-            return self._group_of_keys(KeySet(first or 0))
+            return self._route_of_keys(KeySet(first or 0))
         if resolved.transaction is not None:
-            return self._group_of_transaction(resolved.transaction, database)
+            return self._route_of_transaction(resolved.transaction, database)
         if (change := change_with_branch(argv)) is not None:
             used = change.branch.used
-            return self._group_of_keys(used) if used.database in self.spread else needs_whole(used.database)
-        if group is None and database in self.spread:
+            return self._route_of_keys(used) if used.database in self.spread else needs_whole(used.database)
+        route = _FIXED_ROUTES.get(scope)
+        if route is None:
+            if database not in self.spread:
+                return self.groups.get(database, FIRST_GROUP)
             if scope not in ("database", "database groups"):
-                return self._group_in_spread(resolved, database)
-            group = ALL_OWNERS
-        if group == ALL_OWNERS and resolved.envelope.session is not None:
+                return self._route_in_spread(resolved, database)
+            route = Fanout.GATHER
+        if route is Fanout.GATHER and resolved.envelope.session is not None:
             # A move brings the source's numbers to the target, which would then take its own share for done.
             return _one_of(self.with_databases) if scope == "all databases" else needs_whole(database)
-        return self.groups.get(database, FIRST_GROUP) if group is None else group
+        return route
 
     def _marked_group(self, resolved: ResolvedCommand, database: int) -> int | None:
         """Return the group of an ONSHARD. A script runs there only while that group has a part of its database."""
@@ -167,10 +186,10 @@ class Placement:
             return share == self.share_of(group, request)
         if not commands or self.group_of_plain(commands, databases) == group:
             return True
-        groups = self.groups_of(commands, databases)
-        return all(each == group or (each == ALL_GROUPS and request.system) for each in groups)
+        routes = self.routes_of(commands, databases)
+        return all(each == group or (each is Fanout.BROADCAST and request.system) for each in routes)
 
-    # ---- commands for ALL_OWNERS. Their request has only this command
+    # ---- commands for Fanout.GATHER. Their request has only this command
 
     def owners_for(self, request: Request) -> list[int]:
         if (marked := decode_envelope(request.commands[0]).shard) is not None:
@@ -189,14 +208,14 @@ class Placement:
         return self._shares[group, database]
 
     def _database_of(self, request: Request) -> int | None:
-        """None: all of them."""
-        return (
-            None if self.keys.scope_of(unwrap(request.commands[0])) == "all databases" else request.databases.get(0, 0)
-        )
+        """Return the database that a gathered command is about. None: all of them."""
+        if self.keys.scope_of(unwrap(request.commands[0])) == "all databases":
+            return None
+        return request.databases.get(0, 0)
 
     # ---- commands with several keys
 
-    def _group_of_keys(self, used: KeySet) -> int:
+    def _route_of_keys(self, used: KeySet) -> int | Fanout:
         if (owner := self.spread.get(used.database)) is None:
             return self.groups.get(used.database, FIRST_GROUP)
         if owner.prefixes:
@@ -206,26 +225,26 @@ class Placement:
             all_slots = chain({*used.slots} - {WHOLE_SLOT}, hash_slots(used.keys) if len(slots) > 1 else slots)
             groups = map(owner.by_slot(b"").__getitem__, all_slots)
         first = next(groups, None) or owner.group_of(b"")
-        return first if all(map(first.__eq__, groups)) else SEVERAL_GROUPS
+        return first if all(map(first.__eq__, groups)) else Fanout.CROSS_SHARD
 
-    def _group_in_spread(self, resolved: ResolvedCommand, database: int) -> int | Error:
+    def _route_in_spread(self, resolved: ResolvedCommand, database: int) -> CommandRoute:
         argv = resolved.envelope.argv
         keys = argv[2:] if argv[0] == LAST_CHANGE else resolved.keys  # it does not wait for locks
         is_numbered = resolved.envelope.session is not None  # its number moves with one slot
         if is_numbered and keys and common_slot(self.spread[database], keys) is None:
             return CROSS_SLOT
-        return CROSS_SLOT if self._is_refused_in_upgrade(argv) else self._group_of_keys(KeySet(database, keys))
+        return CROSS_SLOT if self._is_refused_in_upgrade(argv) else self._route_of_keys(KeySet(database, keys))
 
     def _is_refused_in_upgrade(self, argv: list[bytes]) -> bool:
         if self.crosses_slots or self.keys.split_step(argv):
             return False
         return len(slots_of_keys(self.keys.named_keys(argv))) > 1
 
-    def _group_of_transaction(self, transaction: WatchedTransaction, selected: int) -> int | Error:
+    def _route_of_transaction(self, transaction: WatchedTransaction, selected: int) -> CommandRoute:
         used = {database: KeySet(database) for database, _, _ in transaction.watched}
         for database, key, _ in transaction.watched:
             used[database].keys.append(key)
-        groups: set[int] = set()
+        routes: set[int | Fanout] = set()
         for position, command in enumerate(transaction.commands):
             database = transaction.databases.get(position, 0)
             if command and command[0] not in self.keys.with_one_key:
@@ -233,24 +252,32 @@ class Placement:
                 if isinstance(needed, Error):
                     return needed
                 if needed is not None:
-                    groups.update(needed)
+                    routes.update(needed)
                     continue
             own = used.get(database) or used.setdefault(database, KeySet(database))
             if command and database in self.spread:
                 self.keys.add_keys_of(unwrap(command), own, self.spread[database])
-        groups.update(map(self._group_of_keys, used.values() if used or groups else [KeySet(selected)]))
+        if not used and not routes:
+            return self._route_of_keys(KeySet(selected))
+        routes.update(map(self._route_of_keys, used.values()))
         spread = used.keys() & self.spread.keys()
-        if spread and (len(used) > 1 or (SEVERAL_GROUPS in groups and len(groups) > 1)):
+        if spread and len(used) > 1:
             return needs_whole(min(spread))
-        return _one_of(sorted(groups))
+        if len(routes) == 1:
+            return routes.pop()
+        if Fanout.CROSS_SHARD in routes:
+            return needs_whole(min(spread))
+        return across_groups(sorted(each for each in routes if isinstance(each, int)))
 
     def _groups_beside_keys(self, queued: ResolvedCommand, database: int) -> list[int] | Error | None:
         """Return the groups of a command in a transaction. None: its keys decide."""
         if (marked := self._marked_group(queued, database)) is not None:
             return [marked]
-        fixed = _FIXED_GROUPS.get(_scope_of(queued))
-        if fixed in (ALL_OWNERS, FIRST_GROUP):
-            return self.with_databases if fixed == ALL_OWNERS else [FIRST_GROUP]
+        fixed = _FIXED_ROUTES.get(_scope_of(queued))
+        if fixed is Fanout.GATHER:
+            return self.with_databases
+        if fixed == FIRST_GROUP:
+            return [FIRST_GROUP]
         if database not in self.spread:
             return None
         if queued.scope == "database":
@@ -264,5 +291,5 @@ def _scope_of(resolved: ResolvedCommand) -> Scope:
     return resolved.scope if system_spec is None else system_spec.meant(argv).scope
 
 
-def _one_of(groups: list[int]) -> int | Error:
+def _one_of(groups: list[int]) -> CommandRoute:
     return groups[0] if len(groups) == 1 else across_groups(groups)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import count
+from typing import NamedTuple
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import MOVE_STUCK, NO_LEADER, OUTDATED, RIGHTS_CHANGED, Failure
@@ -33,8 +34,8 @@ from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.gathering import gather, needs_round
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.partition import groups_of_clients
-from raftkv.sharding.pipelines import PARTS_MAX, client_by_client, in_order, joining, may_all_join, stops_of
-from raftkv.sharding.placement import ALL_GROUPS, ALL_OWNERS, SEVERAL_GROUPS, Placement
+from raftkv.sharding.pipelines import PARTS_MAX, client_by_client, in_order, may_all_join, merge_parts, stops_of
+from raftkv.sharding.placement import CommandRoute, Fanout, Placement
 from raftkv.sharding.remote_group import ChangeSubscription, RemoteGroup
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of, system_request
 from raftkv.sharding.scripts.routing import ScriptRouting
@@ -48,6 +49,23 @@ from raftkv.sharding.waiting import WaitingRouter
 from raftkv.wire.resp_values import error_in
 
 
+class _Delayed(NamedTuple):
+    """A request that is routed from `due_ms` on. `arrival` keeps the order of those with the same time."""
+
+    due_ms: int
+    arrival: int
+    request: Request
+
+
+class _HeldReplies(NamedTuple):
+    """The replies to a change of shared state. They wait until all members have `shared_index`, or until `due_ms`."""
+
+    shared_index: int
+    due_ms: int
+    request: Request
+    replies: list[Reply]
+
+
 class Routing(Part):
     def __init__(self, replica: Replica, locking: Locking) -> None:
         super().__init__(group := replica.group)
@@ -59,7 +77,7 @@ class Routing(Part):
         self.waiting = WaitingRouter(self, self.ownership, self._waiting_in, self._crossing)
         self.remote: dict[int, RemoteGroup] = {}
         self.fences: dict[int, int] = {}
-        """Group -> its fence, as it has last told (`transactions/unbatched/`)."""
+        """The last fence counter that each group has reported (`transactions/unbatched/`)."""
 
         self.executor = Executor(group)
         self.batches = Batches(self)
@@ -72,13 +90,11 @@ class Routing(Part):
         self._reported: Container[bytes] | None = None
         self._busy: dict[RemoteGroup, None] = {}
         self._soon: deque[Request] = deque()
-        self._later: list[tuple[int, int, Request]] = []
-        """Heap of (from when on it may go, its place in the order of arrival, a request that has come back)."""
+        self._later: list[_Delayed] = []
+        """A heap of the requests that wait for their next attempt."""
 
-        self._places = count()
-        self._unshared: deque[tuple[int, int, Callable[[], None]]] = deque()
-        """(`shared_index` that all members need, when to stop waiting for that, what to do then)"""
-
+        self._arrivals = count()
+        self._unshared: deque[_HeldReplies] = deque()
         self._timed_out_ms = 0
         self._led_ms = group.node.now_ms
 
@@ -119,7 +135,7 @@ class Routing(Part):
         """Call this when the own state or that of another leader may have other owners. What has come back may then
         find its owner."""
         if self.ownership.follow([remote.state.owners for remote in self.remote.values()]):
-            self._later = sorted((self._node.now_ms, place, request) for _, place, request in self._later)
+            self._later = sorted(each._replace(due_ms=self._node.now_ms) for each in self._later)
             self.waiting.hurry()
             if self._later or self.waiting.unplaced:
                 self.wake()
@@ -152,7 +168,7 @@ class Routing(Part):
         """Like `Replica.submit`, for any keys."""
         if self.scripts.concerns(request):
             request.since_ms = self._node.now_ms
-            heappush(self._later, (request.since_ms, next(self._places), request))
+            self._delay(request, request.since_ms)
             return self.wake()
         group = None
         if self._table is not None and request.kind is not Kind.ADMIN and request.route is None:
@@ -220,9 +236,13 @@ class Routing(Part):
     def back_off(self, request: Request) -> None:
         """Route a request again after a pause. It was certainly not executed."""
         for each in apart(request):
-            each.refusals, each.goes_alone = None, True
-            heappush(self._later, (self.ownership.next_attempt_ms(each.since_ms), next(self._places), each))
+            each.refusals = None
+            each.goes_alone = True
+            self._delay(each, self.ownership.next_attempt_ms(each.since_ms))
         self.wake()
+
+    def _delay(self, request: Request, due_ms: int) -> None:
+        heappush(self._later, _Delayed(due_ms, next(self._arrivals), request))
 
     def _route_all(self) -> None:
         while self._soon:
@@ -252,38 +272,42 @@ class Routing(Part):
         return step.placement not in (None, self.placement) and not self.placement.is_for(step.group, request)
 
     def _route_for_client(self, request: Request) -> None:
-        groups = self.placement.groups_of(request.commands, request.databases)
+        routes = self.placement.routes_of(request.commands, request.databases)
         keys = self.placement.keys
-        one_by_one = stops_of(groups)
-        stops = joining(one_by_one, request, groups, self.placement)
+        one_by_one = stops_of(routes)
+        stops = merge_parts(one_by_one, request, routes, self.placement)
         if len(stops) > 1:
             run_plan(self, in_order(request, stops, keys))
         elif len(one_by_one) > 1:
             self.batches.add(SplitRequest(self, request, in_order(request, one_by_one, keys)))
-        elif isinstance(groups[0], Error):
-            request.responder.on_replies([groups[0]], 0, 1)
         else:
-            self._route_part(groups[0], request)
+            self._route_part(routes[0], request)
 
-    def _route_part(self, group: int, request: Request) -> None:
-        """`group`: what `Placement.group_of` says of each of the commands."""
+    def _route_part(self, route: CommandRoute, request: Request) -> None:
+        """All commands of the request have this route."""
+        assert isinstance(route, int) or len(request.commands) == 1
         name = unwrap(request.commands[0])[0]
-        if request.system:
+        if request.system and not isinstance(route, Error):
             self._renewals.on_request(request)
-        if group == SEVERAL_GROUPS and name == WATCH:
-            run_plan(self, watch_in_groups(self, request))
-        elif group == SEVERAL_GROUPS or (
-            group == ALL_OWNERS and self.batches.has_rounds and needs_round(self, request)
-        ):
-            self.batches.add(SplitRequest(self, request))
-        elif group == ALL_OWNERS:
-            run_plan(self, gather(self, request))
-        elif name == GROUPS or any(self.placement.fixed_group(argv) == FIRST_GROUP for argv in request.commands):
-            self._change_shared(request)
-        elif group == ALL_GROUPS:
-            run_plan(self, to_all_groups(self, request))
-        else:
-            self._send(group, request)
+        match route:
+            case int() if name == GROUPS or any(map(self.placement.is_for_first_group, request.commands)):
+                self._change_shared(request)
+            case int(group):
+                self._send(group, request)
+            case Fanout.CROSS_SHARD if name == WATCH:
+                run_plan(self, watch_in_groups(self, request))
+            case Fanout.CROSS_SHARD:
+                self.batches.add(SplitRequest(self, request))
+            case Fanout.GATHER if self.batches.has_rounds and needs_round(self, request):
+                self.batches.add(SplitRequest(self, request))
+            case Fanout.GATHER:
+                run_plan(self, gather(self, request))
+            case Fanout.BROADCAST if name == GROUPS:
+                self._change_shared(request)
+            case Fanout.BROADCAST:
+                run_plan(self, to_all_groups(self, request))
+            case Error():
+                request.responder.on_replies([route], 0, 1)
 
     def _route_to_member(self, request: Request) -> None:
         """A command of an operator goes to the group of the member that it names. Group 1 finalizes upgrades."""
@@ -291,12 +315,14 @@ class Routing(Part):
             return self._send(FIRST_GROUP, request)
         name, *args = (word.lower() for word in request.commands[0])
         is_change = name == b"raft.node"
-        named = parse_integer(b"".join(args[is_change : is_change + 1])) or 0
+        position = 1 if is_change else 0  # RAFT.NODE has a subcommand before the ID
+        named = parse_integer(args[position]) if position < len(args) else None
         is_addition = is_change and args[:1] == [b"add"]
         if is_addition and self._table is None:  # group 1 would not know the new member, which may lead soon
             return self.back_off(request)
-        listed = None if self._table is None or named in self._node.members else self._table.group_of_member(named)
-        group = listed or self.number
+        group = self.number
+        if named is not None and named not in self._node.members and self._table is not None:
+            group = self._table.group_of_member(named) or self.number
         if group != self.number and is_addition:
             error = Error(f"ERR member {named} is in group {group}: a member's number is unique in the whole cluster")
             return request.responder.on_replies([error], 0, 1)
@@ -317,9 +343,9 @@ class Routing(Part):
     def take_older_than(self, since_ms: int) -> list[Request]:
         """Take the requests that arrived before `since_ms`, and that have not left this member."""
         taken, rest = by_age(self._soon, since_ms)
-        taken += [request for _, _, request in sorted(self._later) if request.since_ms < since_ms]
+        taken += [each.request for each in sorted(self._later) if each.request.since_ms < since_ms]
         self._soon = deque(rest)
-        self._later = [each for each in self._later if each[2].since_ms >= since_ms]
+        self._later = [each for each in self._later if each.request.since_ms >= since_ms]
         heapify(self._later)
         taken += self.batches.take_older_than(since_ms)
         return taken + [each for remote in self._busy for each in remote.context.pending.give_up_older_than(since_ms)]
@@ -337,10 +363,11 @@ class Routing(Part):
         answer when all connected members have what group 1 shares now. Groups that are down do not count, and a slow
         member counts only for a while."""
         replies = yield {FIRST_GROUP: step_of(request, Step(awaits_sharing=True))}
-        first, table = self.remote.get(FIRST_GROUP), self._table
+        first = self.remote.get(FIRST_GROUP)
+        table = self._table
         index = max(first.newest_shared_index if first else 0, table.shared_index if table else 0)
         due_ms = self._node.now_ms + self.group.settings.no_leader_wait_ms
-        self._unshared.append((index, due_ms, partial(self._answer_shared, request, replies[FIRST_GROUP])))
+        self._unshared.append(_HeldReplies(index, due_ms, request, replies[FIRST_GROUP]))
         self.wake()
 
     def _answer_shared(self, request: Request, replies: list[Reply]) -> None:
@@ -349,7 +376,8 @@ class Routing(Part):
         give_replies(request.responder, replies)
 
     def _is_shared(self, index: int) -> bool:
-        links, known = self.group.links, self._users.shared_known
+        links = self.group.links
+        known = self._users.shared_known
         own = links.connected.intersection(self._node.members)  # others get no entries
         groups = {**dict.fromkeys((self._node.id, *own), self.number), **links.foreign}
         present = self.groups_that_are_up()
@@ -359,10 +387,13 @@ class Routing(Part):
 
     def poll(self) -> bool:
         now_ms = self._node.now_ms
-        while self._unshared and (now_ms >= self._unshared[0][1] or self._is_shared(self._unshared[0][0])):
-            self._unshared.popleft()[2]()
-        while self._later and self._later[0][0] <= now_ms:
-            request = heappop(self._later)[2]
+        while self._unshared and (
+            now_ms >= self._unshared[0].due_ms or self._is_shared(self._unshared[0].shared_index)
+        ):
+            held = self._unshared.popleft()
+            self._answer_shared(held.request, held.replies)
+        while self._later and self._later[0].due_ms <= now_ms:
+            request = heappop(self._later).request
             if request.since_ms < self._timed_out_ms and (error := self._held_up(request)) is not None:
                 request.responder.on_not_done(error)
             else:
@@ -383,12 +414,13 @@ class Routing(Part):
         )
 
     def _held_up(self, request: Request) -> Failure | None:
-        """Return the error for a request that has come back for too long, if a portion of its database is given and not
-        taken. All others end as after a failover (`Retries.retry`)."""
+        """Return the error for a request that timed out while its slots were in transit. All other requests end as
+        after a failover (`Retries.retry`)."""
         if self._table is None or (move := self._table.move) is None:
             return None
         target = self._table if move.target == self.number else self.remote_group(move.target).state
-        given, taken = (each.owners.get(move.database, NEVER_MOVED).version for each in (self.placement, target))
+        given = self.placement.owners.get(move.database, NEVER_MOVED).version
+        taken = target.owners.get(move.database, NEVER_MOVED).version
         is_concerned = request.share or move.database in databases_of(request.commands, request.databases)
         if given <= taken or not is_concerned:
             return None
@@ -402,7 +434,8 @@ class Routing(Part):
             remote.on_tick(tick)
         self.batches.on_tick(tick)
         if self._table is None:
-            error, since_ms = self.group.named(NO_LEADER), tick.leaderless_ms
+            error = self.group.named(NO_LEADER)
+            since_ms = tick.leaderless_ms
             for request in self.take_older_than(since_ms):
                 request.responder.on_not_done(error)
             self.waiting.refuse_unplaced(error, since_ms)

@@ -12,7 +12,7 @@ from raftkv.group.part import Part
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.ownership import Ownership
-from raftkv.sharding.placement import SEVERAL_GROUPS
+from raftkv.sharding.placement import Fanout
 
 
 class _Unplaced(NamedTuple):
@@ -38,16 +38,17 @@ class WaitingRouter:
         self._groups_used: set[int] = set()
 
     def begin(self, ticket: int, database: int, command: list[bytes]) -> None:
-        group = self._ownership.placement.group_of(command, database)
+        route = self._ownership.placement.route_of(command, database)
         if self._ownership.table is None:
             self.back_off(ticket, database, command)
-        elif isinstance(group, Error):
-            self._end(ticket, group)
-        elif group == SEVERAL_GROUPS:
-            self._crossing.begin(ticket, database, command)
+        elif isinstance(route, Error):
+            self._end(ticket, route)
+        elif isinstance(route, int):
+            self._groups_used.add(route)
+            self._waiting_in(route).begin(ticket, database, command)
         else:
-            self._groups_used.add(group)
-            self._waiting_in(group).begin(ticket, database, command)
+            assert route is Fanout.CROSS_SHARD, "a blocking command names its keys"
+            self._crossing.begin(ticket, database, command)
 
     def stop(self, ticket: int) -> None:
         self._crossing.stop(ticket)

@@ -116,8 +116,8 @@ def test_a_pipeline_keeps_its_order(spread) -> None:
 
 
 def test_the_work_for_a_pipeline_is_linear(spread, monkeypatch) -> None:
-    looked, groups_of = [], Placement.groups_of
-    monkeypatch.setattr(Placement, "groups_of", lambda *given: (looked.extend(given[1]), groups_of(*given))[1])
+    looked, routes_of = [], Placement.routes_of
+    monkeypatch.setattr(Placement, "routes_of", lambda *given: (looked.extend(given[1]), routes_of(*given))[1])
     assert pipeline(connect(spread, 2, 0), *["INCR a", "INCR b"] * 100)[-2:] == [100, 100]
     assert len(looked) <= 8 * 200
 

@@ -164,9 +164,9 @@ MUTANTS = {
         directed.test_new_locks_wait_for_a_move,
     ),
     "any group takes a branch": (
-        Placement.group_of,
-        "self._group_of_keys(used) if",
-        "ALL_GROUPS if",
+        Placement.route_of,
+        "self._route_of_keys(used) if",
+        "Fanout.BROADCAST if",
         directed.test_a_member_that_has_not_heard_of_a_move_sends_a_branch,
     ),
     "a group with notes is removed": (

@@ -180,18 +180,18 @@ MUTANTS = {
     ),
     "clients wait for any slot of its databases": (
         Ownership.is_here,
-        "own.group_of(argv, database) == self.number == hinted.group_of(argv, database)",
+        "own.route_of(argv, database) == self.number == hinted.route_of(argv, database)",
         "True",
         UNAWARE,
     ),
     "WATCH has no slot": (
-        Placement._group_in_spread,
+        Placement._route_in_spread,
         "resolved.keys",
         "[] if argv[0] == b'WATCH' else resolved.keys",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
     "a transaction has no slot": (
-        Placement._group_of_transaction,
+        Placement._route_of_transaction,
         "self.keys.add_keys_of(unwrap(command), own, self.spread[database])",
         "pass",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,

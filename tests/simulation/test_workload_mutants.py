@@ -78,7 +78,7 @@ BUGS = {
         "for work in own[:: 3 - 2 * number] for each",
     ),
     "a transaction does not carry its scripts": Bug(
-        "scripts", "one script cache", ScriptRouting._crossing, "== SEVERAL_GROUPS", "is None"
+        "scripts", "one script cache", ScriptRouting._crossing, "is Fanout.CROSS_SHARD", "is None"
     ),
     "shards vote without comparing libraries": Bug(
         "functions", "one library version", voting._Voter.refusal_of, "if branch.libraries and", "if False and"

@@ -10,7 +10,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX, SCRIPTS_BYTES_MAX
 from raftkv.redis.handlers.scripting import NOT_SHOWN, is_flush_mode, split_keys
 from raftkv.redis.scripting.host import ScriptHost, sha_of
-from raftkv.sharding.placement import SEVERAL_GROUPS, Placement
+from raftkv.sharding.placement import Fanout, Placement
 from raftkv.sharding.scripts.calls import BY_SHA, FLUSH, LOAD, QUERIES, ScriptCall
 
 NO_SUCH_SHA: Final = b"-" * 40
@@ -100,17 +100,20 @@ class Rewrite:
         """None: the call is invalid. A transaction counts by itself, because it may be aborted, and by keys, because a
         move may split it."""
         command = call.argv if call.envelope.shard is None else call.command
-        group = self._placement.group_of(command, call.database)
-        if isinstance(group, Error):
+        route = self._placement.route_of(command, call.database)
+        if isinstance(route, Error):
             return None
         try:
             keys = [] if call.name == LOAD else split_keys(call.argv)[0]
         except Refused:
             return None
-        is_crossing = group == SEVERAL_GROUPS
-        self._groups[call] = self._placement.spread[call.database].group_of(keys[0]) if is_crossing else group
+        is_crossing = route is Fanout.CROSS_SHARD
+        if is_crossing:
+            self._groups[call] = self._placement.spread[call.database].group_of(keys[0])
+        elif isinstance(route, int):
+            self._groups[call] = route
         if call.inner is None and not is_crossing:
-            return group
+            return route
         return (call.position, *keys) if call.database in self._placement.spread else (call.position,)
 
     def _compiles(self, sha: bytes, text: bytes) -> bool:

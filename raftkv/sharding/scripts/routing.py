@@ -20,7 +20,7 @@ from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, groups_command
-from raftkv.sharding.placement import SEVERAL_GROUPS
+from raftkv.sharding.placement import Fanout
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of, system_request
 from raftkv.sharding.scripts.calls import (
@@ -74,10 +74,10 @@ class ScriptRouting:
 
     def _crossing(self, request: Request, calls: list[ScriptCall]) -> set[int]:
         """Return the positions of the cross-shard commands and transactions that have an EVALSHA."""
-        group_of, commands = self._routes.placement.group_of, request.commands
+        route_of, commands = self._routes.placement.route_of, request.commands
         may_cross = (call for call in calls if call.name in BY_SHA and (call.inner is not None or call.argv[2] != b"1"))
         positions = {call.position for call in may_cross} if self._routes.placement.spread else ()
-        return {at for at in positions if group_of(commands[at], request.databases.get(at, 0)) == SEVERAL_GROUPS}
+        return {at for at in positions if route_of(commands[at], request.databases.get(at, 0)) is Fanout.CROSS_SHARD}
 
     # ---- before the request
 
