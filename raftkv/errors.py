@@ -189,6 +189,23 @@ class ReplayNeeded(WrongMachine):
     them in the log."""
 
 
+class ReplayDiffers(WrongMachine):
+    """User code gives the entry `index` another result than when it was acknowledged. `commands`: those that differ.
+    Nothing is lost."""
+
+    def __init__(self, index: int, commands: list[str], to_do: str = "") -> None:
+        self.index, self.commands = index, commands
+        to_do = to_do or (
+            "start the previous code once, stop it cleanly (SIGTERM), and then start this code. If the previous code is"
+            f" gone or nondeterministic, --machine-accept-replay {index} accepts the changed data"
+        )
+        super().__init__(
+            f"other code, or with nondeterministic code: replaying entry {index} changes the result of"
+            f" {', '.join(commands)}",
+            to_do,
+        )
+
+
 class Removed(Fatal):
     """This member was removed from its cluster, and its ID cannot be reused. Its data stays on disk."""
 

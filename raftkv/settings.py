@@ -781,6 +781,13 @@ class MachineSettings:
         "Arguments for that class. As a flag: key=value,key=value.",
         "key = value",
     )
+    accept_replay: int = _setting(
+        0,
+        "Start although edited code changes the result of this log entry, and perhaps of later ones. This changes"
+        " acknowledged data. Use it only with the index from the error message. 0: accept no change.",
+        "log index",
+        ge=0,
+    )
     strict: bool = _setting(
         False,
         "Stop a custom state machine when it does something nondeterministic: using the clock, random numbers,"

@@ -139,6 +139,12 @@ groups:
           summary: "Member {{ $labels.member }} has other data than the majority"
           description: "Start it with --rebuild yes --join HOST:PORT, and test its memory."
 
+      - alert: RaftkvResultsDiffer
+        expr: raftkv_results_differ == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Your code has other results at {{ $labels.instance }} than at another member: run raftkv status"
+
       - alert: RaftkvInternalErrors
         expr: increase(raftkv_internal_errors_total[10m]) > 0
         labels: {severity: warning}

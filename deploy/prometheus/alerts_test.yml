@@ -153,6 +153,18 @@ tests:
             exp_annotations: {summary: "b had unexpected exceptions: please report them, with the log"}
       - {eval_time: 35m, alertname: RaftkvInternalErrors}
 
+  - name: user code has different results
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_results_differ{job="raftkv", instance="a"}', values: "0x10 1x10"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: RaftkvResultsDiffer}
+      - eval_time: 12m
+        alertname: RaftkvResultsDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, instance: a}
+            exp_annotations: {summary: "Your code has other results at a than at another member: run raftkv status"}
+
   - name: the archive is gone from the fifth minute on
     interval: 1m
     input_series:

@@ -13,15 +13,25 @@ from raftkv.archive.replay import ArchivedEntry, MachineFor, Moment, Replay, ent
 from raftkv.archive.reporter import Reporter
 from raftkv.archive.search import Sent, first_part, what_is_at
 from raftkv.archive.transactions import has_changes_after, oldest_executed_at
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import ReplayDiffers, StorageCorrupt, YourFault
 from raftkv.machine.interface import StateMachine
 from raftkv.storage.archive import Archive, archives_in, unreadable
 from raftkv.storage.fetcher import Fetcher
 
+_USE_PREVIOUS_CODE = (
+    "restore with the previous code, and then start the restored member with this code. If the previous code is gone or"
+    " nondeterministic, raftkv restore --accept-replay accepts the changed data"
+)
+
 
 class ArchiveReader:
-    def __init__(self, files: Fetcher, machine_for: MachineFor, reporter: Reporter) -> None:
+    def __init__(
+        self, files: Fetcher, machine_for: MachineFor, reporter: Reporter, *, accepts_replay: bool = False
+    ) -> None:
+        """`accepts_replay`: only warn if edited user code changes the result of an entry."""
         self.files, self.reporter = files, reporter
+        self._accepts_replay = accepts_replay
+        self._has_warned = False
         self._machine_for = machine_for
 
     def find_archives(self, directory: str, first_ms: int, last_ms: int) -> ClusterArchives:
@@ -76,7 +86,20 @@ class ArchiveReader:
         except OSError as error:
             raise unreadable(path, error) from error
         with self.reporter.progress("loading", size_bytes) as on_bytes:
-            return Replay(self.files, path, self._machine_for, on_bytes, later)
+            replay = Replay(self.files, path, self._machine_for, on_bytes, later)
+        replay.state.changes.on_difference = self._on_difference
+        return replay
+
+    def _on_difference(self, difference: ReplayDiffers) -> None:
+        index, commands = difference.index, difference.commands
+        if not self._accepts_replay:
+            raise ReplayDiffers(index, commands, _USE_PREVIOUS_CODE)
+        if not self._has_warned:
+            self._has_warned = True
+            self.reporter.warn(
+                f"This code changes the result of {', '.join(commands)} in entry {index}. From there on, the data"
+                " differs from what was acknowledged"
+            )
 
     # ---- the `LogLookup` of a plan
 

@@ -95,6 +95,8 @@ class ArchivedEntry(NamedTuple):
     entry: Entry
     batch: Batch | None
     is_skipped: bool
+    digests: dict[str, int] | None = None
+    """What its replay must give (`group/changes/`). None: it is not checked."""
 
     @property
     def moment_us(self) -> int:
@@ -114,7 +116,7 @@ def entries_in(part: LogPart, after: int = 0) -> Iterator[ArchivedEntry]:
     """Yield the entries of a log file that come after this index."""
     for entry in part.entries[max(0, after + 1 - part.entries[0].index) :]:
         is_skipped = entry.index in part.skipped
-        yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped)
+        yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped, part.digests.get(entry.index))
 
 
 def entries_to(
@@ -131,9 +133,7 @@ def entries_to(
             for archived in entries_in(read(), after):
                 if archived.entry.index > moment.index or archived.moment_us > moment.last_us:
                     return
-                if archived.entry.index == moment.index and archived.batch is not None:
-                    del archived.batch.commands[moment.commands :]
-                yield archived
+                yield _cut(archived, moment.commands) if archived.entry.index == moment.index else archived
         except StorageCorrupt as error:
             damage.append((file, error))  # another member may have written the same entries
         else:
@@ -144,6 +144,14 @@ def entries_to(
         missing_until = min(file.first - 1 if file.first else file.last for file in later)
         reasons = (str(error) for file, error in damage if file.last > after)
         raise Gap(next(reasons, f"{archive.directory} lacks the entries {after + 1} to {missing_until}"))
+
+
+def _cut(archived: ArchivedEntry, commands: int) -> ArchivedEntry:
+    """Keep only so many commands. The digests are those of the whole entry."""
+    if archived.batch is None or len(archived.batch.commands) <= commands:
+        return archived
+    del archived.batch.commands[commands:]
+    return archived._replace(digests=None)
 
 
 class Replay:
@@ -171,7 +179,9 @@ class Replay:
         """Whether the state was merged from the snapshots of groups. Then no log index describes it."""
 
     def apply(self, archived: ArchivedEntry) -> Context:
+        """Raises ReplayDiffers."""
         self._term = archived.entry.term
+        self.state.changes.expected = archived.digests
         if archived.batch is None:
             return self.state.apply_without_commands(archived.entry, tells_machine=not archived.is_skipped)
         return self.state.apply(archived.entry, archived.batch, ())[1]

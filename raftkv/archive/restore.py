@@ -43,6 +43,7 @@ from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.archive.reporter import Reporter
 from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import Slices
+from raftkv.machine.user_code import user_code_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupTable
@@ -235,7 +236,17 @@ def replayed(reader: ArchiveReader, archive: Archive, moment: Moment) -> Replay:
         reader.reporter.warn(
             "The archive ends before this moment. If clients have written since, these writes are missing"
         )
+    _warn_of_unchecked(replay, reader.reporter)
     return replay
+
+
+def _warn_of_unchecked(replay: Replay, reporter: Reporter) -> None:
+    changes = replay.state.changes
+    advice = "Make sure that this is the code that the cluster ran"
+    if changes.unchecked:
+        reporter.warn(f"The archive has no digests to check your code in {changes.unchecked} of its entries. {advice}")
+    if user_code_of(replay.machine) and shard_state(replay.state.system_machine).transactions.prepared:
+        reporter.warn(f"Cross-shard transactions were open, and their results cannot be checked. {advice}")
 
 
 def _check_reaches(archive: Archive, date_ms: int) -> None:

@@ -725,6 +725,10 @@ def restore(
     group: Annotated[
         int, typer.Option(min=0, metavar="N", show_default=False, help="Restore only the keys of this shard.")
     ] = 0,
+    accept_replay: Annotated[
+        bool,
+        typer.Option("--accept-replay", help="Go on if your edited machine or extension changes acknowledged data."),
+    ] = False,
     key_file: KeyFile = None,
     password: Password = "",
     machine: MachineClass = "",
@@ -773,12 +777,14 @@ def restore(
             wanted, at = Wanted(keys_matcher(keys)), full_address(into)
             check_cluster(at, password)
             wait = None if no_wait else partial(wait_for_present, admin=AdminClient(at, password), reporter=TERMINAL)
-            replay = state_at(source, until, before, machine_for, wait, group=group, trim=wanted.trim)
+            replay = state_at(
+                source, until, before, machine_for, wait, group=group, trim=wanted.trim, accepts_replay=accept_replay
+            )
             raise typer.Exit(0 if take_back(replay, wanted, at, password, replace=replace, dry_run=dry_run) else 1)
         member = new_member(data, member_id, members, peer_port, cluster_id)
         flags = [*(("--config", str(config)) if config else ()), *(("--machine-class", machine) if machine else ())]
         if source.is_folder or until or before:
-            replay = state_at(source, until, before, machine_for, group=group)
+            replay = state_at(source, until, before, machine_for, group=group, accepts_replay=accept_replay)
             restore_replayed(replay, member, flags, _extension_flags(extensions))
         else:
             restore_file(source, member, flags, group, _extension_flags(extensions), machine_for)

@@ -21,7 +21,7 @@ def show_history(source: Source, keys: Sequence[str], since: str, until: str, ma
         raise typer.BadParameter(f"{source.path} is one file. Name the backup.directory")
     first = read_moment("--since", since) if since else Moment(0)
     last = read_moment("--until", until) if until else Moment()
-    reader = ArchiveReader(source.files, machine_for, TERMINAL)
+    reader = ArchiveReader(source.files, machine_for, TERMINAL, accepts_replay=True)
     listing = ChangeListing(reader, keys_matcher(keys) if keys else None, print_above_bar)
     listing.run(source.path, first, last)
     if listing.count:

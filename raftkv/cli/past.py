@@ -30,9 +30,10 @@ def state_at(
     *,
     group: int = 0,
     trim: Trim = lambda _replay: None,
+    accepts_replay: bool = False,
 ) -> Replay:
     """Return the state of an archive or of a single backup. group: take only the keys of this group."""
-    reader = ArchiveReader(source.files, machine_for, TERMINAL)
+    reader = ArchiveReader(source.files, machine_for, TERMINAL, accepts_replay=accepts_replay)
     if source.is_folder:
         target = _read_target(until, before, group)
         return state_of_archive(reader, source.path, target, now_ms=int(time.time() * 1000), wait=wait, trim=trim)

@@ -236,6 +236,10 @@ FENCED: Final = _define(
     Reason.NOT_A_MEMBER,
     "CLUSTERDOWN This member is fenced, because {cause}; the command was not carried out, ask another member",
 )
+DIVERGED: Final = _define(
+    Reason.NOT_A_MEMBER,
+    "CLUSTERDOWN The data of this member has diverged; the command was not carried out, ask another member",
+)
 NO_CLUSTER: Final = _define(
     Reason.NOT_A_MEMBER,
     "CLUSTERDOWN This member belongs to no cluster yet. Begin one with RAFT.CLUSTER INIT, or join one with RAFT.CLUSTER"

@@ -15,6 +15,7 @@ from raftkv.machine.interface import Batch, StateMachine
 from raftkv.machine.summary import summary
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
+from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.files import Files
 from raftkv.storage.interface import LogStore
 
@@ -30,6 +31,7 @@ class SkipOperation:
         self.owner, self._wal = open_stopped(files, data_dir)
         try:
             self._skipped = SkippedEntries(files, data_dir)
+            self._digests = DigestLog(files, data_dir)
             snapshot = newest_snapshot(files, data_dir, self.owner)
             self._check(index, 0 if snapshot is None else snapshot.index)
             [found] = self._wal.read(index, index, 1)
@@ -45,7 +47,8 @@ class SkipOperation:
             raise
 
     def execute(self, reason: str) -> None:
-        """Skip the entry. Durable on return. Raises OSError: then nothing was changed."""
+        """Skip the entry. Durable on return. Raises OSError: then it is not skipped."""
+        self._digests.void_from(self.entry.index)  # later entries may have other results without this one
         self._skipped.add(msgspec.structs.replace(self.entry, reason=reason))
 
     def close(self) -> None:

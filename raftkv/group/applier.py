@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.deferral import continued
 from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding.forwarder import Forwarder
@@ -40,6 +41,7 @@ class Applier:
         submit: Submit,
         applying: Applying,
         skipped: Mapping[int, int],
+        recorder: ChangeRecorder,
     ) -> None:
         """`applying` and `skipped`: see `Replica`."""
         self.applying = applying
@@ -48,6 +50,7 @@ class Applier:
         self._forwarder = forwarder
         self._submit = submit
         self._skipped = skipped
+        self._recorder = recorder
         self._rests_until_ms = 0
         self._hooks = [part.on_applied for part in group.parts if type(part).on_applied is not Part.on_applied]
 
@@ -85,6 +88,8 @@ class Applier:
             group.pending.requeue(lost)
             group.ask_turn()
         self.applying.begin(entry.index, entry.term)
+        if entry.index <= self._recorder.replay_end:
+            self._recorder.expect(entry)
         is_skipped = bool(self._skipped) and self._skipped.get(entry.index) == entry.term
         batch = commands_of(entry, is_skipped=is_skipped) if proposal is None or is_skipped else proposal.batch
         if batch is None:
@@ -97,6 +102,11 @@ class Applier:
             requests, shares = proposal.requests, proposal.shares
             group.state.meter.note(COMMIT, proposal.began_ns)
         named = self._forwarder.named_by(batch.origins) if batch.origins else ()
+        if named and group.is_outvoted:
+            self._forwarder.on_applied_wrongly(named)
+            named = ()
+        if requests or (named and not group.doubts_state):
+            self._recorder.answered = entry.index
         if named:
             shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
         if group.other_groups is None:

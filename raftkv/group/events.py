@@ -146,6 +146,30 @@ class StateDifference(msgspec.Struct, frozen=True):
     majority: bytes
 
 
+class Divergence(msgspec.Struct, frozen=True):
+    """User code has given the entry `index` another result here than at `members` (`changes/comparison.py`).
+
+    commands: those that differ. Empty: the difference began at this entry or before, and its records are gone.
+    is_outvoted: whether `members` are a majority that agrees. The other fields are only set in this case.
+    has_answered: whether this member has answered writes since that entry.
+    can_replay: whether its next start executes that entry again, because no snapshot contains it.
+    """
+
+    index: int
+    commands: list[str]
+    members: list[int]
+    is_outvoted: bool = False
+    has_answered: bool = False
+    can_replay: bool = False
+
+
+class ReplayAccepted(msgspec.Struct, frozen=True):
+    """`machine.accept_replay` has let a replay go on, although it changes the result of these commands."""
+
+    index: int
+    commands: list[str]
+
+
 class GroupDamaged(msgspec.Struct, frozen=True):
     """Another group has shown that this one has lost data (`sharding/recovery/`). name: of the log line."""
 
@@ -182,6 +206,8 @@ Event = (
     | WrongClock
     | ConsistencyVerdict
     | StateDifference
+    | Divergence
+    | ReplayAccepted
     | GroupDamaged
     | ChosenForBackups
     | MoveChanged

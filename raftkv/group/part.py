@@ -49,6 +49,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
+    doubts_state, is_outvoted: whether this member's state may be wrong, so that the leader answers its clients; and
+        whether it differs from that of a majority (`changes/comparison.py`).
     views_are_behind: whether writes have to wait for the views of extensions (`parts/view_upkeep.py`).
     named_group: the number that errors name. 0: the cluster has one group.
     owner_check, other_groups: see `hooks.py`.
@@ -75,6 +77,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     is_stopping: bool = False
     gets_entries: bool = True
     is_catching_up: bool = False
+    doubts_state: bool = False
+    is_outvoted: bool = False
     views_are_behind: bool = False
     named_group: int = 0
     owner_check: OwnerCheck | None = None
@@ -92,6 +96,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
             and self.state.applied >= node.term_start
             and self.state.applied >= self.barrier_index
             and node.transferring is None
+            and not self.is_outvoted
             and not self.is_stopping
         )
 

@@ -42,7 +42,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.failures import Failure
+from raftkv.commands.failures import DIVERGED, Failure
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
 from raftkv.group.admission import read_one_by_one
@@ -210,6 +210,8 @@ class ReadExecutor:
         return replies
 
     def read(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
+        if self._group.is_outvoted:
+            return [DIVERGED] * len(commands)
         context = ReadContext(self._time.now_ms, databases, self._time.applied_date_ahead_ms, self._group.state.applied)
         if self._admission.version_check is None:
             return self._handle(context, commands)

@@ -44,6 +44,8 @@ from raftkv.errors import ProtocolError, StorageCorrupt
 from raftkv.group.admission import Admission
 from raftkv.group.applier import Applier
 from raftkv.group.callbacks import Callbacks
+from raftkv.group.changes.comparison import ChainComparison
+from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.deferral import estimating
 from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
@@ -91,6 +93,7 @@ from raftkv.raft.membership import Membership
 from raftkv.raft.messages import AppendReply, Heartbeat, HeartbeatReply, RaftMessage
 from raftkv.raft.state import Role
 from raftkv.storage.applying import Applying
+from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import LogStore, SnapshotStore, Write
 from raftkv.wire.peer import PROTOCOL_VERSION, PeerMessage
 
@@ -132,6 +135,7 @@ class Replica:
         report: Report = lambda _what, _error: None,
         applying: Applying | None = None,
         skipped: Mapping[int, int] = NONE_SKIPPED,
+        digests: DigestLog | None = None,
         meter: Meter | None = None,
         read_clock: Callable[[], int] | None = None,
         extension: Callable[[SystemMachine], StateExtension] | None = None,
@@ -142,6 +146,7 @@ class Replica:
         applying: the memory that `storage/applying.py` describes.
         skipped: index -> term of the entries that an operator has had skipped (`raftkv recover`). More may be added
             later.
+        digests: what user code changed in earlier incarnations (`changes/`).
         meter: measures the commands. Without one they are only counted.
         read_clock: reads the monotonic clock. The process may be paused at any moment, so the last `on_clock` may be
             long ago. Deadlines and leases must not depend on it.
@@ -223,6 +228,8 @@ class Replica:
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
+        self.recorder = ChangeRecorder(group, digests or DigestLog(), self.snapshots)
+        self._comparison = ChainComparison(group, self.recorder, self.snapshots, self.effects, sync_receiver)
         self.machine_config = machine_config = MachineConfig(group, on_change=lambda: self._housekeeping.wake())
         system_machine.options.before_reload = self.snapshots.interrupt
         self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
@@ -247,6 +254,8 @@ class Replica:
             self._finalization,
             ContainedExceptions(group),
             self.consistency,
+            self.recorder,
+            self._comparison,  # after `recorder`, whose records a snapshot of the leader outdates
             self.members,
             *more_parts(sync_sender),
             waiting,  # before `_queue`, so that the leader's own clients are served in the same turn
@@ -263,7 +272,7 @@ class Replica:
         if settings.raft.lease_drift_percent_max:
             group.handlers[Heartbeat] = self._grant_lease
         forwarder, applying = self._router.forwarder, applying or Applying()
-        self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped)
+        self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped, self.recorder)
 
     # ---- the interface
 
@@ -330,6 +339,9 @@ class Replica:
             has_disk_room=self.disk_room.is_enough,
             has_caught_up=has_applied and self.snapshots.receiver.reception is None and not node.has_forgotten,
             backups=self.backups.status,
+            has_compared=not self._comparison.is_starting,
+            is_outvoted=self.group.is_outvoted,
+            divergence=self._comparison.divergence,
         )
 
     def take_events(self) -> list[Event]:
@@ -518,6 +530,7 @@ class Replica:
         """The member stops. Send the replies that wait for effects, and close the snapshots that are being sent."""
         self.effects.release_all()
         self.snapshots.sender.close()
+        self.recorder.log.close()
 
     # ---- the turn
 

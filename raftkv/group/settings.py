@@ -58,6 +58,7 @@ class GroupSettings(msgspec.Struct, frozen=True):
     request_timeout_ms: int = DEFAULTS.raft.request_timeout_ms
     frame_bytes_max: int = DEFAULTS.peer.frame_bytes_max
     group: int = DEFAULTS.cluster.group
+    accept_replay: int = DEFAULTS.machine.accept_replay
     outbox_max: int = DEFAULTS.effects.outbox_max
     outbox_bytes_max: int = DEFAULTS.effects.outbox_bytes_max
 
@@ -97,6 +98,7 @@ def group_settings(settings: Settings) -> GroupSettings:
             **_same_names(SnapshotSettings, settings.snapshot),
         ),
         group=settings.cluster.group,
+        accept_replay=settings.machine.accept_replay,
         forwards=client.routing == "forward",
         holds_upgrade=settings.cluster.upgrade == "manual",
         entry_bytes_max=raft.append_bytes_max,

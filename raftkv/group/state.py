@@ -20,12 +20,15 @@ import msgspec
 
 from raftkv.commands.replies import Reply
 from raftkv.errors import StorageCorrupt
+from raftkv.group.changes.chain import ChangeChain
 from raftkv.group.log_time import LogTime
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, restore
+from raftkv.group.system.formats import FORMAT_0_6
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
+from raftkv.machine.user_code import is_custom
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import Entry, EntryKind
@@ -87,6 +90,12 @@ class ReplicatedState:
         self.system_machine = system_machine
         self.time = time
         self.meter = meter
+        self.changes = ChangeChain()
+        self._is_custom = is_custom(machine)
+
+    @property
+    def records_changes(self) -> bool:
+        return self.system_machine.format >= FORMAT_0_6
 
     @property
     def extent(self) -> Extent:
@@ -100,7 +109,7 @@ class ReplicatedState:
         member wait for. `keeps_replies`: the replies are needed even if there are none.
 
         Returns the replies, and the context with the effects and with the clients that were served. Raises
-        MachineTooOld, and the exceptions of the machine."""
+        MachineTooOld, ReplayDiffers, and the exceptions of the machine."""
         self.applied = entry.index
         self.applied_bytes += len(entry.data)
         context = Context(
@@ -138,6 +147,8 @@ class ReplicatedState:
                 self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
         else:
             replies = execute(context, batch.commands)
+        if context.digests or self._is_custom or self.changes.expected is not None:
+            self._check_changes(context)
         if is_watched:
             extension.after_entry(entry.index)
         if context.removed:
@@ -167,7 +178,14 @@ class ReplicatedState:
         context.base_version = self.system_machine.version
         if tells_machine:
             self.machine.handle_system_write("config", list(self.membership.voters), context)
+        self._check_changes(context)
         return context
+
+    def _check_changes(self, context: Context) -> None:
+        """A custom machine runs in every entry, and after an edit it may change something in any of them."""
+        changes = self.changes
+        if context.digests or changes.expected is not None or (self._is_custom and changes.value):
+            changes.on_executed(context, is_finalized=self.records_changes)
 
     def restore(self, store: SnapshotStore, info: SnapshotInfo) -> None:
         """Replace the whole state by a snapshot. Raises StorageCorrupt; the state is then unusable."""
@@ -179,6 +197,7 @@ class ReplicatedState:
         restore(meta.index, slices, self.system_machine, self.machine)
         self.system_machine.extension.on_machine_restored()
         self.applied = meta.index
+        self.changes.on_restored(meta.index, meta.chain)
         self.membership = decode_membership(meta.membership)
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)
         self.time.applied_moment_us = meta.moment_us
@@ -196,6 +215,7 @@ class ReplicatedState:
             date_ms=self.time.applied_date_ms,
             date_lag_ms=self.time.applied_date_lag_ms,
             moment_us=self.time.applied_moment_us,
+            chain=self.changes.value,
         )
 
 

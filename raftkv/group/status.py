@@ -11,7 +11,7 @@ from collections.abc import Mapping
 import msgspec
 
 from raftkv.commands.slots import SlotRanges
-from raftkv.group.events import ConsistencyVerdict
+from raftkv.group.events import ConsistencyVerdict, Divergence
 from raftkv.raft.membership import Membership
 from raftkv.wire.peer import BackupPlan
 
@@ -54,6 +54,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     follower_reads: how many linearizable reads this member has answered without being the leader.
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
+    has_compared: whether this member has compared its change digests with the others since its start.
+    is_outvoted, divergence: whether they differ from those of a majority, and where they differ from any.
     backups: who writes the archive, and how far it is. None: no member has a `backup.directory`.
     """
 
@@ -85,6 +87,9 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_disk_room: bool
     has_caught_up: bool
     backups: BackupPlan | None = None
+    has_compared: bool = True
+    is_outvoted: bool = False
+    divergence: Divergence | None = None
 
 
 class LockStatus(msgspec.Struct, frozen=True, gc=False):

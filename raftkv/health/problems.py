@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from raftkv.health.groups import Group, groups_of
-from raftkv.health.report import MemberReport, Resources
+from raftkv.health.report import MemberReport, ReportedDivergence, Resources
 from raftkv.health.upgrade import UpgradeStatus, upgrade_status
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import as_duration, as_size, counted
@@ -31,6 +31,12 @@ WARNING: Final = "warning"
 
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
 _LOST_SHARD: Final = "docs/operations/lost-shard.md"
+_REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
+_REBUILD: Final = "`raftkv serve --rebuild yes --join HOST:PORT`"
+_KEEP_ONE: Final = (
+    "Restart all members with the same deterministic code. Transfer leadership to the one whose data you keep, and"
+    f" rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
+)
 _MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
 _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"
 
@@ -39,6 +45,9 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "declared_lost": (CRITICAL, "Repeat `raftkv group remove {group} --lost`"),
     "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
+    "results_differ": (CRITICAL, _KEEP_ONE),
+    "outvoted": (CRITICAL, f"Restart them with the code of the majority: see {_REPAIR}"),
+    "needs_rebuild": (CRITICAL, f"Rebuild them with the code of the majority and {_REBUILD}: see {_REPAIR}"),
     "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
     "memory_full": (CRITICAL, _MAKE_MEMORY),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
@@ -262,6 +271,33 @@ def _replication(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield from _at_members("diverged", group, "has diverged data at {}", leader.resources.diverged)
 
 
+def _results(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """Both sides report a difference. If one side is outvoted, only that side has a problem."""
+    found = {member: each.divergence for member, each in group.member_resources.items() if each.divergence}
+    outvoted = {member for member, each in found.items() if each.is_outvoted}
+    repairable = {member for member in outvoted if found[member].can_replay and not found[member].has_answered}
+    undecided = {member for member, each in found.items() if {*each.members} - outvoted} - outvoted
+    for kind, members, what in (
+        ("results_differ", undecided, "has different data at {}, and no majority agrees"),
+        ("outvoted", repairable, "has other data at {} than at the majority"),
+        ("needs_rebuild", outvoted - repairable, "has other data at {} than at the majority"),
+    ):
+        if members:
+            cause = _cause([found[member] for member in members])
+            yield _problem(kind, group, f"{what.format(_named(members))}: {cause}", members)
+
+
+def _cause(divergences: list[ReportedDivergence]) -> str:
+    first = min(divergences, key=lambda each: each.index)
+    text = f"they differ since entry {first.index} or earlier"
+    if first.commands:
+        text = f"the result of {first.commands} differs in entry {first.index}"
+    text += ". The code is nondeterministic, or was edited without a new version"
+    if any(each.has_answered for each in divergences):
+        text += ". The minority has answered writes since then, so its data may be the acknowledged one"
+    return text
+
+
 def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
     skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
     yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
@@ -276,4 +312,16 @@ def _has_expiring_certificate(resources: Resources) -> bool:
     return resources.certificate_days_left is not None and resources.certificate_days_left < CERTIFICATE_DAYS_MIN
 
 
-_RULES: Final = (_availability, _ownership, _memory, _disks, _archive, _links, _acl, _move, _replication, _hosts)
+_RULES: Final = (
+    _availability,
+    _ownership,
+    _memory,
+    _disks,
+    _archive,
+    _links,
+    _acl,
+    _move,
+    _replication,
+    _results,
+    _hosts,
+)

@@ -36,6 +36,17 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     problem: str | None
 
 
+class ReportedDivergence(msgspec.Struct, frozen=True):
+    """See `Divergence` in `group/events.py`."""
+
+    index: int
+    commands: str
+    members: tuple[int, ...]
+    is_outvoted: bool
+    has_answered: bool
+    can_replay: bool
+
+
 class Resources(msgspec.Struct, frozen=True):
     """The facts from INFO. Members before 0.5.0 do not report `commands_per_s` and `cpu_percent`."""
 
@@ -54,6 +65,7 @@ class Resources(msgspec.Struct, frozen=True):
     diverged: tuple[int, ...] = ()
     certificate_days_left: int | None = None
     move_stalled_s: int = 0
+    divergence: ReportedDivergence | None = None
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -165,10 +177,29 @@ def _resources(info: Info) -> Resources:
         disk_is_full=info.get("disk_is_full") == "1",
         archive=archive_in(info),
         snapshot_failed=info.get("rdb_last_bgsave_status") == "err",
-        diverged=tuple(int(each) for each in info.get("raft_state_differs", "").split(",") if each.isdecimal()),
+        diverged=_members(info, "raft_state_differs"),
+        divergence=_divergence(info),
         certificate_days_left=_number(info, "tls_certificate_days_left"),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
     )
+
+
+def _divergence(info: Info) -> ReportedDivergence | None:
+    index = _number(info, "raft_divergence_index")
+    if index is None:
+        return None
+    return ReportedDivergence(
+        index=index,
+        commands=info.get("raft_divergence_commands", "").replace(",", ", "),
+        members=_members(info, "raft_divergence_members"),
+        is_outvoted=info.get("raft_divergence_outvoted") == "1",
+        has_answered=info.get("raft_divergence_answered") == "1",
+        can_replay=info.get("raft_divergence_replayable") == "1",
+    )
+
+
+def _members(info: Info, field: str) -> tuple[int, ...]:
+    return tuple(int(each) for each in info.get(field, "").split(",") if each.isdecimal())
 
 
 def archive_in(info: Info) -> ArchiveStatus | None:

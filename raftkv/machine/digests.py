@@ -10,6 +10,9 @@ from typing import Final, Protocol
 
 HASH_MODULUS: Final = 1 << 256
 
+EFFECTS_OF: Final = "the effects of "
+"""Precedes a command's name in the change digest of its durable effects (`Context.record_change`)."""
+
 
 class Hasher(Protocol):
     """A hash object of hashlib."""

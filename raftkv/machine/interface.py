@@ -89,6 +89,7 @@ MemoryError and RecursionError in a write always stop the member: one member may
 from __future__ import annotations
 
 import copy
+import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import singledispatch
@@ -109,6 +110,8 @@ from raftkv.machine.inspection import Inspection
 from raftkv.machine.meter import Meter
 from raftkv.machine.waiting import Waiter as Waiter
 from raftkv.machine.waiting import Waiting
+
+_encode: Final = msgspec.msgpack.Encoder().encode
 
 IN_DATABASE_0: Final[Mapping[int, int]] = {}
 """All commands of a batch are for database 0."""
@@ -238,6 +241,7 @@ class Context:
         "changed",
         "databases",
         "date_ms",
+        "digests",
         "effects",
         "exceptions",
         "index",
@@ -318,6 +322,9 @@ class Context:
         """(name of a command that raised, its exception). These are not a part of the state: see
         `group/parts/contained_exceptions.py`."""
 
+        self.digests: dict[str, int] = {}
+        """Command -> the checksum of what it has passed to `record_change`."""
+
         self._first = 0
         self._random: Random | None = None
         self._whole: Context | None = None
@@ -329,6 +336,15 @@ class Context:
         if effect.durable:
             msgspec.msgpack.decode(msgspec.msgpack.encode(effect), type=Effect)
         self.effects.append((self._first + position, effect))
+
+    def record_change(self, command: str, change: object) -> None:
+        """Report what `command` has changed, as any value that MessagePack can encode. None: it changed nothing.
+
+        raftkv compares checksums of these values between members and in each replay, and so detects edited or
+        nondeterministic code. `Machine` and extensions report their changes automatically.
+        """
+        digest = self.digests.get(command, 0)
+        self.digests[command] = digest if change is None else zlib.crc32(_encode(change), digest)
 
     def serve(self, ticket: int, reply: Reply) -> None:
         """Reply to a blocked client.
@@ -388,6 +404,7 @@ class Context:
         part._whole = self
         part.base_version = self.base_version
         part.effects = self.effects
+        part.digests = self.digests
         part.served = self.served
         part.removed = self.removed
         part.changed = self.changed

@@ -83,6 +83,7 @@ class BackupWriter:
         self._member, self._disk_watch, self._skipped = member, disk_watch, skipped
         self._settings, self._part, self._log = member.settings.backup, member.replica.backups, member.log
         self._node, self._state, self._groups = member.replica.node, member.replica.state, member.replica.groups
+        self._recorder = member.replica.recorder
         self._store, self._keys = store_and_keys(self._settings)
         self._directory = without_end_slash(self._settings.directory)
         self._place = None
@@ -178,6 +179,8 @@ class BackupWriter:
             return True
         if any(self._backup.last < index <= self._state.applied for index in self._skipped):
             return True  # the archive may have this entry from the time before it was skipped
+        if self._state.changes.value and self._backup.last < self._recorder.unchecked_until:
+            return True  # the code may have been edited, and no code could replay the entries of both versions
         # `abs`, because a backup that was made with a wrong clock must not be the last one for years.
         age_ms = abs(self._date_ms() - self._backup.made_ms)
         return self._backup.last < self._state.applied and age_ms >= milliseconds(self._settings.every)
@@ -264,16 +267,18 @@ class BackupWriter:
         """Write one file with entries behind `end`, and return it."""
         log, size_bytes = self._node.log, 0
         entries: list[Entry] = []
+        digests: dict[int, dict[str, int]] = {}
         last = min(last, end.last + FILE_ENTRIES_MAX)
         while size_bytes < 2 * FILE_BYTES and log.snapshot_index < (first := end.last + 1 + len(entries)) <= last:
             more = log.slice(first, last, 1024, 1 << 20)
             entries += more
+            digests |= self._recorder.digests_for_archive(more)
             size_bytes += sum(len(entry.data) for entry in more)
             await trio.lowlevel.checkpoint()
         skipped = [each.index for each in entries if self._skipped.get(each.index) == each.term]
         date_ms = next(filter(None, map(date_of, reversed(entries))), end.date_ms)
         return await self._in_thread(
-            partial(archive.add_log, entries, skipped, date_ms, self._date_ms(), self._node.id)
+            partial(archive.add_log, entries, skipped, date_ms, self._date_ms(), self._node.id, digests)
         )
 
     async def _take_snapshot(self) -> SnapshotInfo:

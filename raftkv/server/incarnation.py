@@ -32,10 +32,12 @@ from raftkv.frontend.health_watch import HealthWatch
 from raftkv.group.events import (
     ChosenForBackups,
     ConsistencyVerdict,
+    Divergence,
     Event,
     GroupDamaged,
     MembersChanged,
     MoveChanged,
+    ReplayAccepted,
     RoleChanged,
     StateDifference,
     WrongClock,
@@ -68,6 +70,7 @@ from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage import disk_space
 from raftkv.storage.applying import Applying, check_log_end, open_applying
+from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.files import HOW_TO_REBUILD, Files
 from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotStore
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
@@ -205,6 +208,7 @@ class Incarnation:
             report=self._report,
             applying=self.applying,
             skipped=self._skipped.terms,
+            digests=DigestLog(Files(), None if plan.waits else plan.settings.node.data_dir),
             meter=Meter(clock.now_ns),
             read_clock=clock.now_ms,
         )
@@ -313,6 +317,7 @@ class Incarnation:
         """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
         `decided`."""
         plan, node = self._plan, self.replica.node
+        await self._check_replay(ports)
         plan.log.info(
             "waiting" if plan.waits else "serving",
             clients=plan.settings.client.address,
@@ -370,6 +375,17 @@ class Incarnation:
             nursery.start_soon(self._end_when_needed)
             await self.frontend.cluster_setup.run()
             nursery.cancel_scope.cancel()
+
+    async def _check_replay(self, ports: Listeners) -> None:
+        """Raises ReplayDiffers. This precedes all connections, so that the cluster activates no version of code that
+        this member then refuses."""
+        if not self.replica.recorder.is_replaying:
+            return
+        with health_checks(ports.http(), "this member is replaying its log", self._plan.log):
+            self.replica.applier.apply_committed()
+            while self.replica.recorder.is_replaying:
+                await trio.lowlevel.checkpoint()
+                self.replica.applier.apply_committed()
 
     @contextlib.contextmanager
     def _installing(self, ports: Listeners, info: SnapshotInfo) -> Iterator[None]:
@@ -568,6 +584,10 @@ class Incarnation:
             self._difference = event  # the next tick ends this incarnation. Until then, its hash reaches the others
         elif isinstance(event, ConsistencyVerdict):
             self._log_verdict(event)
+        elif isinstance(event, Divergence):
+            self._plan.log.error("results_differ", **msgspec.structs.asdict(event), to_do="run raftkv status")
+        elif isinstance(event, ReplayAccepted):
+            self._plan.log.warning("replay_accepted", index=event.index, commands=event.commands)
         elif isinstance(event, WrongClock):
             self._log_wrong_clock(event)
         elif isinstance(event, MoveChanged):

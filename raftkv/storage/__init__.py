@@ -22,4 +22,5 @@ To understand the folder, begin with `interface.py`, then `wal.py`, then `snapsh
     scrub.py              reads old files again, to find damage in time
     disk_space.py         how much space is left
     applying.py           the file APPLYING: at which entry a process has died
+    digest_log.py         the files *.digests: what user code changed in each entry
 """

@@ -72,12 +72,14 @@ class ArchivedFile(NamedTuple):
     path: str
 
 
-class LogPart(msgspec.Struct, array_like=True):
+class LogPart(msgspec.Struct, array_like=True, omit_defaults=True):
     """The content of a log file. skipped: indexes of the entries that members skip (`datadir/skipped_entries.py`)."""
 
     format: int
     entries: list[Entry]
     skipped: list[int]
+    digests: dict[int, dict[str, int]] = {}
+    """By index, for the entries that ran user code (`group/changes/`)."""
 
 
 class Archive:
@@ -178,10 +180,17 @@ class Archive:
                     self.store.delete(each.path)
 
     def add_log(
-        self, entries: list[Entry], skipped: list[int], date_ms: int, made_ms: int, member: int
+        self,
+        entries: list[Entry],
+        skipped: list[int],
+        date_ms: int,
+        made_ms: int,
+        member: int,
+        digests: dict[int, dict[str, int]] | None = None,
     ) -> ArchivedFile:
         """`date_ms`: the date of the last entry."""
-        data = zlib.compress(msgspec.msgpack.encode(LogPart(FORMAT, entries, skipped)), level=1, wbits=_GZIP)
+        part = LogPart(FORMAT, entries, skipped, digests or {})
+        data = zlib.compress(msgspec.msgpack.encode(part), level=1, wbits=_GZIP)
         name = f"{entries[0].index:016d}-{entries[-1].index:016d}-{date_ms}-{made_ms}-m{member}.log"
         return self._write(name, [data], len(data))
 

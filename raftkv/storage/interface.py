@@ -134,6 +134,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
     partial: what a partial backup lacks, in words. Empty in any other snapshot.
+    chain: the chain of change digests (`group/changes/chain.py`).
     """
 
     index: int
@@ -147,12 +148,15 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     date_lag_ms: int = 0
     moment_us: int = 0
     partial: str = ""
+    chain: int = 0
 
     def encode(self) -> bytes:
-        """The last two fields are stored only if they are needed."""
+        """The last three fields are stored only if they are needed."""
         fields = msgspec.structs.astuple(self)
-        if not self.partial:
-            fields = fields[:-1] if self.moment_us else fields[:-2]
+        for optional in (self.chain, self.partial, self.moment_us):
+            if optional:
+                break
+            fields = fields[:-1]
         return msgspec.msgpack.encode(fields)
 
     @property

@@ -267,6 +267,10 @@ def problem_of(frontend: Frontend) -> str:
         return "this member knows no leader"
     if not status.has_caught_up:
         return "this member has not caught up with the leader yet"
+    if not status.has_compared:
+        return "this member has not compared its data with the other members yet"
+    if status.is_outvoted:
+        return "the data of this member differs from that of a majority"
     if frontend.is_joining or status.member_id in status.membership.joining:
         return "this member is still joining"
     if status.member_id not in status.membership.members:

@@ -191,6 +191,8 @@ def _group(frontend: Frontend) -> Iterator[Lines]:
     yield _metric("snapshot_failed", "gauge", "1 if the newest snapshot failed", [({}, failed)])
     differing = [({"member": member}, 1.0) for member in status.differing]
     yield _metric("state_differs", "gauge", "Members whose state differs from that of a majority", differing)
+    has_diverged = status.divergence is not None
+    yield _metric("results_differ", "gauge", "1 if user code has other results at another member", [({}, has_diverged)])
 
 
 def _several_groups(frontend: Frontend) -> Iterator[Lines]:

@@ -58,6 +58,9 @@ RELAY_PROTOCOL: Final = 9
 FORMATS_PROTOCOL: Final = 10
 """The version whose members understand `MachineRecord.format`."""
 
+CHAINS_PROTOCOL: Final = 10
+"""The version that has `ChainQuery` and `ChainReply`."""
+
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
 _ALL_BITS: Final = 0xFFFFFFFF
@@ -251,17 +254,38 @@ class ForwardUnknown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
     reason: str
 
 
-class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=22):
+class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True, tag=22):
     """The hash of the sender's state after the entry (`term`, `index`), to compare the members (RAFT.VERIFY).
 
     digest: empty if the sender could not compute it.
-    version: see `group/parts/consistency_check.py`.
+    version, chain: see `group/parts/consistency_check.py`.
     """
 
     term: int
     index: int
     digest: bytes
     version: str = ""
+    chain: int = 0
+
+
+class ChainQuery(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=70):
+    """Asks for the chain of change digests after these entries (`group/changes/comparison.py`)."""
+
+    indexes: list[Number]
+
+
+class ChainSample(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """chain: None if the sender does not know it. digests: those of the entry, by command."""
+
+    index: Number
+    chain: int | None
+    digests: dict[str, int]
+
+
+class ChainReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=71):
+    """In ascending order. The sender's last applied entry takes the place of later ones."""
+
+    samples: list[ChainSample]
 
 
 class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
@@ -540,6 +564,8 @@ PeerMessage = (
     | ForwardRefused
     | ForwardUnknown
     | StateDigest
+    | ChainQuery
+    | ChainReply
     | Health
     | HealthReport
     | LeaderSync

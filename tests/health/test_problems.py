@@ -13,6 +13,7 @@ from raftkv.health.top_keys import commands_for, merge
 GROUPS = {1: (1, 2, 3), 2: (4, 5, 6)}
 OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0": "keys=7,expires=1"}
 INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
+DIVERGENCE = {"raft_divergence_index": "9", "raft_divergence_commands": "{pay}", "raft_divergence_members": "5,6"}
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
 
 
@@ -46,6 +47,9 @@ CASES = {
     "declared_lost": everybody(without=(4, 5, 6), second={"members": [], "leader": None}),
     "no_quorum": everybody(without=(4, 5), second={"leader": None}),
     "no_leader": everybody(second={"leader": None}),
+    "results_differ": with_info(**DIVERGENCE),
+    "outvoted": with_info(**DIVERGENCE, raft_divergence_outvoted="1", raft_divergence_replayable="1"),
+    "needs_rebuild": with_info(**DIVERGENCE, raft_divergence_outvoted="1"),
     "diverged": with_info(raft_state_differs="5,6"),
     "memory_full": with_info(shard_memory_is_full="1"),
     "disk_full": with_info(disk_is_full="1", disk_reserve_bytes="5"),

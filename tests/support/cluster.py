@@ -40,6 +40,7 @@ from raftkv.runtime.peers.links import LinkUser
 from raftkv.server.machine_loading import make_machine
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
+from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.wire.peer import FOR_SUBSCRIBERS, PROTOCOL_VERSION, HealthReport, PeerMessage
@@ -115,6 +116,7 @@ class Cluster:
         self._flags = {name.replace("_", "-"): text for name, text in flags.items()}
         self._flags["members"] = ",".join(f"{number}={address}" for number, address in members.items())
         settings = self._settings_of(at)
+        self.digests: defaultdict[int, DigestLog] = defaultdict(DigestLog)
         self.stores = {number: MemoryLogStore() for number in members}
         self._snapshots = {number: MemorySnapshotStore() for number in members}
         self.replicas = {
@@ -253,6 +255,7 @@ class Cluster:
             machine=make_machine(settings),
             store=store,
             snapshots=snapshots or MemorySnapshotStore(),
+            digests=None if snapshots is None else self.digests[number],
             settings=group_settings(settings),
             random=Random(number),
             now_ms=self.now_ms,

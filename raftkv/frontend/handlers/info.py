@@ -39,6 +39,7 @@ from raftkv.group.status import GroupStatus
 from raftkv.health.report import keyspace_fields, own_key_counts
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
+from raftkv.wire.visible import visible
 
 command: Final = LocalSpecs("server")
 
@@ -431,6 +432,7 @@ def _raft(frontend: Frontend) -> Fields:
         "raft_forwards_waiting": status.forwards_waiting,
         **(_locks(frontend) if groups.are_several else {}),
         **_verified(status),
+        **_divergence(status),
         "raft_follower_reads": status.follower_reads,
         "raft_clock_offset_ms": offsets_ms[status.member_id],
         "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
@@ -439,6 +441,20 @@ def _raft(frontend: Frontend) -> Fields:
 
 def _locks(frontend: Frontend) -> Fields:
     return {f"raft_{name}": "" if value is None else value for name, value in fields_of_locks(frontend).items()}
+
+
+def _divergence(status: GroupStatus) -> Fields:
+    found = status.divergence
+    if found is None:
+        return {}
+    return {
+        "raft_divergence_index": found.index,
+        "raft_divergence_commands": visible(",".join(found.commands)),
+        "raft_divergence_members": ",".join(map(str, found.members)),
+        "raft_divergence_outvoted": int(found.is_outvoted),
+        "raft_divergence_answered": int(found.has_answered),
+        "raft_divergence_replayable": int(found.can_replay),
+    }
 
 
 def _verified(status: GroupStatus) -> Fields:

@@ -211,6 +211,11 @@ class Forwarder:
             if not forwarded.message.wants_replies:
                 answer(self.in_flight.pop(origin.number).requests, forwarded.known)
 
+    def on_applied_wrongly(self, named: Iterable[tuple[_Forwarded, Origin]]) -> None:
+        """Like `on_applied`, on a member whose own replies must not be used."""
+        for forwarded, origin in named:
+            self._rely_on_leader(origin.number, forwarded)
+
     def settle(self, leader_id: int, leader_sync: LeaderSync, connected: set[int]) -> list[Request]:
         """This member has applied the entry that the leader sync names. So the fate of all writes that follow an older
         leader sync is certain. Returns the requests that were not executed.
@@ -234,9 +239,12 @@ class Forwarder:
         leader may still tell."""
         for number, forwarded in list(self.in_flight.items()):
             if forwarded.message.incarnation:
-                forwarded.is_certain = False
-                if not forwarded.message.wants_replies:
-                    self.in_flight.pop(number).end(self._named(OUTCOME_UNKNOWN))
+                self._rely_on_leader(number, forwarded)
+
+    def _rely_on_leader(self, number: int, forwarded: _Forwarded) -> None:
+        forwarded.is_certain = False
+        if not forwarded.message.wants_replies:
+            self.in_flight.pop(number).end(self._named(OUTCOME_UNKNOWN))
 
     # ---- answers of the leader
 

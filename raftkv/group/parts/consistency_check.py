@@ -14,6 +14,9 @@ or applies it once more after a restart, sends nothing.
 A member with the wrong state must stop, because clients read from it. Each member finds that out for itself: no member
 can end another one, and each hash counts for its sender only. If no hash has a majority, for instance with two members
 that differ, nobody can tell which one is right, and nobody stops. So a quorum always remains.
+
+A difference that user code has caused stops nobody, because the minority may have the acknowledged data. The chains
+of change digests then differ too, and `changes/comparison.py` deals with it.
 """
 
 from __future__ import annotations
@@ -213,6 +216,8 @@ class ConsistencyChecker(Part):
         self.majority = MajorityCheck(node.id, self._is_quorum, group.events.append)
         self._proposer = proposer
         self._snapshots = snapshots
+        self._chain = 0
+        """The chain of change digests at the newest mark."""
 
     def messages(self) -> Handlers:
         return {StateDigest: self._on_digest}
@@ -255,6 +260,7 @@ class ConsistencyChecker(Part):
         group, term, index = self.group, applied.context.term, applied.context.index
         is_marked, group.state.system_machine.is_marked = group.state.system_machine.is_marked, False
         if is_marked and term == group.node.term and index > group.stored_index:
+            self._chain = group.state.changes.value
             self.wake()
             self._tell(StateDigest(term, index, b"") if self._snapshots.is_taking else self.hasher.begin(term, index))
 
@@ -262,6 +268,7 @@ class ConsistencyChecker(Part):
         """Send this member's hash to all members, if it is complete."""
         self._snapshots.end_other_walk = self._abandon if self.hasher.mark else None
         if digest is not None:
+            digest = msgspec.structs.replace(digest, chain=self._chain)
             for member in (self.group.node.id, *self.group.links.connected):
                 self.group.send(member, digest)
 
@@ -317,7 +324,7 @@ class MajorityCheck:
         comparable: dict[int, bytes | None] = {
             sender: each.digest
             for sender, each in self._newest.items()
-            if (each.term, each.index, each.version) == (own.term, own.index, own.version)
+            if (each.term, each.index, each.version, each.chain) == (own.term, own.index, own.version, own.chain)
         }
         majority = majority_digest(comparable, self._is_quorum)
         if majority is not None and majority != own.digest:

@@ -69,6 +69,7 @@ class Effects(Part):
 
         self._outbox = group.state.system_machine.outbox
         self._due: list[Due] = []
+        self._is_paused = False
         self._begun: set[str] = set()
         self._done: dict[str, None] = {}
         self.held: dict[str, _Held] = {}
@@ -122,10 +123,19 @@ class Effects(Part):
         self._due.append(Due(effect_id, effect))
         self.has_input = True
 
+    def set_paused(self, is_paused: bool) -> None:
+        """Effects wait while this member's state may be wrong, because a wrong state may have invented them."""
+        if self._is_paused and not is_paused and self._due:
+            self.has_input = True
+            self.group.ask_turn()
+        self._is_paused = is_paused
+
     def take_due(self) -> list[Due]:
         """The effects to execute. Each is handed out once in a leadership. Answer with `on_ended`."""
-        due, self._due = self._due, []
         self.has_input = False
+        if self._is_paused:
+            return []
+        due, self._due = self._due, []
         return due
 
     def on_ended(self, effect_id: str, well: bool) -> None:

@@ -45,6 +45,9 @@ class Snapshots(Part):
         self.is_due = False
         """Whether the log is so long that a snapshot should be taken. Each tick looks at this."""
 
+        self.refusal = ""
+        """Why no snapshot may be taken now, if that is so (`changes/`)."""
+
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
 
@@ -149,6 +152,11 @@ class Snapshots(Part):
         return taker.has_more
 
     def _may_begin(self) -> bool:
+        if self.refusal:
+            self.taker.wanted = False
+            if self._served < self._requested:
+                self._served, self._outcome = self._requested, self.refusal
+            return False
         if not self._supported and self.taker.wanted:
             self.taker.wanted = False
             self._served = self._requested
@@ -167,9 +175,9 @@ class Snapshots(Part):
 
     def begin_at_once(self) -> int:
         """Begin a snapshot of exactly the present state. It takes the place of one that is being taken. Returns a
-        number for `outcome_of`, or 0 if another part walks over the state."""
+        number for `outcome_of`, or 0 if another part walks over the state or snapshots are refused."""
         state = self.group.state
-        if self.end_other_walk is not None:
+        if self.end_other_walk is not None or self.refusal:
             return 0
         self._requested += 1
         if self.newest is not None and self.newest.meta.index == state.applied and not self.taker.in_flight:
@@ -269,10 +277,10 @@ class Snapshots(Part):
             part.on_restored()
         self._tell_progress(meta.index, info.size_bytes, installed=True)
 
-    def interrupt(self) -> None:
-        """End the snapshot or digest in progress, because the machine is about to reload its state."""
+    def interrupt(self, reason: str = "the options of the state machine have changed") -> None:
+        """End the snapshot or digest in progress, because the state is wrong or is about to be reloaded."""
         if self.taker.in_flight:
-            self.taker.fail(InterruptedError("the options of the state machine have changed"))
+            self.taker.fail(InterruptedError(reason))
         if self.end_other_walk is not None:
             self.end_other_walk()
 

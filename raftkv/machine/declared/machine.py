@@ -63,7 +63,7 @@ from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.state import Map, StateError, UndoLog
 from raftkv.machine.declared.stored_form import StoredForm
 from raftkv.machine.declared.values import checked
-from raftkv.machine.digests import part_hash
+from raftkv.machine.digests import EFFECTS_OF, part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
 from raftkv.machine.lineage import BaseVersion
@@ -194,7 +194,9 @@ class Machine(StateMachine):
         if isinstance(getattr(self, name), Map):
             raise StateError(f"{type(self).__name__}.{name} is a Map: change its items, or empty it with clear()")
         value = checked(value, kind, f"{type(self).__name__}.{name}")
-        self._undo_log.record(object.__setattr__, self, name, getattr(self, name))
+        before = getattr(self, name)
+        self._undo_log.record(object.__setattr__, self, name, before)
+        self._undo_log.changes.append((name, None, before, value))
         object.__setattr__(self, name, value)
 
     # ---- to be overridden
@@ -224,6 +226,9 @@ class Machine(StateMachine):
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         put = object.__setattr__
         put(self, "context", context)
+        context.record_change("", None)  # edited code may accept commands that this code refuses
+        if not self.time_ms:  # the first entry with commands
+            context.record_change("setup", self._initial_state())
         put(self, "time_ms", max(self.time_ms, context.time_ms))
         if self._is_time(context):
             put(self, "_position", 0)
@@ -290,10 +295,28 @@ class Machine(StateMachine):
         else:
             if type(reply) is Error:
                 self._roll_back(effects_before)
+            elif handler.writes:
+                self._record_changes(handler.signature.name, undo_log.net_changes(), effects_before)
             return reply
         finally:
             undo_log.forget()
             undo_log.is_open = False
+
+    def _record_changes(self, command: str, changes: list[tuple[Any, ...]], effects_before: int) -> None:
+        """Report the result of `UndoLog.net_changes`, and the durable effects of the present command."""
+        context = self.context
+        if changes:
+            context.record_change(command, self._stored_form.stored_changes(changes))
+        if len(context.effects) > effects_before:
+            effects = sorted(_canonical(effect) for _, effect in context.effects[effects_before:] if effect.durable)
+            context.record_change(EFFECTS_OF + command, effects or None)
+
+    def _initial_state(self) -> object:
+        """Return the first values of the fields, and what `setup` has stored."""
+        items = [(name, *item) for name, content in sorted(self._maps().items()) for item in content.items()]
+        form = self._stored_form
+        plain = self._plain_fields() if form.has_record else {}  # only a record tells which fields were added later
+        return sorted(plain.items()), form.codec.stored(items)
 
     def _roll_back(self, effects_before: int) -> None:
         """Undo all changes of the present command. `effects_before`: how many effects were requested before it."""
@@ -449,6 +472,14 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
     setattr(ask, MARK, mark)
     setattr(ask, EFFECT_METHOD, function)
     return ask
+
+
+def _canonical(effect: Effect) -> bytes:
+    """Encode an effect with its sets and dicts sorted. Arguments that cannot be sorted are left out."""
+    try:
+        return msgspec.msgpack.encode((effect.name, effect.arguments), order="sorted")
+    except TypeError:
+        return effect.name.encode()
 
 
 def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> list[Any]:

@@ -18,7 +18,7 @@ the order of insertion. So the order does not depend on what was deleted, undone
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
@@ -44,10 +44,12 @@ class UndoLog:
     """The changes of the present command: (function that undoes the change, its arguments).
 
     is_open: whether the state may change now.
+    changes: (field, key, value before, value after). A plain field has the key None, and `Map.clear` has MISSING.
     """
 
     def __init__(self) -> None:
         self.is_open = False
+        self.changes: list[tuple[str, Any, Any, Any]] = []
         self._undo: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def record(self, undo: Callable[..., None], *arguments: Any) -> None:
@@ -62,12 +64,37 @@ class UndoLog:
     def forget(self) -> None:
         """Accept all changes. They cannot be undone any more."""
         self._undo.clear()
+        self.changes.clear()
 
     def roll_back(self) -> None:
         """Undo all changes, the newest first."""
+        self.changes.clear()
         while self._undo:
             undo, arguments = self._undo.pop()
             undo(*arguments)
+
+    def net_changes(self) -> list[tuple[Any, ...]]:
+        """Return what differs from the state before the command, however the command got there: (field, key, value),
+        or (field, key) for a removed item, or (field,) for a cleared Map."""
+        changes = self.changes if len(self.changes) == 1 else self._merged_changes()
+        net: list[tuple[Any, ...]] = []
+        for field, key, before, after in changes:
+            if key is MISSING:
+                net.append((field,))
+            elif before != after:
+                net.append((field, key) if after is MISSING else (field, key, after))
+        return net
+
+    def _merged_changes(self) -> Iterable[tuple[str, Any, Any, Any]]:
+        merged: dict[tuple[str, Any], tuple[str, Any, Any, Any]] = {}
+        for change in self.changes:
+            field, key, _, after = change
+            if key is MISSING:
+                merged = {item: each for item, each in merged.items() if item[0] != field}
+            first = merged.setdefault((field, key), change)
+            if first is not change:
+                merged[field, key] = field, key, first[2], after
+        return merged.values()
 
 
 class MapWalk:
@@ -170,18 +197,23 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         value = checked(value, self.value_type, f"a value of {self._name}")
         if type(key) is not self.key_type or key not in self._values:
             key = self._checked_key(key)
-        self._undo_log.record(self._put, key, self._values.get(key, MISSING))
+        before = self._values.get(key, MISSING)
+        self._undo_log.record(self._put, key, before)
+        self._undo_log.changes.append((self._name, key, before, value))
         self._put(key, value)
 
     def __delitem__(self, key: K) -> None:
         if type(key) is not self.key_type and key in self._values:
             key = self._checked_key(key)
         self._undo_log.record(self._put, key, self._values[key])
+        self._undo_log.changes.append((self._name, key, self._values[key], MISSING))
         self._put(key, MISSING)
 
     def clear(self) -> None:
         """Remove all items. This costs as much as one change."""
         self._undo_log.record(self._hold, self._values, self._keys, self._walks)
+        if self._values:
+            self._undo_log.changes.append((self._name, MISSING, MISSING, MISSING))
         self._hold({}, SortedList(), [])
 
     def _checked_key(self, key: K) -> K:

@@ -34,6 +34,7 @@ class StoredForm:
         self._cls = cls
         self.names = {name: stored_name(cls, name) for name in (*fields, *effects)}
         self.attributes = {stored: name for name, stored in self.names.items()}
+        self._has_renames = any(name != stored for name, stored in self.names.items())
         self.removed = removed_names(cls)
         self._effects = sorted(self.names[name] for name in effects)
         self._plain = ClassLayout(cls, {})
@@ -72,11 +73,22 @@ class StoredForm:
         self._recorded = recorded
         self.codec.on_dropped = cache(_warn_of_dropped) if recorded is None else _refuse_dropped
 
+    @property
+    def has_record(self) -> bool:
+        return self._recorded is not None
+
     def is_recorded(self, map_name: str) -> bool:
         return self._recorded is None or any(each.name == map_name for each in self._recorded.types)
 
     def stored_plain(self, machine: object) -> dict[str, Any]:
         return self.codec.stored_fields(machine, self._plain)
+
+    def stored_changes(self, changes: list[tuple[Any, ...]]) -> object:
+        """Take the result of `UndoLog.net_changes`, and return it in stored form, sorted by field and key."""
+        if self._has_renames:
+            changes = [(self.names[field], *rest) for field, *rest in changes]
+        changes.sort()
+        return self.codec.stored(changes) if self.codec.converts_writes else changes
 
     def loaded_plain(self, stored: dict[str, Any]) -> dict[str, Any]:
         """Return attribute -> its data."""

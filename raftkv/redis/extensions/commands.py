@@ -18,6 +18,7 @@ from raftkv.machine.read_timeout import interruptible
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import Budget
+from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
 from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
 from raftkv.redis.handlers.costs import Cost
@@ -97,10 +98,14 @@ class DeclaredCommand:
         function, signature, writes = self._function, self._signature, self.writes
         key_places = self._key_places
         answers_ok = signature.returns in (None, type(None))
+        is_recorded = writes and is_user_module(self.python_module)
         if not writes and is_user_module(self.python_module):
             function = interruptible(function)
 
         def execute(db: Database, argv: list[bytes]) -> Reply:
+            entry = db.keyspace.entry if is_recorded else None
+            if entry is not None and not entry.digests:
+                entry.record_change(signature.name, None)  # edited code may accept arguments that are refused below
             if not signature.fits(len(argv)):
                 return wrong_arity(signature.name)
             arguments, options = signature.convert(argv)
@@ -109,8 +114,10 @@ class DeclaredCommand:
             outer_budget.spend(_COMMAND_COST.units)
             budget = keyspace.budget = Budget(inf)  # a command that has begun is not cut short
             keyspace.is_scripting = in_script or writes
+            changes: list[Change] | None = None if entry is None else []
             try:
-                result = function(DatabaseHandle(db, argv, {*argv[key_places]}, types, writes), *arguments, **options)
+                handle = DatabaseHandle(db, argv, {*argv[key_places]}, types, writes, changes)
+                result = function(handle, *arguments, **options)
                 return OK if answers_ok and result is None else reply_of(result)
             except Refused as refused:
                 return reply_of(refused.reply)
@@ -121,6 +128,8 @@ class DeclaredCommand:
             finally:
                 keyspace.budget, keyspace.is_scripting = outer_budget, in_script
                 outer_budget.add(budget.units)
+                if changes and entry is not None:
+                    record_changes(entry, signature.name, changes)
                 if not in_script:
                     keyspace.script_keys.clear()
 

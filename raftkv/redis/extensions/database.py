@@ -13,6 +13,7 @@ from raftkv.commands.refusals import WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, printable, wrong_arity
 from raftkv.redis.engine.database import Database
 from raftkv.redis.extensions.calls import as_bytes, callable_commands, plain
+from raftkv.redis.extensions.changes import Change, change_of_call, change_of_put
 from raftkv.redis.extensions.value_types import ValueType
 from raftkv.redis.notifications import publishing_events
 from raftkv.redis.types.module.value import ModuleValue
@@ -41,7 +42,7 @@ class DatabaseHandle:
     A command can use only the keys among its own arguments, because they determine its shard and its permissions.
     """
 
-    __slots__ = ("_argv", "_calls", "_db", "_keys", "_may_write", "_types")
+    __slots__ = ("_argv", "_calls", "_changes", "_db", "_keys", "_may_write", "_types")
 
     def __init__(
         self,
@@ -50,6 +51,7 @@ class DatabaseHandle:
         keys: Container[bytes],
         types: Mapping[type, ValueType],
         may_write: bool,
+        changes: list[Change] | None = None,
         /,
     ) -> None:
         self._db = db
@@ -57,6 +59,7 @@ class DatabaseHandle:
         self._keys = keys
         self._types = types
         self._may_write = may_write
+        self._changes = changes
         self._calls = callable_commands(db.keyspace.host, db.keyspace.version)
 
     def call(self, command: str, /, *arguments: bytes | str | float) -> Any:
@@ -85,6 +88,8 @@ class DatabaseHandle:
         budget = self._db.keyspace.budget
         budget.units += _CALL_COST
         reply = handler(self._db, argv)
+        if writes and self._changes is not None and type(reply) is not Error:
+            self._changes.append(change_of_call(argv))
         if type(reply) is bytes or type(reply) is int:
             return reply
         if type(reply) is Error:
@@ -127,8 +132,10 @@ class DatabaseHandle:
             raise self._misuse(f"cannot store a value of more than {VALUE_BYTES_MAX >> 20} MiB")
 
         def store() -> None:
-            db.fetch_stored(name)  # an expired key must not pass on its TTL
+            before = db.fetch_stored(name)  # an expired key must not pass on its TTL
             db.put(name, ModuleValue(kind.name, kind.version, chunks))
+            if self._changes is not None:
+                self._changes.append(change_of_put(kind.name, name, before, chunks))
 
         publishing_events(db.keyspace, self._argv, store)
 

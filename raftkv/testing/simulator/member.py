@@ -38,6 +38,7 @@ from raftkv.raft.state import Role
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.applying import Applying
+from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemorySnapshotStore
 from raftkv.testing.failure import RuleBroken
@@ -162,6 +163,7 @@ class SimulatedMember:
         self.execute_effect: Callable[[Due], bool] = lambda due: True  # noqa: ARG005
         """Executes an effect of the state machine. Returns whether it succeeded."""
 
+        self.digests = DigestLog()
         self._schedule = schedule
         self._random = random
         self._scenario = scenario
@@ -241,6 +243,7 @@ class SimulatedMember:
             machine=machine,
             store=store,
             snapshots=self.snapshots,
+            digests=self.digests,
             settings=replace(self._scenario.replica, holds_upgrade=self.holds_upgrade),
             random=Random(self._random.getrandbits(64)),
             now_ms=self._ticked_ms,
@@ -285,6 +288,7 @@ class SimulatedMember:
         """End the process, and delete everything that it has stored."""
         self.crash()
         self.disk.lose_data()
+        self.digests = DigestLog()
         self.snapshots = MemorySnapshotStore()
 
     def pause(self) -> None:

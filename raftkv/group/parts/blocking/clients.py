@@ -30,7 +30,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN, REMOVED, TIMED_OUT_UNKNOWN, Failure
+from raftkv.commands.failures import DIVERGED, NO_LEADER, OUTCOME_UNKNOWN, REMOVED, TIMED_OUT_UNKNOWN, Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.group.callbacks import internal_error
@@ -110,7 +110,7 @@ class WaitingClients(Part):
         self.wake()
         # A member that has just started does not know yet which version is in force. It looks again before it tells the
         # leader.
-        refusal = group.admission.refusal_of(command, by_version=group.is_current)
+        refusal = DIVERGED if group.is_outvoted else group.admission.refusal_of(command, by_version=group.is_current)
         if refusal is None:
             waiter = group.state.system_machine.waiter(ticket, database, command)
             size_bytes = waiting_bytes(waiter.command)
@@ -151,7 +151,10 @@ class WaitingClients(Part):
         self._stopped.append(ticket)
 
     def on_applied(self, applied: Applied) -> None:
-        self.on_served(applied.context.served)
+        if self.group.is_outvoted:
+            self.on_restored()  # this member cannot tell whom the majority has served
+        else:
+            self.on_served(applied.context.served)
 
     def on_served(self, served: list[tuple[int, Reply]]) -> None:
         for ticket, reply in served:  # they may be clients of any member

@@ -1,0 +1,286 @@
+"""Members compare their chains (`chain.py`), and search for the first entry at which they differ.
+
+Each member asks all others for their chains after some entries that it has applied, and judges only itself:
+
+    just started              It is not ready and runs no effects until it has caught up and compared.
+    differs from the leader   The leader answers its clients, as it does for a member that has just started.
+    differs from a majority   It is *outvoted*: it also refuses local reads, hands over leadership, and takes no
+                              snapshots. It keeps voting and storing entries.
+
+A majority is a quorum with the same chain at one entry. Chains that differ never meet again, so an outvoted member
+belongs to no later majority, and a quorum always remains. Without a majority, nobody is outvoted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from raftkv.group.changes.chain import differing_commands
+from raftkv.group.changes.recorder import ChangeRecorder
+from raftkv.group.events import Divergence
+from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
+from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
+from raftkv.group.parts.effects import Effects
+from raftkv.group.snapshots.manager import Snapshots
+from raftkv.machine.user_code import user_code_of
+from raftkv.raft.membership import are_enough
+from raftkv.raft.state import Role
+from raftkv.wire.peer import CHAINS_PROTOCOL, ChainQuery, ChainReply, ChainSample
+
+INTERVAL_MS: Final = 250
+STARTING_INTERVAL_MS: Final = 20
+PATIENCE_MS: Final = 2000
+"""How long a member that has caught up waits for answers that decide its first comparison."""
+
+OUTVOTED: Final = "the data of this member differs from that of a majority"
+
+
+@dataclass
+class _Difference:
+    """A binary search for the first entry at which a peer differs.
+
+    latest: the newest entry that was compared.
+    low, high: the chains differ after `high`. After `low`, they are equal (`is_exact`) or unknown.
+    commands: those whose digests differ at `high`.
+    """
+
+    latest: int
+    high: int
+    commands: list[str]
+    low: int = 0
+    is_exact: bool = True
+
+    @property
+    def is_found(self) -> bool:
+        return self.high - self.low <= 1
+
+    @property
+    def middle(self) -> int:
+        return (self.low + self.high) // 2
+
+
+@dataclass
+class _Peer:
+    """chains: its last reply, by index."""
+
+    chains: dict[int, int] = field(default_factory=dict)
+    difference: _Difference | None = None
+
+
+class ChainComparison(Part):
+    def __init__(
+        self,
+        group: ReplicaContext,
+        recorder: ChangeRecorder,
+        snapshots: Snapshots,
+        effects: Effects,
+        sync_receiver: LeaderSyncReceiver,
+    ) -> None:
+        super().__init__(group)
+        self.divergence: Divergence | None = None
+        self.is_starting = user_code_of(group.state.machine) is not None
+        """Whether the first comparison is still to come."""
+
+        self._recorder = recorder
+        self._snapshots = snapshots
+        self._effects = effects
+        self._sync_receiver = sync_receiver
+        self._peers: dict[int, _Peer] = {}
+        self._majority: set[int] = set()
+        """The members that have outvoted this one. Their votes also count while they are down."""
+
+        self._asked: list[int] = []
+        self._due_ms = 0
+        self._caught_up: tuple[int, int] | None = None
+        """While starting: the index and the time at which this member had caught up."""
+
+        self._restrict()
+
+    @property
+    def _has_chain(self) -> bool:
+        chain = self.group.state.changes
+        return bool(chain.value or chain.last_index) and self.group.state.records_changes
+
+    # ---- asking
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        if self.is_starting:
+            self.wake()
+        self._restrict()
+
+    def poll(self) -> bool:
+        return self.is_starting and self.group.node.leader_id is not None
+
+    def work(self) -> bool:
+        has_caught_up = self._sync_receiver.is_current and self._sync_receiver.is_settled
+        if self.is_starting and self._caught_up is None and has_caught_up:
+            self._caught_up = self.group.state.applied, self.group.node.now_ms
+            self._ask_all()
+            self._judge()
+        return False
+
+    def on_tick(self, tick: Tick) -> None:
+        if tick.now_ms >= self._due_ms and self._has_chain:
+            self._ask_all()
+            self._judge()
+
+    def _ask_all(self) -> None:
+        """Under load, members are never at the same entry. But those that differ have all applied the oldest of the
+        entries that they have told, so their votes can be counted there."""
+        group = self.group
+        self._due_ms = group.node.now_ms + (INTERVAL_MS if self._caught_up is None else STARTING_INTERVAL_MS)
+        self._asked = [group.state.applied, *(each.latest for each in self._differences().values())]
+        if self._caught_up is not None:
+            self._asked.append(self._caught_up[0])
+        for member in sorted(group.links.connected & group.node.members):
+            if self._has_chain and group.links.protocols[member] >= CHAINS_PROTOCOL:
+                self._ask(member)
+
+    def _ask(self, member: int) -> None:
+        indexes = {*self._asked}
+        difference = self._differences().get(member)
+        if difference is not None and not difference.is_found:
+            indexes.add(difference.middle)
+        self.group.links.send(member, ChainQuery(sorted(indexes)))
+
+    def messages(self) -> Handlers:
+        return {ChainQuery: self._on_query, ChainReply: self._on_reply}
+
+    def _on_query(self, sender: int, query: ChainQuery) -> None:
+        recorder, applied = self._recorder, self.group.state.applied
+        indexes = sorted({min(index, applied) for index in query.indexes})
+        samples = [ChainSample(index, recorder.chain_at(index), recorder.digests_at(index)) for index in indexes]
+        self.group.links.send(sender, ChainReply(samples))
+
+    def on_link(self, peer: int, *, is_up: bool) -> None:
+        self._peers.pop(peer, None)  # it may come back with other code or data
+
+    def on_restored(self) -> None:
+        self._peers, self._majority, self._caught_up = {}, set(), None
+        self._judge()
+
+    # ---- comparing with one peer
+
+    def _on_reply(self, sender: int, reply: ChainReply) -> None:
+        peer = self._peers.setdefault(sender, _Peer())
+        peer.chains = {each.index: each.chain for each in reply.samples if each.chain is not None}
+        has_progressed = False
+        for sample in reply.samples:
+            has_progressed |= self._compare(sender, sample)
+        if has_progressed and peer.difference is not None and not peer.difference.is_found:
+            self._ask(sender)
+        self._judge()
+
+    def _compare(self, member: int, sample: ChainSample) -> bool:
+        """Return whether the search has made progress."""
+        peer, index = self._peers[member], sample.index
+        own, difference = self._recorder.chain_at(index), peer.difference
+        is_known = own is not None and sample.chain is not None
+        if is_known and own != sample.chain:
+            commands = differing_commands(self._recorder.digests_at(index), sample.digests)
+            if difference is None:
+                peer.difference = _Difference(index, index, commands)
+                return True
+            difference.latest = max(difference.latest, index)
+            if difference.low < index < difference.high:
+                difference.high, difference.commands = index, commands
+                return True
+        elif difference is not None and difference.low < index < difference.high:
+            difference.low, difference.is_exact = index, is_known
+            return True
+        elif is_known:
+            self._on_equal(member, index)
+        return False
+
+    def _on_equal(self, member: int, index: int) -> None:
+        """A member that is equal after a difference has been repaired."""
+        peer = self._peers[member]
+        if peer.difference is not None and index >= peer.difference.high:
+            peer.difference = None
+        if self.divergence is not None and index >= self.divergence.index:
+            self._majority.discard(member)
+
+    def _differences(self) -> dict[int, _Difference]:
+        members = self.group.node.members
+        return {
+            member: peer.difference for member, peer in self._peers.items() if peer.difference and member in members
+        }
+
+    # ---- the verdict
+
+    def _judge(self) -> None:
+        if not self._is_quorum(self._majority):
+            self._majority = self._opposing_majority()
+        if self._caught_up is not None and self._is_decided(*self._caught_up):
+            self.is_starting, self._caught_up = False, None
+        self._restrict()
+        self._report(self._describe())
+        if self._majority:
+            self._hand_over()
+
+    def _is_quorum(self, members: Iterable[int]) -> bool:
+        node, counted = self.group.node, {*members}
+        return bool(counted) and are_enough(node.voter_sets, counted, with_self=node.id in counted)
+
+    def _opposing_majority(self) -> set[int]:
+        for member in self._differences():
+            for index, chain in self._peers[member].chains.items():
+                agreeing = {other for other, peer in self._peers.items() if peer.chains.get(index) == chain}
+                if self._recorder.chain_at(index) not in (None, chain) and self._is_quorum(agreeing):
+                    return agreeing
+        return set()
+
+    def _is_decided(self, index: int, since_ms: int) -> bool:
+        """Whether the first comparison, at the entry `index`, is over."""
+        node, own = self.group.node, self._recorder.chain_at(index)
+        if not self._has_chain or self._majority or node.now_ms >= since_ms + PATIENCE_MS:
+            return True
+        answers = {member: peer.chains[index] for member, peer in self._peers.items() if index in peer.chains}
+        agreeing = [member for member, chain in answers.items() if chain == own]
+        return self._is_quorum([node.id, *agreeing]) or node.members <= {node.id, *answers}
+
+    def _restrict(self) -> None:
+        group, is_outvoted = self.group, bool(self._majority)
+        if is_outvoted != group.is_outvoted:
+            group.is_outvoted = is_outvoted
+            self._snapshots.refusal = OUTVOTED if is_outvoted else ""
+            if is_outvoted:
+                self._snapshots.interrupt(OUTVOTED)
+            else:
+                self._recorder.void_from(None)
+        group.doubts_state = self.is_starting or is_outvoted or group.node.leader_id in self._differences()
+        self._effects.set_paused(self.is_starting or is_outvoted)
+
+    def _hand_over(self) -> None:
+        node = self.group.node
+        able = [each for each in node.voter_peers if each in self._majority and each in self.group.links.connected]
+        if able and node.leads_and_is_ready and node.transferring is None:
+            node.transfer_leadership(max(able, key=lambda member: (node.progress[member].match, -member)))
+
+    def _describe(self) -> Divergence | None:
+        if self._majority and self.divergence is not None and self.divergence.is_outvoted:
+            return self.divergence
+        differences = self._differences()
+        members = sorted(self._majority or differences)
+        found = [differences[each] for each in members if each in differences and differences[each].is_found]
+        if not found:
+            return None
+        first = min(found, key=lambda each: each.high)
+        newest = self._snapshots.newest
+        return Divergence(
+            index=first.high,
+            commands=first.commands if first.is_exact else [],
+            members=members,
+            is_outvoted=bool(self._majority),
+            has_answered=bool(self._majority) and self._recorder.answered >= first.high,
+            can_replay=bool(self._majority) and first.is_exact and (newest is None or newest.meta.index < first.high),
+        )
+
+    def _report(self, divergence: Divergence | None) -> None:
+        if divergence is not None and divergence != self.divergence:
+            self.group.events.append(divergence)
+            if divergence.can_replay and not divergence.has_answered:
+                self._recorder.void_from(divergence.index)  # so that it can restart with the code of the majority
+        self.divergence = divergence
