@@ -183,6 +183,7 @@ def scanned(send) -> list[bytes]:
     return sorted(found)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("at", "resp3"), [(1, False), (5, True)])
 def test_commands_about_all_keys_ask_all_groups(spread, at, resp3) -> None:
     client = connect(spread, at, 0, resp3)
@@ -274,7 +275,7 @@ def test_notifications_come_from_each_group_and_none_from_a_move(whole) -> None:
         assert listener.is_silent
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 20))])
 def test_no_key_is_missed_or_counted_twice_while_slots_move(whole, seed) -> None:
     clients, names = [connect(whole, at, 0) for at in (1, 2, 4, 5)], [key.decode() for key in KEYS]
@@ -291,7 +292,7 @@ def test_no_key_is_missed_or_counted_twice_while_slots_move(whole, seed) -> None
         assert scanned(lambda line: send(line)[0]) == sorted(KEYS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 20))])
 def test_no_key_outlives_a_flush_while_slots_move(whole, seed) -> None:
     clients, moving = [connect(whole, at, 0) for at in (1, 2, 4, 5)], Moving(whole, seed)
@@ -325,6 +326,7 @@ def held_up(whole, monkeypatch):
     return go_on
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_pauses_grow_and_end_when_the_keys_have_arrived(whole, held_up, at) -> None:
     client, popper, other = (connect(whole, at, 0) for _ in range(3))
@@ -341,6 +343,7 @@ def test_pauses_grow_and_end_when_the_keys_have_arrived(whole, held_up, at) -> N
     assert [client.receive() for _ in range(3)] == [1, 1, 2]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("held_up")
 def test_a_request_for_keys_that_are_held_up_ends_with_a_clear_error(whole) -> None:
     sent = [(connect(whole, at, 0), line) for at in (1, 2, 4, 5) for line in ("SET a 1", "GET a", "DBSIZE")]
@@ -359,7 +362,7 @@ NOT_REPEATABLE = re.compile(r"rand|spop|expire|ttl|etex$|^b[lrz]|object|memory|d
 ABOUT_TIME = {b"*", b"ex", b"px", b"block", b"db"}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=DEEP) for each in range(1, 30))])
 def test_random_commands_get_the_replies_of_a_whole_database(spread, seed) -> None:
     chance, reference = Random(seed), connect(spread, 1, 1)
@@ -384,6 +387,7 @@ def test_the_error_of_a_script_does_not_end_its_pipeline(spread, code: str) -> N
         assert [wait(client), wait(client)] == [Error(f"{code} user"), OK]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_a_shard_that_is_down_fails_only_its_own_reads_and_at_once(spread, at: int) -> None:
     client, down = connect(spread, at, 0), NO_LEADER.in_group(2)

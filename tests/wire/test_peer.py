@@ -217,7 +217,7 @@ any_message = st.one_of(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(st.lists(any_message), st.integers(1, 300))
 def test_any_messages_in_any_pieces(messages: list[PeerMessage], size: int) -> None:
@@ -233,7 +233,7 @@ payloads = st.one_of(
 )  # fmt: skip
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @steady
 @given(st.lists(payloads.map(frame) | st.binary(max_size=12) | any_message.map(encode_frame)), st.integers(1, 50))
 def test_any_bytes(pieces: list[bytes], size: int) -> None:
