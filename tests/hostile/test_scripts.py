@@ -69,6 +69,7 @@ WAYS_OUT = [
 ]
 
 
+@pytest.mark.timed
 def test_scripts_without_end(cluster: Cluster, client: Client) -> None:
     """Each script ends at the same step on all members. There is no election, and all members have the same data."""
     term = client.status()["term"]

@@ -30,6 +30,9 @@ def member(tmp_path):
 
 
 def assert_peak_is_near_the_limit(member) -> None:
+    """With eviction, fragmented memory settles at about 190 MB: RESIDENT_RATIO times the limit, 16 MB of cached log,
+    and the 8 MB of excess at which most memory is withheld. Evicted values that a running snapshot still holds come on
+    top. So a snapshot that a busy machine slows down can exceed this bound."""
     status = Path(f"/proc/{member.pid}/status").read_text()
     peak_bytes = 1024 * int(re.search(r"VmHWM:\s*(\d+)", status)[1])
     print(f"peak RSS: {peak_bytes // MB} MB")

@@ -115,4 +115,4 @@ def scatter(path: str, data: bytes, offset: int, arrived: list[bool]) -> None:
 
 
 BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestBesideModel = pytest.mark.slow(BesideModel.TestCase)
+TestBesideModel = pytest.mark.long(BesideModel.TestCase)

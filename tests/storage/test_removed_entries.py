@@ -268,4 +268,4 @@ class BesideModel(RuleBasedStateMachine):
 
 
 BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
-TestBesideModel = pytest.mark.slow(BesideModel.TestCase)
+TestBesideModel = pytest.mark.long(BesideModel.TestCase)

@@ -130,5 +130,5 @@ class BesideModel(RuleBasedStateMachine):
         shutil.rmtree(self.directory)
 
 
-TestBesideModel = pytest.mark.slow(BesideModel.TestCase)
+TestBesideModel = pytest.mark.long(BesideModel.TestCase)
 TestBesideModel.settings = settings(max_examples=60, stateful_step_count=20, derandomize=True)
