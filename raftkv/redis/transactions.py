@@ -19,8 +19,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Reply, unknown_command
 from raftkv.machine.inspection import NeedsEntry
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
-from raftkv.redis.admission.calls import scripts_in
-from raftkv.redis.admission.check import admits, needs_admission
+from raftkv.redis.admission.check import admits, is_bounded, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets
 from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
@@ -73,11 +72,13 @@ def _admit(keyspace: Keyspace, transaction: WatchedTransaction, *, is_read: bool
     if is_read or keyspace.is_before(WHOLE_TRANSACTIONS_SINCE):
         return keyspace.budget.of_transaction(), keyspace.reading_budget.of_transaction()
     commands = transaction.commands
-    if not needs_admission(keyspace.registry.commands, commands):
-        return admitted_budgets(has_scripts=False)
+    if not needs_admission(keyspace.registry.commands, commands) or is_bounded(
+        keyspace, commands, transaction.databases
+    ):
+        return admitted_budgets(is_bounded=True)
     if not keyspace.is_committing and not admits(keyspace, commands, transaction.databases):
         raise Refused(TRANSACTION_TOO_LONG)
-    return admitted_budgets(has_scripts=any(scripts_in(keyspace, commands)))
+    return admitted_budgets(is_bounded=False)
 
 
 def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:

@@ -328,8 +328,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EXEC",
-        "rejected if its commands total more than 2 million steps, although a single command may take as many as its "
-        "data requires",
+        "rejected before its first write if it is [too much work](limits.md#transactions)",
         "a transaction blocks all other clients",
     ),
     KeyDifference(

@@ -138,3 +138,26 @@ def test_work_on_the_data_of_a_script_has_a_limit():
 def test_refused_transactions_count_as_work_of_their_entry():
     argv = transaction(f"SADD k {NUMBERS}", *["SINTERCARD 1 k"] * 150)
     assert Harness()._write([argv] * 10)[-1] is DEFERRED
+
+
+@pytest.mark.usefixtures("low_limits")
+def test_work_that_chance_hides_from_the_dry_run_has_a_limit():
+    """The large set becomes k only if SPOP has taken the member that SMOVE names."""
+    outcomes = []
+    for seed in range(12):
+        lines = [f"SADD s {NUMBERS}", "SADD coin 0 1", "SPOP coin", f"SMOVE coin k {seed % 2}", "RENAMENX s k"]
+        outcomes.append(execute(Harness(seed=seed), *lines, *["COPY k s"] * 1000))
+    assert any(errors_in(each) for each in outcomes if each != TRANSACTION_TOO_LONG)
+
+
+@pytest.mark.parametrize("cost_bound", [lambda argv, _: argv[9], lambda *_: "3"], ids=["raises", "no number"])
+def test_a_broken_cost_bound_leads_to_a_dry_run(cost_bound):
+    broken = Extension("broken", cost_bound=cost_bound)
+
+    @broken.write
+    def work(db: DatabaseHandle, key: bytes, units: int) -> None:
+        db.charge(units)
+
+    harness = Harness(extensions=[broken])
+    assert execute(harness, *["BROKEN.WORK k 1"] * 20) == [OK] * 20
+    assert execute(harness, *["BROKEN.WORK k 1000000"] * 20) == TRANSACTION_TOO_LONG

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.commands.command import Command
+from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.redis.admission.calls import QueuedCall
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT
@@ -18,6 +20,17 @@ _COST_DEPENDS_ON_CONTENT: Final = frozenset(
 """These writes add to the cost of their spec while they run."""
 
 _NEVER_GROWING: Final = frozenset({"del", "expire", "lrem", "ltrim", "pexpire", "unlink"})
+
+
+def _declared_bound(bound_of: Callable[[list[bytes], int], object], argv: list[bytes], value_bytes: int) -> int | None:
+    """An extension's function sees unchecked arguments. If it fails, the bound is unknown: a vote must not raise."""
+    try:
+        units = bound_of(argv, value_bytes)
+    except ONE_MEMBER_ALONE:
+        raise
+    except Exception:
+        return None
+    return units if isinstance(units, int) and units >= 0 else None
 
 
 class Forecast:
@@ -51,7 +64,7 @@ class Forecast:
             return None
         added_bytes = sum([self._added_bytes[key] for key in call.keys])
         if spec.cost_bound is not None:
-            return spec.cost_bound(call.argv, processed_bytes(db.values, call.keys) + added_bytes)
+            return _declared_bound(spec.cost_bound, call.argv, processed_bytes(db.values, call.keys) + added_bytes)
         if added_bytes or spec.cost_use == "upper limit" or spec.name in _COST_DEPENDS_ON_CONTENT:
             return None
         return int(spec.cost(db, call.argv).units)

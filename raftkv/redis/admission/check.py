@@ -23,6 +23,13 @@ def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]])
     return len(commands) > UNBOUNDED_COMMANDS_MAX and count_metered(specs, commands) > UNBOUNDED_COMMANDS_MAX
 
 
+def is_bounded(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
+    """Whether a transaction fits whatever happens. A dry run cannot foresee scripts, chance or time."""
+    if any(scripts_in(keyspace, commands)):
+        return False
+    return _is_within_bound(keyspace, list(calls_in(keyspace, commands, databases)), ADMITTED_COST_MAX)
+
+
 def admits(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
     """Whether a transaction may run. The work of this check counts for the present entry."""
     units_max = ADMITTED_COST_MAX - _translation_cost(keyspace, commands)

@@ -39,7 +39,8 @@ limits the replies of a transaction, and the work of a read-only one."""
 ADMITTED_COST_MAX: Final = 5_000_000
 """The most cost units of one transaction, including the work on data that it creates itself."""
 UNFORESEEN_COST_MAX: Final = 16_000_000
-"""Admission runs no scripts and few reads. This limits the reads of a transaction, and its writes if it has scripts."""
+"""The last resort against a transaction that would stall all members for hours although it was admitted. A dry run
+executes no scripts and few reads, and has other random numbers."""
 SCRIPT_COST_MAX: Final = 1_000_000
 """The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
 script (`scripting/runner.py`)."""
@@ -76,9 +77,9 @@ REPLY_DROPPED: Final = Error(
     "ERR the replies of this transaction are too large, so this one was dropped. Its writes were executed. Read less in"
     " one transaction"
 )
-SCRIPTS_CAUSED_TOO_MUCH: Final = Error(
-    f"ERR the scripts of this transaction have caused more than {UNFORESEEN_COST_MAX} steps of other work; this command"
-    " was not executed, but others were. Do not repeat the transaction"
+UNFORESEEN_WORK: Final = Error(
+    f"ERR scripts, chance or time have caused more than {UNFORESEEN_COST_MAX} steps of work in this transaction; this"
+    " command was not executed, but others were. Do not repeat the transaction"
 )
 
 
@@ -148,9 +149,9 @@ class Budget(msgspec.Struct, gc=False):
         return Budget(TRANSACTION_COST_MAX, script_steps=0) if self.refuses_repeated else unlimited()
 
 
-def admitted_budgets(*, has_scripts: bool) -> tuple[Budget, Budget]:
+def admitted_budgets(*, is_bounded: bool) -> tuple[Budget, Budget]:
     """Return the budgets for the writes and for the reads of a transaction that was admitted."""
-    writes = Budget(UNFORESEEN_COST_MAX if has_scripts else inf, script_steps=0, refusal=SCRIPTS_CAUSED_TOO_MUCH)
+    writes = Budget(inf if is_bounded else UNFORESEEN_COST_MAX, script_steps=0, refusal=UNFORESEEN_WORK)
     replies = Budget(TRANSACTION_COST_MAX, refusal=REPLY_DROPPED)
     reads = Budget(UNFORESEEN_COST_MAX, script_steps=0, refusal=REPLY_DROPPED, replies=replies)
     return writes, reads
