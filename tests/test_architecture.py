@@ -222,6 +222,15 @@ def group_for_any_machine(path: str, tree: ast.Module) -> Iterator[Finding]:
         )
 
 
+def one_commit_interface(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """Only three files know the unbatched commit protocol. Use `AnyPrepare` and `AnyDecision`."""
+    allowed = [
+        f"raftkv/sharding/transactions/{name}" for name in ("entries.py", "apply.py", "batches.py", "unbatched/")
+    ]
+    if not path.startswith((*allowed, "raftkv/testing/")):
+        yield from ((line, name) for line, name in imports(tree) if ".transactions.unbatched" in name)
+
+
 def no_machine_in_front(path: str, tree: ast.Module) -> Iterator[Finding]:
     """frontend/ and web/ never see the state machine, because a key may be in another group. Ask `Replica.keys`, which
     may answer "not here", or `Replica.machine_view` (group/views.py)."""
@@ -362,6 +371,7 @@ PRODUCT_RULES: list[Rule] = [
     extensions_apart,
     one_interface,
     group_for_any_machine,
+    one_commit_interface,
     no_machine_in_front,
     trio_above,
     sans_io,
@@ -375,6 +385,7 @@ PRODUCT_RULES: list[Rule] = [
     told,
 ]
 BREAKING = [
+    (one_commit_interface, "raftkv/archive/x.py", "from raftkv.sharding.transactions.unbatched import entries"),
     (extensions_apart, "raftkv/extensions/json/x.py", "from raftkv.commands.replies import OK"),
     (extensions_apart, "raftkv/extensions/search/x.py", "from raftkv.extensions.json import text"),
     (extensions_apart, "raftkv/redis/x.py", "from raftkv.extensions import json"),

@@ -78,8 +78,9 @@ def _routed_alone(commands: list[list[bytes]], routes: Sequence[CommandRoute], k
     if {*map(type, routes)} == {int}:  # hot
         return set()
     alone = set()
+    cross_shard = Fanout.CROSS_SHARD
     for position, route in enumerate(routes):
-        if type(route) is not int and (route is not Fanout.CROSS_SHARD or commands[position][0] not in keys.key_steps):
+        if type(route) is not int and (route is not cross_shard or commands[position][0] not in keys.key_steps):
             alone.add(position)
     return alone
 

@@ -128,7 +128,7 @@ MUTANTS = {
         directed.test_a_read_notices_a_lock,
     ),
     # ---- decisions
-    "Resolve raises no fence": (changes._use_notes, "change.fence + 1", "0", FENCE),
+    "Resolve raises no fence": (changes._use_commit_records, "change.fence + 1", "0", FENCE),
     "Decide checks no fence": (unbatched.decide, "change.fence < table.fence", "False", FENCE),
     "Decide names the newest fence": (
         Coordinator._commit,
@@ -140,8 +140,8 @@ MUTANTS = {
     "a leader aborts in spite of a note": (Resolver._on_resolved, "value_of(reply)", "0", DEAD),
     "a leader resolves nothing": (Resolver.on_tick, "self._resolve_old(tick)", "pass", DEAD),
     "Forget does not wait for Inquire": (Resolver._forget, "finished[id_].issuperset(committed[id_])", "True", NOTE),
-    "Inquire finds nothing": (changes._use_notes, "if each in table.prepared", "if False", NOTE),
-    "notes stay": (changes._use_notes, "table.committed.pop(each, None)", "pass", NOTE),
+    "Inquire finds nothing": (changes._use_commit_records, "if each in table.prepared", "if False", NOTE),
+    "notes stay": (changes._use_commit_records, "table.committed.pop(each, None)", "pass", NOTE),
     "Abort follows an unknown decision": (
         Coordinator._check_decision,
         "may_have_run(error)",

@@ -151,7 +151,12 @@ MUTANTS = {
         directed.test_a_deposed_sequencer_decides_nothing,
     ),
     "a decision needs no fence": (apply._decide, "change.fence < table.fence", "False", FENCE),
-    "a verdict needs no decision": (apply._use_notes, "if change.id in table.committed else", "if True else", FENCE),
+    "a verdict needs no decision": (
+        apply._use_commit_records,
+        "if change.id in table.committed else",
+        "if True else",
+        FENCE,
+    ),
     "a leader sync drops no batch": (
         Sequencer._forget,
         "is_sent_again(request, member)",
@@ -168,7 +173,12 @@ MUTANTS = {
     "commands wait for a group that is down": (Batches._wait_for, "self._routes.is_down(group)", "False", DEAD),
     "a group forgets an unfinished round": (apply._note_executed, "id_ not in prepare.unfinished", "True", DEAD),
     "functions need no sequencer": (Batches._with_leaders, "not request.calls_functions", "True", UNBATCHED),
-    "a key expires in an unbatched read": (apply.lock, "and prepare.writes", "", UNBATCHED),
+    "a key expires in an unbatched read": (
+        apply.lock,
+        "prepare.stops_clocks",
+        "isinstance(prepare, PrepareRound)",
+        UNBATCHED,
+    ),
     "reads need the sequencer": (
         Batches._with_leaders,
         "request.request.kind is READ",

@@ -90,7 +90,11 @@ BUGS = {
         "flushes", "never half an MSET", gathering.needs_round, "return is_flush", "return False"
     ),
     "a flush skips its work": Bug(
-        "flushes", "flushed keys", SplitRequest.__init__, "add_to_each(commands[0],", "add_to_each([b'DBSIZE'],"
+        "flushes",
+        "flushed keys",
+        SplitRequest.__init__,
+        "add_to_each(contents.commands[0],",
+        "add_to_each([b'DBSIZE'],",
     ),
     "a locked key causes an error": Bug(
         "contention", "only a pause", Locking._hold, "self._waiting[request] = needs", "return _refuse(request, LOCKED)"

@@ -48,7 +48,7 @@ def execute(state: ShardState, machine: RedisMachine, context: Context, change: 
     if isinstance(change, SubmitBatch):
         return NOT_PREPARED
     if isinstance(change, Verdict | Resolve | Inquire | Forget):
-        return _use_notes(table, change)
+        return _use_commit_records(table, change)
     if isinstance(change, StoreEffects):
         reply = _store_effects(table, change)
         return _vote_on_effects(machine, context, table.prepared[change.id]) if reply is OK else reply
@@ -63,15 +63,16 @@ def execute(state: ShardState, machine: RedisMachine, context: Context, change: 
         return unbatched.decide(table, machine, context, change)
     if change.id in table.prepared:
         return LOCKED
-    reply = (
-        unbatched.prepare(table, machine, change) if isinstance(change, Prepare) else _prepare(state, machine, change)
-    )
+    if isinstance(change, Prepare):
+        reply = unbatched.prepare(table, machine, change)
+    else:
+        reply = _prepare(state, machine, change)
     if change.id in table.prepared:
         lock(machine.keyspace, table.prepared[change.id])
     return reply
 
 
-def _use_notes(table: TransactionTable, change: Verdict | Resolve | Inquire | Forget) -> Reply:
+def _use_commit_records(table: TransactionTable, change: Verdict | Resolve | Inquire | Forget) -> Reply:
     match change:
         case Verdict():
             return msgspec.msgpack.encode(change.refusals) if change.id in table.committed else NOT_PREPARED
@@ -90,18 +91,19 @@ def _use_notes(table: TransactionTable, change: Verdict | Resolve | Inquire | Fo
 
 
 def lock(keyspace: Keyspace, prepared: Prepared) -> None:
-    prepare, used = prepared.prepare, prepared.prepare.used
+    prepare = prepared.prepare
+    used = prepared.prepare.used
     keyspace.locks.add(used)
     keyspace.write_locks.add(prepare.written)
     if prepare.writes:
         keyspace.prepared_writes[prepare.id] = used.database
-    is_unbatched_write = isinstance(prepare, Prepare) and prepare.writes
-    if not is_unbatched_write and used != EVERYTHING:
+    if prepare.stops_clocks and used != EVERYTHING:
         keyspace.stopped_clocks[prepare.id] = Locks([used]), prepared.time_ms
 
 
 def _unlock(state: ShardState, id_: int) -> None:
-    keyspace, prepare = keyspace_of(state), state.transactions.prepared.pop(id_).prepare
+    keyspace = keyspace_of(state)
+    prepare = state.transactions.prepared.pop(id_).prepare
     state.transactions.libraries.pop(id_, None)
     keyspace.locks.remove(prepare.used)
     keyspace.write_locks.remove(prepare.written)
@@ -110,7 +112,8 @@ def _unlock(state: ShardState, id_: int) -> None:
 
 
 def _prepare(state: ShardState, machine: RedisMachine, change: PrepareRound) -> Reply:
-    table, keyspace = state.transactions, machine.keyspace
+    table = state.transactions
+    keyspace = machine.keyspace
     assert state.groups is not None
     if keyspace.is_locked(change.used):
         return LOCKED
@@ -180,7 +183,9 @@ def _commit(
     state: ShardState, machine: RedisMachine, context: Context, prepare: PrepareRound, left_out: list[int]
 ) -> Reply:
     """Execute the commands that earlier entries have left, as far as this entry's budget goes."""
-    table, skipped, sub_batches = state.transactions, set(left_out), prepare.work.sub_batches
+    table = state.transactions
+    skipped = set(left_out)
+    sub_batches = prepare.work.sub_batches
     branches = [each.branches(skipped) for each in sub_batches]
     of_batches = [[argv for branch in own for argv in branch.commands] for own in branches]
     done = table.executed[prepare.id].commands if prepare.id in table.executed else 0
@@ -213,7 +218,9 @@ def _run(
 
     libraries: those to use. FUNCTION LOAD does not wait for locks, and reaches the groups at different times.
     """
-    keyspace, scripts, current = machine.keyspace, machine.keyspace.scripts, libraries_of(machine.keyspace)
+    keyspace = machine.keyspace
+    scripts = machine.keyspace.scripts
+    current = libraries_of(machine.keyspace)
     context.wants_replies = keyspace.is_committing = True
     context.memory_is_full = False  # the commands were admitted, and other groups execute theirs
     scripts.libraries, scripts.functions = libraries or current

@@ -56,7 +56,8 @@ class Executor:
 
     @contextmanager
     def _loaded(self, database: int, copies: Iterable[KeyCopy], libraries: Libraries) -> Iterator[Scratch]:
-        group, time = self._group, self._group.state.time
+        group = self._group
+        time = self._group.state.time
         keyspace = keyspace_of(group.state.system_machine)
         if self._scratch is None or self._scratch.registry is not keyspace.registry:
             self._scratch = Scratch(keyspace.registry, len(keyspace.databases))

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.command import READ, WRITE
@@ -15,6 +16,7 @@ from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, names_of
 from raftkv.machine.envelope import decode_envelope, unwrap
 from raftkv.machine.internal_commands import WatchStamp, exec_command
+from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.sharding.state import keyspace_of
@@ -27,6 +29,31 @@ TOO_LARGE: Final = Error(
 )
 
 
+class _Contents(msgspec.Struct, gc=False):
+    """What has to be split. origin: the `Envelope.origin` of the client's command, which each branch takes along."""
+
+    commands: list[list[bytes]]
+    database: int
+    watched: list[WatchStamp] = []
+    origin: int = 0
+    is_exec: bool = False
+    is_flush: bool = False
+
+
+def _contents_of(command: list[bytes], database: int, keys: CommandKeys) -> _Contents:
+    resolved = keys.resolve(command)
+    origin = resolved.envelope.origin
+    if (transaction := resolved.transaction) is not None:
+        if transaction.watched:
+            database, _, _ = transaction.watched[0]
+        else:
+            database = transaction.databases.get(0, 0)
+        return _Contents(transaction.commands, database, transaction.watched, origin, is_exec=True)
+    if origin:
+        command = replace(resolved.envelope, origin=0).encode()
+    return _Contents([command], database, origin=origin, is_flush=keys.writes_all_keys(resolved.envelope.argv))
+
+
 class SplitRequest:
     """One transaction, one command that is split, or several commands of a pipeline. The commands of several clients
     that need the same groups also count as a pipeline.
@@ -35,37 +62,34 @@ class SplitRequest:
     """
 
     def __init__(self, routes: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
-        self.request, self.placement = request, routes.placement
-        self._routes, self._one_by_one = routes, one_by_one
-        commands, database, watched = request.commands, request.databases.get(0, 0), list[WatchStamp]()
-        self.origin = 0
-        """The `Envelope.origin` of the client's command, which each branch takes along."""
-
-        self._is_exec = False
+        self.request = request
+        self.placement = routes.placement
+        self._routes = routes
+        self._one_by_one = one_by_one
+        selected = request.databases.get(0, 0)
         if one_by_one is None:
-            resolved = self.placement.keys.resolve(commands[0])
-            argv = resolved.envelope.argv
-            self.origin = resolved.envelope.origin
-            if self.origin:
-                commands = [replace(resolved.envelope, origin=0).encode()]
-            if (transaction := resolved.transaction) is not None:
-                self._is_exec = True
-                commands, watched = transaction.commands, transaction.watched
-                database = watched[0][0] if watched else transaction.databases.get(0, 0)
-        self.database, self.has_watches = database, bool(watched)
-        self.names = names_of([*map(unwrap, commands)] if one_by_one is None else commands)
+            contents = _contents_of(request.commands[0], selected, self.placement.keys)
+            self.names = names_of([*map(unwrap, contents.commands)])
+        else:
+            contents = _Contents(request.commands, selected)
+            self.names = names_of(contents.commands)
+        self.database = contents.database
+        self.origin = contents.origin
+        self.has_watches = bool(contents.watched)
+        self.is_flush = contents.is_flush
+        self._is_exec = contents.is_exec
         self.libraries = b""
         """See `RoundBranch.libraries`."""
 
         if self.calls_functions:
             self.libraries = keyspace_of(routes.group.state.system_machine).scripts.libraries_digest
-        self.is_flush = one_by_one is None and self.placement.keys.writes_all_keys(argv)
-        self._branches = Branches(database, self.placement, routes.executor, resp3=request.responder.resp3)
+        self._branches = Branches(self.database, self.placement, routes.executor, resp3=request.responder.resp3)
         if self.is_flush:
-            self._branches.add_to_each(commands[0], self.placement.owners_for(request))
+            self._branches.add_to_each(contents.commands[0], self.placement.owners_for(request))
         else:
-            self._branches.add_all(commands, watched)
-        self.of_group, self.has_copies = self._branches.of_group, self._branches.has_copies
+            self._branches.add_all(contents.commands, contents.watched)
+        self.of_group = self._branches.of_group
+        self.has_copies = self._branches.has_copies
         self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and b"xread" in self.names)
 
     @property
@@ -166,7 +190,8 @@ def _without_effect(failure: Failure) -> Failure:
 
 def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
-    argv, owner = unwrap(request.commands[0]), routing.placement.spread[request.databases.get(0, 0)]
+    argv = unwrap(request.commands[0])
+    owner = routing.placement.spread[request.databases.get(0, 0)]
     groups = [*map(owner.group_of, argv[1:])]
     steps = {
         number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()

@@ -79,7 +79,8 @@ def _leader_refusal(admission: Admission, argv: list[bytes], *, checks_effects: 
 
 
 def vote(table: GroupTable, keyspace: Keyspace, prepare: PrepareRound) -> Refusals:
-    refusals, sub_batches = dict(prepare.refusals), prepare.work.sub_batches
+    refusals = dict(prepare.refusals)
+    sub_batches = prepare.work.sub_batches
     own_shares = {share_digest([table.owner_of(prepare.database)], table.number)}
     if prepare.written == EVERYTHING:
         own_shares.add(share_digest(map(table.owner_of, range(len(keyspace.databases))), table.number))
@@ -121,7 +122,8 @@ class _Voter:
     """Judges the branches of a round in the order in which they will be executed."""
 
     def __init__(self, keyspace: Keyspace, prepare: PrepareRound) -> None:
-        self._keyspace, self._prepare = keyspace, prepare
+        self._keyspace = keyspace
+        self._prepare = prepare
         self._database = prepare.database
         self._is_flush = prepare.written == EVERYTHING
         self._units = 0
@@ -136,7 +138,8 @@ class _Voter:
         owner = self._keyspace.spread.get(self._database)
         if owner is None or self._is_flush:
             return False
-        used, work = _keys_of([branch], self._database, self._keyspace), self._prepare.work
+        used = _keys_of([branch], self._database, self._keyspace)
+        work = self._prepare.work
         if used.slots and self._prepare.copy_bytes_max:
             return False  # its member may not know that a script can write a copied key
         written = _keys_of([branch], self._database, self._keyspace, only_written=True) if used.slots else used
@@ -205,7 +208,8 @@ class _Voter:
 
 def without(prepare: PrepareRound, refusals: Refusals, keyspace: Keyspace) -> PrepareRound:
     """Return the round without the refused transactions, and without their keys."""
-    sub_batches, accepted = [], []
+    sub_batches = []
+    accepted = []
     for each in prepare.work.sub_batches:
         if branches := each.branches(refusals):
             sub_batches.append(replace(each, packed=msgspec.msgpack.encode(branches)))
