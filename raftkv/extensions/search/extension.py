@@ -58,7 +58,7 @@ def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.
     yield from client.change_catalog(add_fields)
 
 
-@search.procedure(name="ft.dropindex", writes=True, syntax=syntax.DROPINDEX)
+@search.procedure(name="ft.dropindex", writes=True, syntax=syntax.DROPINDEX, acl=["dangerous"])
 def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
     """Deletes an index and its aliases, and with DD also its documents."""
     arguments = Arguments(options)
@@ -75,7 +75,7 @@ def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> ra
     yield from client.change_catalog(remove)
 
 
-@search.procedure(name="ft._list")
+@search.procedure(name="ft._list", acl=["admin"])
 def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
     """Returns the names of the database's indexes."""
     entries = yield from client.catalog()

@@ -37,6 +37,7 @@ class CommandShape(msgspec.Struct, frozen=True, array_like=True):
     name: str
     arity: int
     routing: tuple[int, ...]
+    categories: tuple[str, ...] = ()
 
 
 class CodeSchema(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -39,12 +39,14 @@ class DeclaredCommand:
         keys: slice | None = None,
         *,
         split: bool = False,
+        categories: tuple[str, ...] = (),
     ) -> None:
         """`flags`: as in Redis. `since`: the version of the extension. Raises DeclarationError."""
         where = function.__name__
         if inspect.iscoroutinefunction(function):
             raise DeclarationError(f"{where} is async, but a command must not wait")
         self.name = name
+        self.categories = categories
         self.python_module = function.__module__
         self.writes = "write" in flags
         self._function, self._flags, self._since = function, flags, since
@@ -68,7 +70,7 @@ class DeclaredCommand:
 
     def spec(self, extension: str, types: Mapping[type, ValueType], cost_bound: CostBound | None) -> Spec:
         access = "RW access update" if self.writes else "RO access"
-        command = Specs(MODULE, acl=extension, in_redis=False)
+        command = Specs(MODULE, acl=" ".join((extension, *self.categories)), in_redis=False)
         add = command(
             self.name,
             self.arity,

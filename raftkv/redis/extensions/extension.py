@@ -29,6 +29,9 @@ Class = TypeVar("Class", bound=type)
 _is_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}").fullmatch
 _is_dotted_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}\.[a-z0-9_.-]{1,64}").fullmatch
 _RESERVED: Final = frozenset({"raft", "all", *CATEGORIES})
+_DECLARABLE_CATEGORIES: Final = frozenset(CATEGORIES) - {"read", "write", "slow"}
+"""The others follow from the kind of a command, and from "fast"."""
+
 _WRITE_FLAGS: Final = {"uses": "write denyoom", "frees": "write"}
 _VERSION_MAX: Final = 2**31 - 1
 
@@ -108,11 +111,24 @@ class Extension:
 
     @overload
     def write(
-        self, /, *, name: str | None = None, memory: Literal["uses", "frees"] = "uses", keys: slice | None = None
+        self,
+        /,
+        *,
+        name: str | None = None,
+        memory: Literal["uses", "frees"] = "uses",
+        keys: slice | None = None,
+        acl: Sequence[str] = (),
     ) -> Callable[[Function], Function]: ...
 
     def write(
-        self, function: Any = None, /, *, name: str | None = None, memory: str = "uses", keys: slice | None = None
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        memory: str = "uses",
+        keys: slice | None = None,
+        acl: Sequence[str] = (),
     ) -> Any:
         """Declare a write command, which every member executes from the log. The function takes a `DatabaseHandle`,
         and then the command's arguments.
@@ -120,28 +136,36 @@ class Extension:
         name: the command's name, which must contain a dot. The default is ``extension.function``.
         memory: "uses" if the command gets -OOM above `maxmemory`, "frees" if it still runs.
         keys: which arguments are keys, if the parameter names cannot say it. ``slice(0, None, 2)`` is every other one.
+        acl: further ACL categories of Redis, such as ``["dangerous"]``. Changing them needs a new version.
         """
         if memory not in _WRITE_FLAGS:
             raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
-        return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory], keys))
+        return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory], keys, acl))
 
     @overload
     def read(self, function: Function, /) -> Function: ...
 
     @overload
     def read(
-        self, /, *, name: str | None = None, keys: slice | None = None, split: bool = False
+        self, /, *, name: str | None = None, keys: slice | None = None, split: bool = False, acl: Sequence[str] = ()
     ) -> Callable[[Function], Function]: ...
 
     def read(
-        self, function: Any = None, /, *, name: str | None = None, keys: slice | None = None, split: bool = False
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        keys: slice | None = None,
+        split: bool = False,
+        acl: Sequence[str] = (),
     ) -> Any:
-        """Declare a linearizable read, which needs no log entry. `name` and `keys` are as in `write`.
+        """Declare a linearizable read, which needs no log entry. `name`, `keys` and `acl` are as in `write`.
 
         split: like MGET, it replies a list with a string, integer or null for each key. So each shard can execute it
             for its own keys.
         """
-        return _decorate(function, lambda each: self._add_command(each, name, "readonly", keys, split=split))
+        return _decorate(function, lambda each: self._add_command(each, name, "readonly", keys, acl, split=split))
 
     @overload
     def type(self, cls: Class, /) -> Class: ...
@@ -192,7 +216,14 @@ class Extension:
 
     @overload
     def procedure(
-        self, /, *, name: str | None = None, writes: bool = False, imports: Sequence[str] = (), syntax: str = ""
+        self,
+        /,
+        *,
+        name: str | None = None,
+        writes: bool = False,
+        imports: Sequence[str] = (),
+        syntax: str = "",
+        acl: Sequence[str] = (),
     ) -> Callable[[Function], Function]: ...
 
     def procedure(
@@ -204,11 +235,13 @@ class Extension:
         writes: bool = False,
         imports: Sequence[str] = (),
         syntax: str = "",
+        acl: Sequence[str] = (),
     ) -> Any:
         """Declare a command without keys that runs at the client's member. The function takes a `ClientHandle`, and
         then the command's arguments. It may be a generator, is not atomic, and need not be deterministic.
 
         name: as in `write`.
+        acl: as in `write`, but they can change within a version.
         writes: whether it may change keys or the catalog.
         imports: modules to import in a thread before its first call.
         syntax: the arguments for COMMAND DOCS, if the function parses them itself: ``name [LIMIT count] [(ASC|DESC)]``.
@@ -217,7 +250,7 @@ class Extension:
         def add(each: Callable[..., Any]) -> None:
             full_name = self._new_name(each, name, list(self._procedures))
             self._procedures[full_name] = DeclaredProcedure(
-                each, full_name, self.version, _modules(imports), syntax, writes=writes
+                each, full_name, self.version, _modules(imports), syntax, writes=writes, categories=_categories(acl)
             )
 
         return _decorate(function, add)
@@ -240,10 +273,19 @@ class Extension:
         return _decorate(function, add)
 
     def _add_command(
-        self, function: Callable[..., Any], name: str | None, flags: str, keys: slice | None, *, split: bool = False
+        self,
+        function: Callable[..., Any],
+        name: str | None,
+        flags: str,
+        keys: slice | None,
+        acl: Sequence[str],
+        *,
+        split: bool = False,
     ) -> None:
         name = self._new_name(function, name, list(self._commands))
-        self._commands[name] = DeclaredCommand(function, name, flags, self.version, keys, split=split)
+        self._commands[name] = DeclaredCommand(
+            function, name, flags, self.version, keys, split=split, categories=_categories(acl)
+        )
 
     def _add_type(self, cls: builtins.type, name: str | None, redis_name: str | None) -> None:
         where, taken = cls.__name__, [each.name for each in self._types.values()]
@@ -279,6 +321,12 @@ def _modules(imports: Sequence[str]) -> tuple[str, ...]:
     if isinstance(imports, str):
         raise DeclarationError(f"imports must be a list of module names, such as [{imports!r}]")
     return tuple(imports)
+
+
+def _categories(acl: Sequence[str]) -> tuple[str, ...]:
+    if not _DECLARABLE_CATEGORIES.issuperset(acl):
+        raise DeclarationError(f"acl must be a list out of {', '.join(sorted(_DECLARABLE_CATEGORIES))}, not {acl!r}")
+    return tuple(sorted({*acl}))
 
 
 def _precedes(previous: object, name: str, version: int) -> bool:
@@ -351,8 +399,8 @@ def _check_replacement(old: DeclaredCommand, new: DeclaredCommand) -> None:
 
 
 def _checksum(extension: Extension, commands: Mapping[str, DeclaredCommand]) -> int:
-    """Logs contain the result, so this must never change."""
-    shapes = sorted((each.name, each.arity, *each.routing) for each in commands.values())
+    """Logs contain the result, so this must never change. ACL categories decide what scripts may call."""
+    shapes = sorted((each.name, each.arity, *each.routing, *each.categories) for each in commands.values())
     own_types = sorted(each.name for each in extension._types.values())
     settings = sorted(extension._settings.items())
     return zlib.crc32(msgspec.msgpack.encode((shapes, sorted(extension._commands), own_types, *settings)))

@@ -35,10 +35,12 @@ class DeclaredProcedure:
         syntax: str,
         *,
         writes: bool,
+        categories: tuple[str, ...],
     ) -> None:
         """`since`: the version of the extension. Raises DeclarationError."""
         self._function, self._since, self._imports, self._writes = function, since, imports, writes
         self.python_module = function.__module__
+        self._categories = categories
         self._signature = Signature.of(function, name, function.__name__)
         first = next(iter(inspect.signature(function).parameters), "")
         if typing.get_type_hints(function).get(first) is not ClientHandle:
@@ -54,7 +56,7 @@ class DeclaredProcedure:
         def start(host: ProcedureHost, argv: list[bytes]) -> Steps[Reply]:
             return self._run(ClientHandle(host, extension, version, self._writes), argv)
 
-        command = Specs(MODULE, acl=extension, in_redis=False)
+        command = Specs(MODULE, acl=" ".join((extension, *self._categories)), in_redis=False)
         add = command(
             self._signature.name,
             self._signature.arity,

@@ -38,7 +38,7 @@ def placeholder(schema: CodeSchema) -> Definition:
 def _spec(schema: CodeSchema, shape: CommandShape) -> Spec:
     writes, first_key, last_key, key_step, *_ = (*shape.routing, 1)
     flags, access = ("write", "RW access update") if writes else ("readonly", "RO access")
-    command = Specs(MODULE, acl=schema.extension, in_redis=False)
+    command = Specs(MODULE, acl=" ".join((schema.extension, *shape.categories)), in_redis=False)
 
     @command(shape.name, shape.arity, f"{flags} module", keys=f"{access} at {first_key} to {last_key} by {key_step}")
     def refuse(db: Database, argv: list[bytes]) -> Reply:

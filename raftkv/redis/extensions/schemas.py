@@ -32,7 +32,7 @@ def schema_of(definition: Definition) -> CodeSchema:
         definition.name,
         definition.version[0],
         types=tuple(FieldShape(name, _shape(cls)) for name, cls in sorted(_classes(definition).items())),
-        commands=tuple(CommandShape(name, each.arity, each.routing) for name, each in commands),
+        commands=tuple(CommandShape(name, each.arity, each.routing, each.categories) for name, each in commands),
         settings=tuple((name, *each) for name, each in sorted(definition.settings.items())),
     )
 
@@ -127,6 +127,8 @@ def _check_interface(recorded: CodeSchema, definition: Definition) -> None:
                 f"another signature of {old.name} {where}",
                 "keep its kind (read or write) and its keys, and give new parameters defaults. Or add a new command",
             )
+        if new.categories != old.categories:
+            raise SchemaChanged(f"other ACL categories of {old.name} {where}", "change them only in a new version")
     for name, default, maximum in recorded.settings:
         if definition.settings.get(name) != (default, maximum):
             raise SchemaChanged(
