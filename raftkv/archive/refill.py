@@ -7,19 +7,21 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Final
 
 import msgspec
 
 from raftkv.client.admin import AdminClient
-from raftkv.client.resharding import owner_in
+from raftkv.client.resharding import connected_addresses, owner_in
 from raftkv.client.slot_plans import Plan
 from raftkv.client.status import GroupList, MemberStatus
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.shares import Share
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges, ranges_of, slots_in
-from raftkv.redis.engine.catalog import CATALOG_KEY
+from raftkv.errors import RaftkvError
+from raftkv.redis.engine.catalog import CATALOG_KEY, Catalog
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.codec import ChunkSize
 from raftkv.settings import FIRST_GROUP
@@ -50,6 +52,17 @@ def lost_shares(admin: AdminClient, status: MemberStatus, number: int) -> dict[i
     return {database: share for database, share in sorted(lost.items()) if share}
 
 
+def surviving_catalog(admin: AdminClient, groups: GroupList, database: int) -> Catalog | None:
+    """Return a running member's copy of a catalog. Leaders are asked first, because they are not cut off."""
+    leaders = {each.client_address for group in groups.values() for each in group.members if each.id == group.leader}
+    addresses = [each for number in owner_in(groups, database).groups for each in connected_addresses(groups[number])]
+    for address in sorted(addresses, key=lambda each: each not in leaders):
+        with suppress(RaftkvError), admin.at(address).connect(as_text=False) as connection:
+            if encoded := connection.call("RAFT.GROUP", "CATALOG", str(database)):
+                return Catalog.decode(encoded)
+    return None
+
+
 def plan_refill(groups: GroupList, database: int, prefix: bytes, slots: SlotRanges, named: Sequence[int]) -> Plan:
     """Divide the slots among the `named` groups, or those that share the prefix. A whole one stays whole."""
     if slots == ALL_SLOTS:
@@ -67,20 +80,29 @@ def plan_refill(groups: GroupList, database: int, prefix: bytes, slots: SlotRang
 
 
 def steps_of(
-    move_id: int, sender: int, share: Share, prefix: bytes, restored: Database | None, now_ms: Callable[[], int]
+    move_id: int,
+    sender: int,
+    share: Share,
+    prefix: bytes,
+    restored: Database | None,
+    now_ms: Callable[[], int],
+    catalog: Catalog | None = None,
 ) -> Iterator[Refill | Claim]:
-    """`now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates."""
+    """`now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates.
+    `catalog`: replaces that of `restored`."""
     counts, slots = count(1), share.slots_of(prefix)
     if restored is None:
-        yield Claim((move_id, sender, next(counts)), slots)
+        entries = catalog.entries if catalog is not None and CATALOG_KEY in share else {}
+        yield Claim((move_id, sender, next(counts)), slots, entries)
         return
+    catalog = catalog or restored.catalog
     for portion, names in _portions([name for name in restored.values if name in share], slots):
         time_ms = now_ms()
         alive = (name for name in names if restored.expires.get(name, time_ms) >= time_ms)
         for chunk in chunks_of(restored, alive, CHUNK_SIZE, now_ms):
             yield Refill((move_id, sender, next(counts)), chunk)
         has_catalog = CATALOG_KEY in share & Share.of({b"": (), prefix: portion})
-        yield Claim((move_id, sender, next(counts)), portion, restored.catalog.entries if has_catalog else {})
+        yield Claim((move_id, sender, next(counts)), portion, catalog.entries if has_catalog else {})
 
 
 def _portions(all_names: list[bytes], slots: SlotRanges) -> Iterator[tuple[SlotRanges, list[bytes]]]:

@@ -15,7 +15,7 @@ from raftkv.archive.descriptions import shown_command
 from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.moments import described, shown_date
 from raftkv.archive.partial import RestoreLost
-from raftkv.archive.refill import lost_shares, plan_refill, send_step, steps_of
+from raftkv.archive.refill import lost_shares, plan_refill, send_step, steps_of, surviving_catalog
 from raftkv.cli.move import stop_and_wait
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.recover import ask
@@ -28,6 +28,7 @@ from raftkv.client.status import MemberStatus, statuses_in
 from raftkv.commands.shares import EMPTY_SHARE, Share, longest_prefix
 from raftkv.commands.slots import count_slots
 from raftkv.errors import NotDone, RaftkvError, YourFault
+from raftkv.redis.engine.catalog import CATALOG_KEY, Catalog
 from raftkv.redis.engine.database import Database
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.recovery.apply import FIRST_IS_NEEDED
@@ -36,6 +37,9 @@ from raftkv.wording import as_ranges, counted
 
 GO_ON: Final = "Repeat the command to go on"
 TORN_SHOWN_MAX: Final = 10
+
+Catalogs = Mapping[int, Catalog | None]
+"""A database whose catalog was in the lost group -> a survivor's copy, if there is one."""
 
 
 def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost | None, *, yes: bool) -> None:
@@ -49,7 +53,8 @@ def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost |
     slots = lost_shares(admin, status, number)
     lost = LostGroup(number, status.groups[number].cluster_id, lambda database: slots.get(database, EMPTY_SHARE))
     keys = restore(lost) if restore is not None and slots else None
-    _preview(status, number, slots, targets, keys)
+    catalogs = {db: surviving_catalog(admin, status.groups, db) for db, share in slots.items() if CATALOG_KEY in share}
+    _preview(status, number, slots, targets, keys, catalogs)
     ask(yes)
     admin.execute(["RAFT.GROUP", "LOST", str(number)])
     try:
@@ -57,7 +62,7 @@ def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost |
         for database, left in lost_shares(admin, status, number).items():
             if left - lost.share_in(database):
                 raise NotDone(f"group {number} has more slots of database {database} than were shown")
-            _refill(admin, number, database, targets, keys)
+            _refill(admin, number, database, targets, keys, catalogs.get(database))
     except (RaftkvError, KeyboardInterrupt):
         warn(f"Group {number} is declared lost, and some of its slots may still be unavailable. {GO_ON}")
         raise
@@ -84,7 +89,12 @@ def _check(admin: AdminClient, status: MemberStatus, number: int, targets: Seque
 
 
 def _preview(
-    status: MemberStatus, number: int, slots: Mapping[int, Share], targets: Sequence[int], keys: LostKeys | None
+    status: MemberStatus,
+    number: int,
+    slots: Mapping[int, Share],
+    targets: Sequence[int],
+    keys: LostKeys | None,
+    catalogs: Catalogs,
 ) -> None:
     print_line(f"Group {number} will be removed for good.")
     rows = []
@@ -100,6 +110,8 @@ def _preview(
         headings = ("database", "slots", "restored keys", "to groups")
         print_table(headings, rows, right=headings[:-1])
     for line in _losses(status, number, keys) if slots else ["LOST: nothing. Other groups have all keys."]:
+        print_line(line)
+    for line in _about_indexes(catalogs, keys):
         print_line(line)
     if (move := status.moving) is not None:
         print_line(f"The move of database {move.db} from group {move.source} to group {move.target} will be stopped.")
@@ -129,12 +141,29 @@ def _losses(status: MemberStatus, number: int, keys: LostKeys | None) -> Iterato
     yield "KEPT: all keys of the other groups."
 
 
+def _about_indexes(catalogs: Catalogs, keys: LostKeys | None) -> Iterator[str]:
+    for database, copy in catalogs.items():
+        if copy is not None:
+            yield f"KEPT: the index definitions of database {database}, from the copy in another group."
+        elif keys is None:
+            yield f"LOST: any index definitions of database {database}. Create them again with FT.CREATE."
+        else:
+            yield f"LOST: any later changes to the index definitions of database {database}."
+
+
 def _restored(keys: LostKeys | None, database: int) -> Database | None:
     databases = [] if keys is None else keyspace_of(keys.replay.state.system_machine).databases
     return databases[database] if database < len(databases) else None
 
 
-def _refill(admin: AdminClient, number: int, database: int, targets: Sequence[int], keys: LostKeys | None) -> None:
+def _refill(
+    admin: AdminClient,
+    number: int,
+    database: int,
+    targets: Sequence[int],
+    keys: LostKeys | None,
+    catalog: Catalog | None,
+) -> None:
     restored = _restored(keys, database)
     total = 0 if restored is None else len(restored.values)
     date_ahead_ms = 0 if keys is None else keys.replay.meta.taken_ms - keys.replay.meta.time_ms
@@ -146,7 +175,7 @@ def _refill(admin: AdminClient, number: int, database: int, targets: Sequence[in
         for prefix, target, share in _refills(admin, number, database, targets):
             option = ["PREFIX", prefix.decode()] if prefix else []
             move_id = admin.execute(["RAFT.GROUP", "REFILL", str(number), str(database), str(target), *option])
-            for step in steps_of(move_id, secrets.randbits(60), share, prefix, restored, now_ms):
+            for step in steps_of(move_id, secrets.randbits(60), share, prefix, restored, now_ms, catalog):
                 advance(send_step(admin, step))
             stop_and_wait(admin)
     print_line(f"database {database}: {counted(total, 'key', grouped=True)} restored")

@@ -30,7 +30,9 @@ def check_groups(named: Sequence[int], groups: GroupList) -> None:
 
 
 def owner_in(groups: GroupList, database: int) -> DatabaseOwner:
-    """Raises YourFault if there is no such database."""
+    """Raises YourFault if there is no such database. A cluster with one group lists none."""
+    if not groups:
+        return DatabaseOwner(FIRST_GROUP, 0)
     for number, group in groups.items():
         if database in group.databases:
             return DatabaseOwner(number, 0)
@@ -89,6 +91,7 @@ def risks_of(
     return [
         *_about_voters(groups, pairs, admin),
         *_about_archives(pairs, infos),
+        *_about_archive_settings(pairs, infos),
         *_about_streams(admin, database, groups, after),
     ]
 
@@ -126,7 +129,7 @@ def _info_of(admin: AdminClient, group: ListedGroup) -> dict[str, str]:
     leaders = [each.client_address for each in group.members if each.id == group.leader]
     for address in sorted(connected_addresses(group), key=lambda each: each not in leaders):
         with suppress(RaftkvError):
-            lines = str(admin.at(address).call("INFO", "persistence", "memory")).splitlines()
+            lines = str(admin.at(address).call("INFO", "persistence", "memory", "settings")).splitlines()
             return {name: value for name, _, value in (line.partition(":") for line in lines)}
     return {}
 
@@ -143,6 +146,14 @@ def _about_archives(pairs: Sequence[tuple[int, int]], infos: Mapping[int, Mappin
             )
         elif problem := info.get("backup_problem"):
             yield f"The archive of group {target} fails: {problem}."
+
+
+def _about_archive_settings(pairs: Sequence[tuple[int, int]], infos: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
+    for source, target in pairs:
+        for name in ("backup.directory", "backup.encrypt_to"):
+            before, after = infos[source].get(name), infos[target].get(name)
+            if None not in (before, after) and before != after:
+                yield f"{name} is {before!r} in group {source}, but {after!r} in group {target}."
 
 
 def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:

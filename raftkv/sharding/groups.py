@@ -36,7 +36,7 @@ from raftkv.sharding.routing import Routing
 from raftkv.sharding.scatter import system_request
 from raftkv.sharding.sharing import Sharing
 from raftkv.sharding.slow_commands import SlowCommands
-from raftkv.sharding.state import shard_state
+from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import NEVER_MOVED, GroupTable
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.resolver import Resolver
@@ -141,6 +141,13 @@ class Groups(Part):
         if self.table is not None and self.table.cluster_version >= version:
             return True
         return all(known.get(member, 1) >= state.machine.version for member in self.addresses)
+
+    def catalog_copy(self, database: int) -> bytes | None:
+        """See `catalog_copies.py`. None: this member has no copy."""
+        if self.routing is None:
+            return None
+        copy = keyspace_of(self.group.state.system_machine).catalog_copies.get(database)
+        return None if copy is None else copy.encoded
 
     def owner_of(self, database: int) -> DatabaseOwner:
         """The newest that this member has heard of."""

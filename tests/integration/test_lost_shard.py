@@ -256,3 +256,22 @@ def test_an_emptied_shard_1_is_fenced(drill, tmp_path):
     drill.run("backup", tmp_path / "all", "--partial", "--from", older)
     with restored(tmp_path / "new", tmp_path / "all") as client:
         assert archived <= {*client("KEYS", "*")}
+
+
+def test_the_second_of_two_shards_is_given_up_and_the_indexes_stay(tmp_path):
+    with GroupedCluster(tmp_path, (1, 1)) as cluster:
+        first, second = cluster
+        with first.client(PATIENCE_S) as client:
+            client("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+            client("HSET", "book", "title", "kept")
+            cluster.move_slots(2, 0, 10)
+            cluster.move(1, 2)
+            wait_until("shard 1 has a copy", lambda: client("RAFT.GROUP", "CATALOG", 0), PATIENCE_S)
+            second.kill()
+            wait_until(
+                "shard 2 is missed", lambda: named(client("RAFT.GROUP", "LIST")[1])["leader"] is None, PATIENCE_S
+            )
+            output = raftkv("group", "remove", 2, "--lost", "--empty", "--yes", "--at", f":{first.port}")
+            assert client("FT.SEARCH", "books", "kept", "NOCONTENT", "TIMEOUT", 60_000) == [1, b"book"]
+    assert "KEPT: the index definitions of database 0" in output
+    assert "LOST: any index definitions of database 1" in output

@@ -245,6 +245,11 @@ def declare_lost(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     return client.answer_when(lambda: asked.reply)
 
 
+@command("raft.group|catalog", 3, "admin noscript")
+def catalog_copy(client: ClientState, argv: list[bytes]) -> Reply:
+    return client.frontend.replica.groups.catalog_copy(_number(argv[2]))
+
+
 @command("raft.group|refill", -5, "admin noscript")
 def begin_refill(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     lost, database, target = map(_number, argv[2:5])
