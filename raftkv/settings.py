@@ -31,6 +31,9 @@ AUTO_ID = 0
 ADDRESS_LENGTH_MAX = 260
 """Enough for host:port with the longest host name."""
 
+NO_ENCRYPTION: Final = "none"
+"""The value of `backup.encrypt_to` that permits plaintext in an encrypted archive."""
+
 SLOW_COMMANDS_MAX = 100_000
 TEN_YEARS_MS = 10 * 365 * 86_400_000
 NAME_PATTERN = r"^[\w.-]{1,64}$"
@@ -61,6 +64,9 @@ SetFor = Literal["", "member", "cluster"]
 """What CONFIG SET can change. Empty: nothing, only a restart changes the value. member: the value on the asked member.
 cluster: the value on all members, through the log."""
 
+SameIn = Literal["", "shard", "cluster"]
+"""Which members need the same value (`health/agreement.py`). Empty: none, or the handshake or the log enforces it."""
+
 
 def _setting(
     default: T,
@@ -74,6 +80,7 @@ def _setting(
     alias: str | None = None,
     secret: bool = False,
     set_for: SetFor = "",
+    same_in: SameIn = "",
 ) -> T:
     """A dataclass field for one setting.
 
@@ -83,10 +90,12 @@ def _setting(
     alias: a second, short flag.
     secret: never print the value.
     set_for: see `SetFor`.
+    same_in: see `SameIn`. With `set_for="cluster"`, the default is "cluster".
     """
     limits = msgspec.Meta(pattern=pattern) if pattern else msgspec.Meta(ge=ge, le=le)
     metadata = {"doc": doc, "unit": unit, "limits": limits, "key": key, "alias": alias, "secret": secret}
     metadata["set_for"] = set_for
+    metadata["same_in"] = same_in or ("cluster" if set_for == "cluster" else "")
     if isinstance(default, dict):
         return cast(T, field(default_factory=default.copy, metadata=metadata))
     return field(default=default, metadata=metadata, repr=not secret)
@@ -303,6 +312,7 @@ class PeerSettings:
         "bytes",
         ge=192 * KIB,
         le=GIB,
+        same_in="cluster",
     )
     queue_bytes_max: int = _setting(
         128 * MIB,
@@ -441,6 +451,7 @@ class ClusterSettings:
         "mymaster",
         "Master name that Redis Sentinel clients use to discover the leader.",
         pattern=NAME_PATTERN,
+        same_in="shard",
     )
     min_majority: int = _setting(
         0,
@@ -448,6 +459,7 @@ class ClusterSettings:
         " acknowledged, but tolerates fewer failures.",
         "members",
         ge=0,
+        same_in="shard",
     )
     upgrade: Literal["auto", "manual"] = _setting(
         "auto",
@@ -468,6 +480,7 @@ class RaftSection:
         "milliseconds",
         ge=10,
         le=3_600_000,
+        same_in="shard",
     )
     election_timeout_ms_max: int = _setting(
         800, "Maximum election timeout. See election_timeout_ms_min.", "milliseconds", ge=10, le=3_600_000
@@ -487,6 +500,7 @@ class RaftSection:
         "percent",
         ge=0,
         le=90,
+        same_in="shard",
     )
     append_entries_max: int = _setting(100, "Maximum number of log entries per message to a follower.", "entries", ge=1)
     append_bytes_max: int = _setting(
@@ -524,6 +538,7 @@ class RaftSection:
         " 0: only on request.",
         "seconds",
         ge=0,
+        same_in="shard",
     )
     verify_patience_s: int = _setting(
         600,
@@ -552,6 +567,7 @@ class RaftSection:
         " keeps its leadership. Raise it for longer commands, and whenever you raise script-steps-max.",
         "milliseconds",
         ge=100,
+        same_in="shard",
     )
     no_leader_wait_ms: int = _setting(
         3000,
@@ -578,6 +594,7 @@ class StorageSettings:
         "always",
         "always: an acknowledged write survives a power failure. off: it survives only a process crash, so use this"
         " only for tests and caches.",
+        same_in="shard",
     )
     segment_bytes: int = _setting(
         64 * MIB,
@@ -650,16 +667,20 @@ class BackupSettings:
         " and another takes over if that one fails. Empty: this member never archives.",
         "path",
         pattern=PATH_PATTERN,
+        same_in="cluster",
     )
     encrypt_to: str = _setting(
         "",
         "Comma-separated age public keys (age1...). Any of the matching private keys can decrypt the archive; members"
-        " need none of them. Empty: no encryption.",
+        " need none of them. Empty: no encryption, but never add plaintext to an encrypted archive. none: write"
+        " plaintext even then.",
+        same_in="cluster",
     )
     every: str = _setting(
         "1d",
         "Interval between full backups. A shorter one speeds up `raftkv restore` but uses more space.",
         pattern=DURATION_PATTERN,
+        same_in="cluster",
     )
     keep: int = _setting(
         8,
@@ -668,11 +689,13 @@ class BackupSettings:
         "backups",
         ge=1,
         le=100_000,
+        same_in="cluster",
     )
     log_every: str = _setting(
         "10s",
         "Maximum delay before a write is archived (the recovery point objective). Each interval creates one file.",
         pattern=DURATION_PATTERN,
+        same_in="cluster",
     )
 
 
@@ -848,6 +871,7 @@ class RedisSettings:
         "bytes",
         ge=0,
         set_for="cluster",
+        same_in="shard",
     )
     eviction_policy: Literal[
         "volatile-lru",
@@ -866,6 +890,7 @@ class RedisSettings:
         " frequently used. ttl: shortest remaining TTL. volatile: only keys with a TTL. noeviction: refuse writes that"
         " need more memory.",
         set_for="cluster",
+        same_in="shard",
     )
     eviction_samples: int = _setting(
         5,
@@ -874,6 +899,7 @@ class RedisSettings:
         ge=1,
         le=2**31 - 1,
         set_for="cluster",
+        same_in="shard",
     )
     lfu_log_factor: int = _setting(
         10,
@@ -881,6 +907,7 @@ class RedisSettings:
         ge=0,
         le=2**31 - 1,
         set_for="cluster",
+        same_in="shard",
     )
     lfu_decay_minutes: int = _setting(
         1,
@@ -889,6 +916,7 @@ class RedisSettings:
         ge=0,
         le=2**31 - 1,
         set_for="cluster",
+        same_in="shard",
     )
     notify_keyspace_events: str = _setting(
         "",
@@ -1040,6 +1068,7 @@ class Setting:
     alias: str | None
     secret: bool
     set_for: SetFor
+    same_in: SameIn = ""
 
     @property
     def name(self) -> str:
@@ -1109,6 +1138,7 @@ def _describe() -> Iterator[Setting]:
                 alias=about["alias"],
                 secret=about["secret"],
                 set_for=about["set_for"],
+                same_in=about["same_in"],
             )
 
 

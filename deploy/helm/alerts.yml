@@ -177,6 +177,15 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} cannot write its archive"
           description: "raftkv status shows the error. Repair the storage at backup.directory."
 
+      - alert: RaftkvSettingsDiffer
+        expr: max by (job, group) (raftkv_problem{kind="settings_differ"})
+        # A rolling restart changes a setting on one member at a time.
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has inconsistent settings"
+          description: "raftkv status shows the values. Correct them, and restart those members one by one."
+
       - alert: RaftkvLinkBroken
         expr: max by (job, group) (raftkv_problem{kind="link_broken"})
         for: 1m

@@ -354,6 +354,20 @@ tests:
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
+  - name: settings differ for longer than a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="settings_differ", severity="warning"}', values: "1x40"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: RaftkvSettingsDiffer}
+      - eval_time: 35m
+        alertname: RaftkvSettingsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has inconsistent settings"
+              description: "raftkv status shows the values. Correct them, and restart those members one by one."
+
   - name: all members die, and then their targets disappear
     interval: 1m
     input_series:

@@ -68,6 +68,15 @@ class MemberReports:
         fresh = [report for peer, report in self._reports.items() if self._is_fresh(peer)]
         return assess([*fresh, own], unheard=own.links.keys() - self._exchanging)
 
+    @property
+    def are_complete(self) -> bool:
+        """Whether all linked members have reported."""
+        return self._exchanging <= self._reports.keys()
+
+    def members_with(self, setting: str) -> list[int]:
+        """Return the other members whose last report has a value for this setting."""
+        return [peer for peer, each in self._reports.items() if each.resources and each.resources.settings.get(setting)]
+
     def add_other_groups(self, own: KeyCounts) -> KeyCounts:
         """Return the key counts of the whole cluster. A group that is down keeps the last ones that it has reported."""
 

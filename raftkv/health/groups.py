@@ -42,6 +42,10 @@ class Group(msgspec.Struct, frozen=True):
         return {each.id: each.resources for each in self.reports if each.resources is not None}
 
     @property
+    def member_settings(self) -> dict[int, dict[str, str]]:
+        return {member: each.settings for member, each in self.member_resources.items()}
+
+    @property
     def resources(self) -> Resources | None:
         """Those of the leader, or else of the best informed member."""
         return next(iter(self.member_resources.values()), None)

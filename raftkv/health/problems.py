@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.health.agreement import differences
 from raftkv.health.groups import Group, groups_of
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
 from raftkv.health.upgrade import UpgradeStatus, upgrade_status
@@ -53,6 +54,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
+    "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
     "member_down": (WARNING, "Start or replace each missing member. If it is running, check the network"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
@@ -211,6 +213,15 @@ def _archive(group: Group, groups: Groups) -> Iterator[Problem]:
         yield _problem("archive_behind", group, f"has not archived the writes of the last {age}")
 
 
+def _settings(group: Group, groups: Groups) -> Iterator[Problem]:
+    texts = []
+    for name, holders in differences(group.member_settings, groups.get(FIRST_GROUP, group).member_settings):
+        values = [f"{value!r} at {_named(members)}" for value, members in holders.items()]
+        texts.append(f"{name} is {' and '.join(values)}")
+    if texts:
+        yield _problem("settings_differ", group, f"has inconsistent settings: {'; '.join(texts)}")
+
+
 def _links(group: Group, groups: Groups) -> Iterator[Problem]:
     """A link is broken if both of its ends are up. The groups of both ends have the problem."""
     up = {member: each for each in groups.values() for member in each.members if member not in each.down}
@@ -318,6 +329,7 @@ _RULES: Final = (
     _memory,
     _disks,
     _archive,
+    _settings,
     _links,
     _acl,
     _move,

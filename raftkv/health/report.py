@@ -8,8 +8,9 @@ from typing import Final
 import msgspec
 
 from raftkv.client.status import MemberStatus
+from raftkv.health.agreement import values_in
 
-INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "keyspace")
+INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "settings", "keyspace")
 """The sections that `report_of` reads."""
 
 Info = Mapping[str, str]
@@ -65,6 +66,7 @@ class Resources(msgspec.Struct, frozen=True):
     diverged: tuple[int, ...] = ()
     certificate_days_left: int | None = None
     move_stalled_s: int = 0
+    settings: dict[str, str] = {}
     divergence: ReportedDivergence | None = None
 
 
@@ -181,6 +183,7 @@ def _resources(info: Info) -> Resources:
         divergence=_divergence(info),
         certificate_days_left=_number(info, "tls_certificate_days_left"),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
+        settings=values_in(info),
     )
 
 

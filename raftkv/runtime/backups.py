@@ -16,19 +16,28 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 import trio
 
 from raftkv.errors import ConfigError, NotDone, RaftkvError, YourFault
 from raftkv.group.state import date_of
 from raftkv.group.system.state import history_in
+from raftkv.health.agreement import ENCRYPT_TO
 from raftkv.raft.messages import Entry
 from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
-from raftkv.settings import FIRST_GROUP, BackupSettings, milliseconds
-from raftkv.storage.archive import Archive, ArchivedFile, ArchiveOwner, OnProgress, archive_of, folder_of_group
+from raftkv.settings import FIRST_GROUP, NO_ENCRYPTION, BackupSettings, milliseconds
+from raftkv.storage.archive import (
+    Archive,
+    ArchivedFile,
+    ArchiveOwner,
+    OnProgress,
+    archive_of,
+    folder_of_group,
+    has_encrypted_sibling,
+)
 from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.encryption import Key, public_keys
 from raftkv.storage.files import Files
@@ -65,13 +74,25 @@ so the entries are still in memory."""
 
 FILE_ENTRIES_MAX: Final = 100_000
 
+REPORTS_S: Final = 2.0
+"""How long a member waits to hear whether others encrypt, before it begins an archive in plaintext."""
+
+
+class PeerReports(Protocol):
+    """See `frontend/member_reports.py`."""
+
+    @property
+    def are_complete(self) -> bool: ...
+
+    def members_with(self, setting: str) -> list[int]: ...
+
 
 def store_and_keys(settings: BackupSettings) -> tuple[Store, list[Key]]:
     """Return what the settings name. Sends no request. Raises ConfigError."""
     name = "backup.directory"
     try:
         store, name = store_of(settings.directory, Files()), "backup.encrypt_to"
-        return store, public_keys(settings.encrypt_to)
+        return store, [] if settings.encrypt_to == NO_ENCRYPTION else public_keys(settings.encrypt_to)
     except YourFault as error:  # a wrong value may have a password or a secret key
         raise ConfigError("the settings", name, "...", str(error)) from None
 
@@ -79,12 +100,14 @@ def store_and_keys(settings: BackupSettings) -> tuple[Store, list[Key]]:
 class BackupWriter:
     """skipped: index -> term of the entries that members skip."""
 
-    def __init__(self, member: Member, disk_watch: DiskWatch, skipped: Mapping[int, int]) -> None:
+    def __init__(self, member: Member, disk_watch: DiskWatch, skipped: Mapping[int, int], reports: PeerReports) -> None:
+        self._reports = reports
         self._member, self._disk_watch, self._skipped = member, disk_watch, skipped
         self._settings, self._part, self._log = member.settings.backup, member.replica.backups, member.log
         self._node, self._state, self._groups = member.replica.node, member.replica.state, member.replica.groups
         self._recorder = member.replica.recorder
         self._store, self._keys = store_and_keys(self._settings)
+        self._may_lack_keys = not self._keys and self._settings.encrypt_to != NO_ENCRYPTION
         self._directory = without_end_slash(self._settings.directory)
         self._place = None
         if not is_url(self._directory):
@@ -153,12 +176,15 @@ class BackupWriter:
 
     async def _write_while_chosen(self) -> None:
         """Write the entries, and begin backups. A backup that was begun is finished, too."""
+        self._check_peer_encryption()
         archive, self._end = await self._open()
+        await self._check_archive_encryption(archive)
         self._backup, self._is_copying = archive.backups[-1] if archive.backups else None, False
         self._log.info("archiving", directory=archive.directory, after_entry=self._end.last if self._end else 0)
         log_every_ms, log_due_ms, log_due_bytes = milliseconds(self._settings.log_every), 0, 0
         async with trio.open_nursery() as nursery:
             while self._is_chosen or self._is_copying:
+                self._check_peer_encryption()
                 is_due = clock.now_ms() >= log_due_ms or self._state.applied_bytes >= log_due_bytes
                 if self._end is not None and (is_due or self._is_stopping):
                     log_due_ms, log_due_bytes = clock.now_ms() + log_every_ms, self._state.applied_bytes + FILE_BYTES
@@ -173,6 +199,29 @@ class BackupWriter:
                     self._is_copying = True
                     nursery.start_soon(self._copy_snapshot, archive, snapshot, made_ms)
                 await self._pause(min(LOOK_S, log_every_ms / 1000))
+
+    def _check_peer_encryption(self) -> None:
+        if self._may_lack_keys and (encrypting := self._reports.members_with(ENCRYPT_TO)):
+            raise self._plaintext_refusal(f"member {min(encrypting)} has")
+
+    async def _check_archive_encryption(self, archive: Archive) -> None:
+        """A new archive follows the others of its cluster."""
+        if not self._may_lack_keys:
+            return
+        if archive.backups:
+            is_encrypted = archive.is_encrypted
+        else:
+            with trio.move_on_after(REPORTS_S):
+                await _wait_for(lambda: self._reports.are_complete)
+            table = self._groups.table
+            cluster_id = self._member.cluster_id if table is None else table.groups[FIRST_GROUP].cluster_id
+            is_encrypted = await self._in_steps(partial(has_encrypted_sibling, archive, self._directory, cluster_id))
+        if is_encrypted:
+            raise self._plaintext_refusal("the archive is encrypted")
+
+    def _plaintext_refusal(self, reason: str) -> NotDone:
+        advice = f"Set it to the public keys, or to '{NO_ENCRYPTION}' to write plaintext"
+        return NotDone(f"member {self._node.id} has no {ENCRYPT_TO}, but {reason}. {advice}")
 
     def _is_backup_due(self) -> bool:
         if self._end is None or self._backup is None:

@@ -272,7 +272,9 @@ class Incarnation:
         )
         self._backups: BackupWriter | None = None
         if plan.settings.backup.directory and not plan.waits:
-            self._backups = BackupWriter(self.frontend, self.frontend.disk_watch, self._skipped.terms)
+            self._backups = BackupWriter(
+                self.frontend, self.frontend.disk_watch, self._skipped.terms, self.frontend.reports
+            )
         self._peers: Peers | None = None
         self._leaderless_ns: int | None = clock.now_ns()
         """Since when this member knows no leader. None: it knows one."""

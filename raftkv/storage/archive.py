@@ -157,6 +157,11 @@ class Archive:
         return max([self.backups[-1], *self.logs], key=lambda file: file.last)
 
     @property
+    def is_encrypted(self) -> bool:
+        """Whether its newest file is. There must be a backup."""
+        return self.newest.path.endswith(".age")
+
+    @property
     def safe_ms(self) -> int:
         """The date up to which the archive has all writes, apart from gaps. There must be a backup."""
         newest = self.newest
@@ -317,6 +322,18 @@ def archives_of_other_groups(first: Archive) -> dict[int, list[Archive]]:
                     archive.group = int(named[1])
                 found[int(named[1])] = sorted(archives, key=lambda each: each.backups[0].made_ms)
     return {group: archives for group, archives in sorted(found.items()) if archives}
+
+
+def has_encrypted_sibling(own: Archive, directory: str, first_cluster_id: str, tell: OnProgress) -> bool:
+    """Whether any group of a cluster has an encrypted archive in `backup.directory`, beside `own`. Raises OSError."""
+    for name in own.store.list(directory):
+        path = f"{directory}/{name}"
+        if path != own.directory and name.startswith((f"{first_cluster_id}-", f"{first_cluster_id}.group")):
+            tell()
+            with contextlib.suppress(PermissionError, NotADirectoryError):
+                if any(each.is_encrypted for each in archives_in(own.store, path)):
+                    return True
+    return False
 
 
 class ArchiveOwner(NamedTuple):

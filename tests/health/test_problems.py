@@ -55,6 +55,7 @@ CASES = {
     "disk_full": with_info(disk_is_full="1", disk_reserve_bytes="5"),
     "archive_missing": with_info(backup_enabled="0"),
     "archive_behind": with_info(backup_safe_age_seconds="301"),
+    "settings_differ": everybody(report(4, INFO | {"backup.keep": "1"}), report(5, INFO | {"backup.keep": "8"})),
     "archive_failing": with_info(backup_problem="{braces}"),
     "member_down": everybody(without=(6,), unlinked=(6,)),
     "link_broken": everybody(report(5, unlinked=(6,)), report(6, unlinked=(5,))),

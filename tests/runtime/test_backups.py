@@ -15,6 +15,7 @@ from raftkv.runtime import backups, clock
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
 from tests.integration.test_archive import values_at
+from tests.support.keys import new_key
 from tests.support.waiting import let_run_until
 
 pytestmark = pytest.mark.slow
@@ -208,3 +209,19 @@ async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk
             value_at(tmp_path, str(second))
     else:
         assert value_at(tmp_path, str(second)) == b"2"
+
+
+async def test_an_encrypted_archive_gets_plaintext_only_on_request(tmp_path, disk):
+    async with member(tmp_path, **{"backup.encrypt_to": new_key(tmp_path / "key")}) as server:
+        await archived(server)
+    async with member(tmp_path) as server:
+        await until(
+            server, "it tries", lambda status: status.backups.problem or status.backups.index >= status.commit > 1
+        )
+        assert not list(tmp_path.glob("archive/*/*.log"))
+        await until(server, "it says why", lambda status: "has no backup.encrypt_to" in status.backups.problem)
+    for encrypt_to in ("none", ""):
+        async with member(tmp_path, **{"backup.encrypt_to": encrypt_to}) as server:
+            await server.write("INCR", "n")
+            await archived(server)
+    assert list(tmp_path.glob("archive/*/*.log"))

@@ -36,6 +36,7 @@ from raftkv.frontend.parts.limits import clients_max
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
+from raftkv.health.agreement import compared_values
 from raftkv.health.report import keyspace_fields, own_key_counts
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
@@ -44,7 +45,7 @@ from raftkv.wire.visible import visible
 command: Final = LocalSpecs("server")
 
 
-NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types", "shard"})
+NOT_BY_DEFAULT: Final = frozenset({"commandstats", "latencystats", "types", "shard", "settings"})
 EVERYTHING: Final = frozenset({"all", "everything"})
 TYPES_KEYS_MAX: Final = 2000
 
@@ -496,6 +497,10 @@ def _shard_work(frontend: Frontend) -> Fields:
     }
 
 
+def _settings(frontend: Frontend) -> Fields:
+    return compared_values(frontend.settings)
+
+
 def executed_commands(frontend: Frontend) -> int:
     """The state machine's commands. Each counts at one member of the group that has its keys."""
     meter, known = frontend.meter, frontend.replica.machine_view.commands
@@ -515,6 +520,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_disk(frontend),
         **_backups(frontend, status),
         **_verified(status),
+        **_settings(frontend),
         **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
     }
 
@@ -539,6 +545,7 @@ SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
     "cluster": _cluster,
     "raft": _raft,
     "shard": _shard,
+    "settings": _settings,
     "keyspace": _keyspace,
     "types": _types,
 }
