@@ -8,7 +8,7 @@ from raftkv.commands.command import WRITE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
 from raftkv.group.events import MembersChanged
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
-from tests.support.cluster import Client, Cluster
+from tests.support.cluster import Client, Cluster, kill
 
 QUEUED = Simple("QUEUED")
 EVERYWHERE = pytest.mark.parametrize("at", [1, 2, 4, 5])
@@ -51,13 +51,6 @@ def connect(cluster: Cluster, at: int, db: int = 1, resp3: bool = False) -> Clie
 
 def keys_at(cluster: Cluster, member: int, db: int) -> list[bytes]:
     return sorted(cluster.replicas[member].machine.keyspace.databases[db].values)
-
-
-def kill(cluster: Cluster, *members: int) -> None:
-    cluster.cut_off.update(members)
-    for member in members:
-        for other in cluster.replicas.keys() - {member}:
-            cluster.replicas[other].on_link_down(member)
 
 
 def revive(cluster: Cluster, *members: int) -> None:

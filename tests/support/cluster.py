@@ -101,6 +101,9 @@ class Cluster:
         self.cut_off: set[int] = set()
         """Members that cannot send or receive messages."""
 
+        self.seed = 0
+        """For the random numbers of the members that start from now on."""
+
         self.does_jobs = False
         """Whether work with snapshot files is done. Otherwise a snapshot stays unfinished."""
 
@@ -257,7 +260,7 @@ class Cluster:
             snapshots=snapshots or MemorySnapshotStore(),
             digests=None if snapshots is None else self.digests[number],
             settings=group_settings(settings),
-            random=Random(number),
+            random=Random(self.seed + number),
             now_ms=self.now_ms,
             report=partial(log.machine_raised, settings.machine.class_),
         )
@@ -294,6 +297,23 @@ class Cluster:
         self.event_loop._pass(0.0)
         for number, replica in self.replicas.items():
             self._turn(number, replica)
+
+    def step_randomly(self, chance: Random, ms: int = 1) -> None:
+        """Like `step`, but time passes, and some members rest, so that messages take different times."""
+        self.now_ms += ms
+        self.event_loop._pass(0.0)
+        for number, replica in self.replicas.items():
+            self._tell_liveness(number, replica)
+            if chance.random() < 0.6:
+                replica.on_tick(self.now_ms)
+                self._turn(number, replica)
+        for port in self.ports.values():
+            port._frontend.on_tick()
+
+    def _tell_liveness(self, number: int, replica: ShardedReplica) -> None:
+        for peer in replica.groups.foreign:
+            if not self.cut_off & {number, peer}:
+                replica.groups.on_liveness(peer, self.now_ms)
 
     def noted(self, receiver: int, kind: type[M]) -> list[M]:
         """Return a list to which all later messages of this kind for member `receiver` are added."""
@@ -347,9 +367,7 @@ class Cluster:
         for _ in range(0, ms, step_ms):
             self.now_ms += step_ms
             for number, replica in self.replicas.items():
-                for peer in replica.groups.foreign:
-                    if not self.cut_off & {number, peer}:
-                        replica.groups.on_liveness(peer, self.now_ms)
+                self._tell_liveness(number, replica)
                 replica.on_tick(self.now_ms)
             for port in self.ports.values():
                 port._frontend.on_tick()
@@ -366,6 +384,13 @@ class Cluster:
         for client in self.clients:
             client.close()
         self.event_loop.close()
+
+
+def kill(cluster: Cluster, *members: int) -> None:
+    cluster.cut_off.update(members)
+    for member in members:
+        for other in cluster.replicas.keys() - {member}:
+            cluster.replicas[other].on_link_down(member)
 
 
 class Client:

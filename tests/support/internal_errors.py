@@ -35,6 +35,10 @@ def watch(log: Path) -> None:
     _offsets.setdefault(log, log.stat().st_size)
 
 
+def watch_this_process() -> None:
+    logging.getLogger(LIBRARY_LOGGER).addFilter(_note_record)
+
+
 def unwatch(log: Path) -> None:
     """Check what the file has so far, and ignore the rest."""
     if log in _offsets:
@@ -77,7 +81,7 @@ def _note_record(record: logging.LogRecord) -> bool:
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "internal_errors(*patterns): members may log exceptions that match")
-    logging.getLogger(LIBRARY_LOGGER).addFilter(_note_record)
+    watch_this_process()
 
 
 def check(item):

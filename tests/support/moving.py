@@ -21,6 +21,11 @@ def random_moves(chance: Random, prefixes):
         yield f"RAFT.GROUP MOVE 0 {chance.randint(1, 2)} {prefix} {slots}"
 
 
+def use_small_portions(cluster: Cluster) -> None:
+    for replica in cluster.replicas.values():
+        replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
+
+
 class Moving:
     """Moves the slots of database 0 to and fro in small portions, one step of all members at a time.
     With `prefixes`, the placements are random."""
@@ -28,26 +33,14 @@ class Moving:
     def __init__(self, cluster: Cluster, seed: int, prefixes=()) -> None:
         self.cluster, self.chance, self.moves = cluster, Random(seed), 0
         self.expected_refusals = []
-        for replica in cluster.replicas.values():
-            replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
+        use_small_portions(cluster)
         lines = [SPREAD, "RAFT.GROUP MOVE 0 2", "RAFT.GROUP MOVE 0 1 SLOTS 0 9999", "RAFT.GROUP MOVE 0 1"]
         self._lines = random_moves(self.chance, prefixes) if prefixes else cycle(lines)
         self._operator = cluster.connect(at=3)
         self._operator.post(next(self._lines).encode().split())
 
     def step(self) -> None:
-        """Some members rest, so that messages take different times."""
-        cluster = self.cluster
-        cluster.now_ms += 1
-        cluster.event_loop._pass(0.0)
-        for number, replica in cluster.replicas.items():
-            for peer in replica.groups.foreign:
-                replica.groups.on_liveness(peer, cluster.now_ms)
-            if self.chance.random() < 0.6:
-                replica.on_tick(cluster.now_ms)
-                cluster._turn(number, replica)
-        for port in cluster.ports.values():
-            port._frontend.on_tick()
+        self.cluster.step_randomly(self.chance)
         if not self._operator.is_silent:
             reply = self._operator.receive()
             assert reply == OK or reply in self.expected_refusals, reply
