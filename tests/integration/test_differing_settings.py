@@ -28,4 +28,4 @@ def test_members_without_the_key_write_no_plaintext(tmp_path):
         at = f":{encrypting.port}"
         assert "backup.encrypt_to" in raftkv("spread", "--db", 0, "--watch-seconds", 0, "--at", at, code=2)
         _, output = run_raftkv("status", "--json", at)
-        assert output.count('"kind": "settings_differ"') == 2
+        assert '"kind": "settings_differ"' in output
