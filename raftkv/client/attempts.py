@@ -14,7 +14,7 @@ from raftkv.wire.arguments import encode_arguments
 
 CONNECTION_COMMANDS = frozenset(
     b"auth discard exec hello multi psubscribe punsubscribe quit readonly readwrite reset select subscribe unsubscribe"
-    b" unwatch watch".split()
+    b" unwatch watch raft.nowait".split()
 )
 """They change a connection for all commands that follow. The client's tasks share its connections."""
 
@@ -32,6 +32,7 @@ class PendingCommand:
         no answer, or UNKNOWN, to a read                try again
                                to a numbered write      try again with the same number: it is not done twice
                                to any other command     settled as OutcomeUnknown
+        a timeout of a blocking write that is in doubt  try again with the same number, without blocking
     """
 
     def __init__(self, args: Command) -> None:
@@ -41,7 +42,11 @@ class PendingCommand:
             raise ValueError("a command needs a name")
         self.args = encode_arguments(args)
         self.name = self.args[0].lower()
-        self.only_reads = self.writes = False
+        self.only_reads = self.writes = self.may_block = False
+        self.has_timed_out = False
+        """Whether a retry has blocked until its timeout. That consumes no number, so an earlier attempt is still in
+        doubt."""
+
         self.is_settled = False
         self.outcome: Any = None
         """The reply, or the exception that says what is certain."""
@@ -71,15 +76,11 @@ class PendingCommand:
         if changes_connection and not self.only_reads and not self.writes:  # a machine may have a command of this name
             name = self.name.decode().upper()
             raise ValueError(f"{name} changes the connection, which other tasks use too; use another Redis client")
-        if b"blocking" in flags and self._may_wait():
-            name = self.name.decode().upper()
-            raise ValueError(
-                f"{name} waits, and other tasks with the same connection would wait too; use another Redis client"
-            )
+        self.may_block = b"blocking" in flags and self._may_wait()
 
     def _may_wait(self) -> bool:
         """Whether a command with the flag "blocking" may wait. XREAD and XREADGROUP only do with the option BLOCK."""
-        return not self.name.startswith(b"x") or any(arg.upper() == b"BLOCK" for arg in self.args)
+        return self.name not in (b"xread", b"xreadgroup") or any(arg.upper() == b"BLOCK" for arg in self.args)
 
     # ---- its number in an exactly-once session
 
@@ -105,6 +106,8 @@ class PendingCommand:
             self._failure = reply
         elif isinstance(reply, OutcomeUnknown):
             self.on_no_answer(reply)
+        elif reply is None and self.may_block and self._in_doubt and not self.has_timed_out:
+            self.has_timed_out = True
         elif self._numbered is None or not isinstance(reply, CommandError):
             self._settle(reply)
         elif reason_of(reply) is Reason.NO_SESSION:

@@ -17,6 +17,7 @@ import trio
 from raftkv.client.asyncio_bridge import bridged, on_any_loop
 from raftkv.client.attempts import PendingCommand
 from raftkv.client.connection import Connection, background_tasks, open_connection
+from raftkv.client.dedicated import DedicatedConnection
 from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_address, hello
 from raftkv.client.session import NUMBERS_MAX, OnceSession
 from raftkv.client.status import read_status
@@ -40,6 +41,10 @@ CLOSE_S_MAX = 1.0
 PAUSE_MS_MIN, PAUSE_MS_MAX = 10, 500
 """Between two attempts. Each pause is twice as long as the one before."""
 
+BLOCKED_S_MIN = 1.0
+"""A blocking command that a member has kept for this long was accepted, so its next failure gets a new `retry_for_ms`.
+"""
+
 UNKNOWN_COMMAND = frozenset({b"write"})
 """The flags of a command that the members did not have when we asked. Newer members may have it: take no risk."""
 
@@ -57,6 +62,18 @@ class ClientOptions:
     retry_for_ms: int
     silence_ms_max: int
     exactly_once: bool
+
+
+@dataclass(slots=True)
+class _Call:
+    """The state of one `call` or `call_many` across its attempts.
+
+    dedicated: its connection, if any of its commands may block.
+    give_up_s: the end of its retries. None before the first failure.
+    """
+
+    dedicated: DedicatedConnection | None = None
+    give_up_s: float | None = None
 
 
 class Client:
@@ -84,6 +101,9 @@ class Client:
     **Stale reads.** GET is linearizable. For a faster but possibly stale read, use ``call("DIRTYGET", key)``. Add
     ``"MAXLAG", 500`` to bound the staleness to 500 ms.
 
+    **Blocking commands.** A call such as BLPOP gets a connection of its own, so other tasks go on. Cancelling the call
+    ends the wait. A retry starts the command's timeout again.
+
     **Unsupported commands.** Tasks share the connection, so commands that change its state raise ValueError: MULTI,
     WATCH, SELECT (use the `db` option), SUBSCRIBE and so on. Use another Redis client for them.
     """
@@ -95,6 +115,8 @@ class Client:
         self._options = options
         self._is_closed = False
         self._pool: list[Connection] = []
+        self._dedicated: list[DedicatedConnection] = []
+        self._idle_dedicated: list[DedicatedConnection] = []
         self._connecting = trio.Lock()
         self._leader = ""
         self._next_look_s = 0.0
@@ -159,28 +181,35 @@ class Client:
     async def _execute(self, commands: list[PendingCommand]) -> None:
         """Repeat attempts until all outcomes are settled."""
         pause_ms = PAUSE_MS_MIN
+        call = _Call()
         try:
-            await self._attempt(commands)
-            # The time counts from here: the first attempt may have been long, if the member was silent.
-            give_up_s = trio.current_time() + self._options.retry_for_ms / 1000
+            await self._attempt(call, commands)
             while waiting := [command for command in commands if not command.is_settled]:
-                if self._is_closed or trio.current_time() >= give_up_s:
+                now_s = trio.current_time()
+                if call.give_up_s is None:  # the attempt may have been long, so the time counts from its end
+                    call.give_up_s = now_s + self._options.retry_for_ms / 1000
+                if self._is_closed or now_s >= call.give_up_s:
                     for command in waiting:
                         command.give_up()
                     return
                 await trio.sleep(pause_ms * random.uniform(0.5, 1.5) / 1000)
                 pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
-                await self._attempt(waiting)
+                await self._attempt(call, [command for command in waiting if command.has_timed_out] or waiting)
         finally:
             for command in commands:
                 command.give_number_back()
+            if call.dedicated is not None:
+                self._idle_dedicated.append(call.dedicated)
 
-    async def _attempt(self, commands: list[PendingCommand]) -> None:
+    async def _attempt(self, call: _Call, commands: list[PendingCommand]) -> None:
         """Send the commands once, and tell each one how that ended."""
         try:
             connection = await self._connection()
-            await self._prepare(commands)
-            replies = await connection.ask([command.request for command in commands])
+            await self._prepare(call, commands)
+            if call.dedicated is None:
+                replies = await connection.ask([command.request for command in commands])
+            else:
+                replies = await self._ask_blocking(call, connection.address, commands)
         except Lost as lost:
             replies = lost.replies
             for command in commands[len(replies) :]:
@@ -199,13 +228,37 @@ class Client:
             if isinstance(reply, Moved):
                 self._forget_leader()
 
-    async def _prepare(self, commands: list[PendingCommand]) -> None:
-        """Find out which commands write. With `exactly_once`, give numbers to them."""
+    async def _ask_blocking(self, call: _Call, address: str, commands: list[PendingCommand]) -> list[Any]:
+        assert call.dedicated is not None
+        requests = [command.request for command in commands]
+        may_block = not commands[0].has_timed_out
+        began_s = trio.current_time()
+
+        def restart_retries() -> None:
+            if may_block and trio.current_time() - began_s >= BLOCKED_S_MIN:
+                call.give_up_s = None
+
+        try:
+            replies = await call.dedicated.ask(address, requests, may_block=may_block)
+        except Lost:
+            restart_retries()
+            raise
+        except NotSent:
+            self._forget_leader()
+            raise
+        if not any(isinstance(reply, NotDone) for reply in replies):
+            restart_retries()
+        return replies
+
+    async def _prepare(self, call: _Call, commands: list[PendingCommand]) -> None:
+        """Find out which commands write or block. With `exactly_once`, give numbers to the writes."""
         for command in commands:
             command.set_flags(self._flags.get(command.name, UNKNOWN_COMMAND))
+            if command.may_block and call.dedicated is None:
+                call.dedicated = self._take_dedicated()
         unnumbered = [command for command in commands if command.needs_number] if self._options.exactly_once else []
         if unnumbered:
-            session = await self._open_session()
+            session = await self._open_session(call.dedicated)
             numbers = await session.take_numbers(len(unnumbered))
             for command, number in zip(unnumbered, numbers, strict=True):
                 command.set_number(session, number)
@@ -224,6 +277,12 @@ class Client:
             if trio.current_time() >= self._next_look_s:
                 await self._look_for_leader(self._pool[0])
             return min(self._pool, key=lambda connection: connection.load)
+
+    def _take_dedicated(self) -> DedicatedConnection:
+        if self._idle_dedicated:
+            return self._idle_dedicated.pop()
+        self._dedicated.append(DedicatedConnection(self._open, self._options.tls, self._options.silence_ms_max))
+        return self._dedicated[-1]
 
     async def _add_connection(self) -> None:
         candidates = [self._leader] if self._leader else []
@@ -258,6 +317,8 @@ class Client:
             self._nursery.start_soon(connection.run)
             try:
                 await self._log_in(connection)
+                if self._is_closed:
+                    raise closed_error()
             except BaseException:
                 connection.close("logging in failed")
                 raise
@@ -321,14 +382,21 @@ class Client:
 
     # ---- exactly once
 
-    async def _open_session(self) -> OnceSession:
+    async def _open_session(self, dedicated: DedicatedConnection | None) -> OnceSession:
+        if dedicated is not None:
+            dedicated.session = await self._same_or_new(dedicated.session)
+            return dedicated.session
         async with self._opening_session:
-            if self._session is None or self._session.has_ended:
-                self._session = await OnceSession.open(await self._connection())
-                if self._is_closed:
-                    raise closed_error()
-                self._nursery.start_soon(self._session.keep_open, self._connection)
+            self._session = await self._same_or_new(self._session)
             return self._session
+
+    async def _same_or_new(self, session: OnceSession | None) -> OnceSession:
+        if session is None or session.has_ended:
+            session = await OnceSession.open(await self._connection())
+            if self._is_closed:
+                raise closed_error()
+            self._nursery.start_soon(session.keep_open, self._connection)
+        return session
 
     async def close(self) -> None:
         """Close the client early. Leaving the `async with` block also closes it."""
@@ -337,14 +405,19 @@ class Client:
 
     @bridged
     async def _close(self) -> None:
-        if self._session is not None and not self._session.has_ended:
+        # The sessions of blocked calls are left to expire. Closing one would make its call open another.
+        sessions = [self._session, *(dedicated.session for dedicated in self._idle_dedicated)]
+        if open_sessions := [session for session in sessions if session is not None and not session.has_ended]:
             with trio.move_on_after(CLOSE_S_MAX) as scope:
                 scope.shield = True  # here, and not in a scope within: that one would ignore this time limit
                 with suppress(RaftkvError):  # the members end the session when it expires
-                    await self._session.close(await self._connection())
+                    for session in open_sessions:
+                        await session.close(await self._connection())
         self._is_closed = True
         for connection in self._pool:
             connection.close("the client is closed")
+        for dedicated in self._dedicated:
+            dedicated.close("the client is closed")
 
 
 def closed_error() -> NotDone:
@@ -379,7 +452,8 @@ async def connect(
         writes in flight to 64.
     retry_for_ms: how long to retry after the first failure. 0 disables retries.
     silence_ms_max: the read timeout, after which a member is considered down. It must exceed the slowest command or
-        script of any client. The default matches `raft.stall_ms_max`.
+        script of any client. The default matches `raft.stall_ms_max`. A blocking command may wait longer, as long as
+        its member answers a PING within this time.
     pool_size: the number of connections to the leader. One is usually enough, because calls are multiplexed.
     requests_max: calls in flight on one connection. Further calls wait.
 

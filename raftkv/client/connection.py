@@ -7,6 +7,7 @@ cancelled at any moment, and harms nobody: its commands are sent whole, and thei
 from __future__ import annotations
 
 import math
+import socket
 import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -22,6 +23,7 @@ from raftkv.settings import split_address
 
 RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 1 << 20
+KEEPALIVE_IDLE_S = 30
 
 
 class Connection:
@@ -39,6 +41,7 @@ class Connection:
         """
         self.address = address
         self._stream = stream
+        self._socket = (stream.transport_stream if isinstance(stream, trio.SSLStream) else stream).socket
         self._protocol = ClientProtocol(address, as_text=False)
         self._room = trio.CapacityLimiter(calls_max)
         self._has_output = trio.Event()
@@ -131,6 +134,14 @@ class Connection:
     def _restart_patience(self) -> None:
         self._patience.deadline = trio.current_time() + self._silence_s if self.load else math.inf
 
+    def allow_silence(self) -> None:
+        """Wait for replies without a limit. TCP keepalives detect a host or a firewall that has lost the connection."""
+        self._silence_s = math.inf
+        if not self.is_closed:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            if hasattr(socket, "TCP_KEEPIDLE"):
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
+
     def retire(self) -> None:
         """Close the connection as soon as all calls in flight have their replies."""
         self._is_retired = True
@@ -140,8 +151,7 @@ class Connection:
     def close(self, reason: str) -> None:
         """End the connection. Everybody who waits gets NotSent or Lost. Further calls change nothing."""
         self._protocol.close(reason)
-        stream = self._stream
-        (stream.transport_stream if isinstance(stream, trio.SSLStream) else stream).socket.close()
+        self._socket.close()
         self._has_output.set()
 
 

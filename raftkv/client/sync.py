@@ -20,7 +20,7 @@ class SyncClient:
     """A blocking client for a raftkv cluster. Create it with `connect_sync`.
 
     The client is thread-safe. Replies, exceptions, retries and stale reads work as in `Client`. A call takes at most
-    `retry_for_ms` plus `silence_ms_max`, so lower those options for a shorter timeout. Ctrl-C interrupts a call
+    `retry_for_ms` plus `silence_ms_max`, unless its command blocks, as BLPOP does. Ctrl-C interrupts a call
     immediately, but an interrupted write may still be executed. In a forked child, the client opens its own
     connections and session.
     """

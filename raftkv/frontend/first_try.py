@@ -36,6 +36,8 @@ def wait_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | E
 
     If the command in a RAFT.ONCE may have to wait, so may the whole. Its reply is kept, so that a repeated command gets
     the same element again."""
+    if client.never_blocks:
+        return None
     if is_once(argv):
         argv = inside_once(argv)
         inner = client.frontend.commands.lookup(argv[0])

@@ -236,6 +236,7 @@ class ClientState(Transport, ABC):
         "local_address",
         "memory_bytes",
         "name",
+        "never_blocks",
         "parser",
         "pipeline",
         "pipeline_bytes",
@@ -272,6 +273,9 @@ class ClientState(Transport, ABC):
 
         self.resp3 = False
         self.readonly = False
+        self.never_blocks = False
+        """Set by RAFT.NOWAIT."""
+
         self.subscriptions: Subscriptions | None = None
         self.tracking: Tracking | None = None
         """Not None while the client caches keys (CLIENT TRACKING)."""

@@ -490,13 +490,11 @@ async def test_only_what_surely_reads_is_repeated(one: FakeCluster) -> None:
         ("MULTI",),
         ("select", 1),
         ("CLIENT", "REPLY", "OFF"),
-        ("BLPOP", "q", 0),
-        ("XREAD", "BLOCK", 0, "STREAMS", "s", 0),
     ],
 )
 async def test_commands_that_would_disturb_other_tasks_are_refused(one: FakeCluster, words: tuple[Any, ...]) -> None:
     async with raftkv.connect(one.addresses) as client:
-        with pytest.raises(ValueError, match=r"changes the connection|needs a name|would wait too"):
+        with pytest.raises(ValueError, match=r"changes the connection|needs a name"):
             await client.call_many([("SET", "a", 1), words])
         assert await client.call("CLIENT", "LIST") == b"OK"
     assert one.members[0].asked == [[b"CLIENT", b"LIST"]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.replies import Reply
+from raftkv.commands.replies import OK, Reply
 from raftkv.frontend.cluster_view import PeerView, leader_address, peers
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
@@ -100,6 +100,14 @@ def _peer_status(
         b"machine_version": machine_version,
         b"clock_offset_ms": clock_offset_ms,
     }
+
+
+@command("raft.nowait", 1, "loading stale fast", acl="connection")
+def nowait(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
+    """Blocking commands become ordinary ones. In RAFT.ONCE they then consume their number even with a null reply, which
+    settles the outcome of all earlier attempts."""
+    client.never_blocks = True
+    return OK
 
 
 @command("raft.staleness", 1, "loading stale fast")
