@@ -62,7 +62,7 @@ def test_the_first_session_of_the_readme(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/state-machines.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/state-machines.md", "docs/guides/callbacks.md"])
 def test_a_state_machine_and_its_session(page: str, tmp_path: Path) -> None:
     from_the_machine = (ROOT / page).read_text("utf-8").partition("```python\n")[2]
     source, _, text = from_the_machine.partition("```")
