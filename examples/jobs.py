@@ -5,6 +5,7 @@ raftkv dev --machine jobs:Jobs --data /tmp/jobs -- --machine-options outbox=/tmp
 redis-cli -p 7001 job.add resize-photo-1
 redis-cli -p 7002 job.take worker-1           -> 1) (integer) 1  2) "resize-photo-1"
 redis-cli -p 7003 job.done 1 worker-1
+redis-cli -p 7002 job.take worker-1 timeout_ms 0       blocks until the next job.add
 
 The leader writes a line to the file when the command is committed. If the leader changes at that moment, the line may
 be written twice. Both lines then begin with the same id, so the reader of the file can ignore the second one.
@@ -37,12 +38,13 @@ class Jobs(raftkv.Machine):
         self.waiting[self.last_id] = True
         return self.last_id
 
-    @raftkv.write(name="job.take")
-    def take(self, worker: str) -> list[object] | None:
-        """Give the oldest waiting job to a worker. Returns [number, task]; null when no job waits."""
-        number = next(iter(self.waiting), None)
-        if number is None:
-            return None
+    def has_jobs(self) -> bool:
+        return bool(self.waiting)
+
+    @raftkv.write(name="job.take", wait_until=has_jobs)
+    def take(self, worker: str, *, timeout_ms: int | None = None) -> list[object] | None:  # noqa: ARG002
+        """Give the oldest job to a worker, waiting up to TIMEOUT_MS for one. Returns [number, task], or null."""
+        number = next(iter(self.waiting))
         del self.waiting[number]
         self.jobs[number] = Job(self.jobs[number].task, worker)
         return [number, self.jobs[number].task]

@@ -132,6 +132,7 @@ class Replica:
         random: Random,
         now_ms: int,
         cluster_id: str = "",
+        founders: Sequence[int] = (),
         report: Report = lambda _what, _error: None,
         applying: Applying | None = None,
         skipped: Mapping[int, int] = NONE_SKIPPED,
@@ -142,6 +143,7 @@ class Replica:
         more_parts: Callable[[LeaderSyncSender], Sequence[Part]] = lambda _: (),
     ) -> None:
         """members: the members that the cluster began with. Snapshot and log may have newer ones.
+        founders: their IDs, if `members` omits this member because it has lost its data.
         report: called with exceptions that do not stop this member, of the machine and of work with snapshots.
         applying: the memory that `storage/applying.py` describes.
         skipped: index -> term of the entries that an operator has had skipped (`raftkv recover`). More may be added
@@ -164,7 +166,7 @@ class Replica:
         meter.on_raised = report
         machine.use_meter(meter)
         time = LogTime(machine, report, now_ms, read_clock)
-        self.state = state = ReplicatedState(machine, system_machine, members, time, meter)
+        self.state = state = ReplicatedState(machine, system_machine, members, time, meter, founders)
         newest = next(iter(snapshots.list()), None)
         if newest is not None:
             state.restore(snapshots, newest)

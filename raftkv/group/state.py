@@ -11,7 +11,7 @@ is useless. The new log begins after the snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from random import Random
 from typing import Final
@@ -72,10 +72,16 @@ def moment_of_batch(batch: Batch) -> int:
 
 class ReplicatedState:
     def __init__(
-        self, machine: StateMachine, system_machine: SystemMachine, members: Membership, time: LogTime, meter: Meter
+        self,
+        machine: StateMachine,
+        system_machine: SystemMachine,
+        members: Membership,
+        time: LogTime,
+        meter: Meter,
+        founders: Iterable[int] = (),
     ) -> None:
         """`members`: the members that the cluster began with. `meter`: measures the commands whose replies somebody
-        waits for."""
+        waits for. `founders`: see `Replica`."""
         self.applied = 0
         """The last applied entry."""
 
@@ -85,6 +91,11 @@ class ReplicatedState:
 
         self.membership = members
         """The members as of `applied`. The consensus (`node.membership`) may know newer ones."""
+
+        self._first_membership = members
+        self._founders = tuple(sorted(founders)) or members.voters
+        self._voters = self._founders
+        """The voters that the machine is told, which must be the same on all members."""
 
         self.machine = machine
         self.system_machine = system_machine
@@ -117,7 +128,7 @@ class ReplicatedState:
             term=entry.term,
             time_ms=batch.time_ms,
             seed=batch.seed,
-            members=self.membership.voters,
+            members=self._voters,
             databases=batch.databases,
             version=self.system_machine.version,
             wants_replies=keeps_replies or bool(shares),
@@ -165,20 +176,25 @@ class ReplicatedState:
         self.time.on_state_changed()
         if entry.kind == EntryKind.MEMBERSHIP:
             self.membership = decode_membership(entry.data)
+            self._voters = self.membership.voters
         context = Context(
             index=entry.index,
             term=entry.term,
             time_ms=self.time.applied_ms,
             seed=entry.index,
-            members=self.membership.voters,
+            members=self._voters,
             version=self.system_machine.own_version,
             wants_replies=False,
             date_ms=self.time.applied_date_ms,
         )
         context.base_version = self.system_machine.version
         if tells_machine:
-            self.machine.handle_system_write("config", list(self.membership.voters), context)
+            self.machine.handle_system_write("config", list(self._voters), context)
         self._check_changes(context)
+        # Up to 0.5.0, these effects did not enter the outbox, and old entries must replay so. But an `@effect` method
+        # stopped the member, so it needs no gate, and works in a cluster's first entry, which precedes the format.
+        if context.has_declared_effects or self.system_machine.format >= FORMAT_0_6:
+            self.system_machine.outbox.put_durable(context)
         return context
 
     def _check_changes(self, context: Context) -> None:
@@ -199,6 +215,7 @@ class ReplicatedState:
         self.applied = meta.index
         self.changes.on_restored(meta.index, meta.chain)
         self.membership = decode_membership(meta.membership)
+        self._voters = self._founders if self.membership == self._first_membership else self.membership.voters
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)
         self.time.applied_moment_us = meta.moment_us
 

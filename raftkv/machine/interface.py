@@ -4,68 +4,14 @@ Every member of the cluster has one `StateMachine`. The members agree on one log
 committed commands to its machine, in the order of the log. So all machines go through the same states. (ExRaft's
 behaviour `StateMachine` is the model for this class.)
 
-    class Counter(StateMachine):
-        name = "counter"
-
-        def __init__(self) -> None:
-            self.total = 0
-            self.commands = command_table(
-                [
-                    Command(name="add", arity=2, kind=Kind.WRITE, handler=Counter.add),
-                    Command(name="total", arity=1, kind=Kind.READ, handler=Counter.get),
-                ]
-            )
-
-        def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
-            return [self.answer(argv) for argv in commands]
-
-        def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
-            return [self.answer(argv) for argv in commands]
-
-        def answer(self, argv: list[bytes]) -> Reply:
-            spec = self.commands.get(argv[0].lower()) if argv else None
-            if spec is None:
-                return unknown_command(argv)
-            return spec.handler(self, argv) if spec.takes(len(argv)) else wrong_arity(spec.name)
-
-        def add(self, argv: list[bytes]) -> Reply:
-            number = parse_integer(argv[1])
-            if number is None:
-                return Error("ERR value is not an integer")  # a reply, not an exception
-            self.total += number
-            return self.total
-
-        def get(self, argv: list[bytes]) -> Reply:
-            return self.total
-
-        def state_hash(self) -> bytes:
-            return b"%d" % self.total
-
-`Command`, `Kind` and `command_table` are in `raftkv.commands.command`, the replies in `raftkv.commands.replies`, and
-`parse_integer` is in `raftkv.commands.numbers`. To try the machine, run ``raftkv dev --machine counter:Counter``.
-
-A production machine also needs `snapshot` and `restore`: see `register.py`. Most users should subclass `raftkv.Machine`
-instead, which implements all of these methods.
+docs/guides/callbacks.md has an example, and says which method is called when. Most users should subclass
+`raftkv.Machine` instead, which implements the required methods and snapshots.
 
 **Be deterministic.** The state after an entry must depend only on the state before and on the entry. A machine never
 looks at a clock, at the module `random`, at the order of a set, at files or at environment variables. Time and random
 numbers come with the entry: `Context.time_ms`, `Context.date_ms`, `Context.random`.
 
 **Do not block.** All methods run on the member's event loop, so all its clients wait for them.
-
-Which method is called when, and on which member::
-
-    init                    every member, first of all. After a restart again; then the log or a snapshot follows
-    is_command              the leader, before a write goes into the log
-    handle_write            every member, in log order, when the entry is committed. After a restart again
-    handle_system_write     every member, in log order: raftkv's own entries
-    handle_read             the one member that answers the read
-    run_effect              the leader, after the entry that asked for the effect
-    transition              every member, when its own role changes
-    snapshot                any member, to compact its log or to bring another member up to date
-    restore                 a member that starts with a snapshot or receives one
-    digests                 every member, when the members compare their states (RAFT.VERIFY)
-    terminate               every member, at shutdown
 
 **Errors.** If a client did something wrong, return a `replies.Error`. It is a reply like any other, the same on all
 members. An exception means that the machine has a bug. Its effect depends on the method:
@@ -244,6 +190,7 @@ class Context:
         "digests",
         "effects",
         "exceptions",
+        "has_declared_effects",
         "index",
         "members",
         "memory_is_full",
@@ -294,6 +241,9 @@ class Context:
         self.effects: list[tuple[int, Effect]] = []
         """(position of the command in the entry, the effect that it asked for), in the order of the calls of
         `add_effect`."""
+
+        self.has_declared_effects = False
+        """Whether an `@effect` method was called: see `ReplicatedState.apply_without_commands`."""
 
         self.served: list[tuple[int, Reply]] = []
         """(ticket of a blocked client, its reply), in the order of the calls of `serve`."""
@@ -465,7 +415,7 @@ setattr(ReadContext, "scopes", old_names.attribute("databases"))  # noqa: B010
 
 
 class StateMachine(ABC):
-    """The low-level interface of a state machine. See the module `raftkv.machine.interface` for an example, and for the
+    """The low-level interface of a state machine. See the module `raftkv.machine.interface` for the
     rules on determinism, threads and exceptions."""
 
     name: ClassVar[str]
@@ -582,7 +532,7 @@ class StateMachine(ABC):
         """Handle an entry that raftkv itself has appended.
 
         The only kind is "config", which carries the member IDs after each election and membership change. Ignore
-        unknown kinds.
+        unknown kinds. Like a write, this may change the state and request effects.
         """
         return
 

@@ -69,3 +69,8 @@ class Waiting:
         """For a blocking read that found nothing, map each key to the command to run when it changes. Called only for
         READ commands with `Command.wait_ms`."""
         return {}
+
+
+class KeylessWaiting(Waiting):
+    """For commands that any entry may unblock. `awaited_keys` only names their queues, and the leader calls `can_serve`
+    for the first client of each queue after every entry."""

@@ -205,6 +205,7 @@ class Incarnation:
             random=plan.random,
             now_ms=clock.now_ms(),
             cluster_id=plan.identity.cluster_id,
+            founders=list(plan.identity.members),
             report=self._report,
             applying=self.applying,
             skipped=self._skipped.terms,

@@ -118,8 +118,8 @@ def apply_entry(
         call_system_write(machine, entry, context)
     else:
         replies = call_write(machine, context, entry.commands)
-        for name, error in context.exceptions:
-            _log.error("%s: %r raised", type(machine).__name__, name, exc_info=error)
+    for name, error in context.exceptions:
+        _log.error("%s: %r raised", type(machine).__name__, name, exc_info=error)
     return outcome_of(machine, replies if wants_replies else [], context)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
@@ -64,10 +65,11 @@ class Harness:
         self._procedures, self._views = loaded.procedures, loaded.views
         self._host = HarnessHost(self._machine.commands, lambda: self._time_ms)
         meter = Meter()
-        meter.on_raised = _raise
+        meter.on_raised = _on_raised
         self._machine.use_meter(meter)
         context = self._next_entry()
         self._machine.handle_system_write("config", list(context.members), context)
+        self._take_results(context)
         context = self._next_entry()
         run_migrations(self._machine, context, 1, self._machine.version)
         self._write([], context)
@@ -141,10 +143,13 @@ class Harness:
     def _write(self, commands: list[list[bytes]], context: Context | None = None) -> list[Reply]:
         context = context or self._next_entry()
         replies = self._machine.handle_write(context, commands)
+        self._take_results(context)
+        return replies
+
+    def _take_results(self, context: Context) -> None:
         self.effects += [effect for _, effect in context.effects]
         for _, error in context.exceptions:
             raise error
-        return replies
 
     def _next_entry(self) -> Context:
         self._index += 1
@@ -155,5 +160,8 @@ class Harness:
         return context
 
 
-def _raise(_work: str, error: Exception) -> None:
-    raise error
+def _on_raised(work: str, error: Exception) -> None:
+    """A failed read of a `Machine` has an error reply. Any other exception would go unnoticed."""
+    if not work.startswith("read "):
+        raise error
+    logging.getLogger("raftkv.machine").error("%s raised", work, exc_info=error)

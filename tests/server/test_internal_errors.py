@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.errors import CommandError
+from raftkv.testing import Harness
 from tests.integration.cluster import Cluster, ReplyError
 from tests.support import internal_errors
 
@@ -46,3 +48,9 @@ def test_exceptions_of_a_process_are_counted_and_noticed(tmp_path, log_format):
     write, read = internal_errors.take()
     assert "ZeroDivisionError" in write
     assert "StateError" in read
+
+
+def test_the_harness_logs_the_exception_of_a_read(caplog):
+    with pytest.raises(CommandError, match="internal error in 'meddle'"):
+        Harness(COUNTER).call("MEDDLE")
+    assert "outside of a write" in caplog.text

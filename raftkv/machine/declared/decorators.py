@@ -38,6 +38,7 @@ class CommandMark(msgspec.Struct, frozen=True):
     version: int = 1
     since: str = "1.0.0"
     memory: MemoryUse | None = None
+    wait_until: Callable[..., object] | None = None
 
 
 class EffectMark(msgspec.Struct, frozen=True):
@@ -56,10 +57,16 @@ def write(
     version: int = ...,
     since: str = ...,
     memory: MemoryUse | None = ...,
+    wait_until: Callable[..., object] | None = ...,
 ) -> Function: ...
 @overload
 def write(
-    *, name: str | None = ..., version: int = ..., since: str = ..., memory: MemoryUse | None = ...
+    *,
+    name: str | None = ...,
+    version: int = ...,
+    since: str = ...,
+    memory: MemoryUse | None = ...,
+    wait_until: Callable[..., object] | None = ...,
 ) -> Callable[[Function], Function]: ...
 def write(
     function: Function | None = None,
@@ -69,6 +76,7 @@ def write(
     version: int = 1,
     since: str = "1.0.0",
     memory: MemoryUse | None = None,
+    wait_until: Callable[..., object] | None = None,
 ) -> Any:
     """Declare a write command, which every member executes from the log.
 
@@ -77,10 +85,13 @@ def write(
     since: the version that COMMAND DOCS shows.
     memory: "uses" if the command gets -OOM above `maxmemory`, "frees" if it still runs. If any command of the machine
         is marked "frees", unmarked writes count as "uses". Otherwise they always run.
+    wait_until: makes the command block until this method returns a true value. The method reads the state, and takes
+        any of the command's parameters by name. The command needs a parameter `timeout_ms`: 0 waits indefinitely, and
+        None does not wait. At the timeout, the reply is null.
     """
     if memory is not None and memory not in get_args(MemoryUse):
         raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
-    return _marking(function, CommandMark(Kind.WRITE, name, version, since, memory))
+    return _marking(function, CommandMark(Kind.WRITE, name, version, since, memory, wait_until))
 
 
 @overload
@@ -90,7 +101,7 @@ def read(*, name: str | None = ..., version: int = ..., since: str = ...) -> Cal
 def read(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
-    """Declare a linearizable read, which needs no log entry. Takes the options of `write`, except `memory`."""
+    """Declare a linearizable read, which needs no log entry. The options are as for `write`."""
     return _marking(function, CommandMark(Kind.READ, name, version, since))
 
 
@@ -101,8 +112,8 @@ def dirty(*, name: str | None = ..., version: int = ..., since: str = ...) -> Ca
 def dirty(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
-    """Declare a dirty read, which any member serves from its possibly stale local state. Takes the options of `write`,
-    except `memory`."""
+    """Declare a dirty read, which any member serves from its possibly stale local state. The options are as for
+    `write`."""
     return _marking(function, CommandMark(Kind.DIRTY, name, version, since))
 
 

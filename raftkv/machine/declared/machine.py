@@ -34,6 +34,7 @@ in a read; and `time_ms`, the running time of the newest entry.
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import inspect
 import logging
@@ -49,6 +50,7 @@ from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.errors import MigrationFailed
+from raftkv.machine.declared.blocking import Condition, ConditionWaiting
 from raftkv.machine.declared.decorators import (
     EFFECT_METHOD,
     MARK,
@@ -74,6 +76,8 @@ _log = logging.getLogger("raftkv.machine")
 _OPTIONAL_HOOKS: Final = ("use_meter",)
 """Methods of `Machine` whose names a command may take: see `_machine_with_all_methods`."""
 
+_SYSTEM_WRITE: Final = Signature("handle_system_write")
+
 if TYPE_CHECKING:
 
     class HandlerContext(Context):
@@ -91,12 +95,14 @@ class _Handler(msgspec.Struct, frozen=True):
 
     writes: whether the method may change the state.
     answers_ok: whether the reply is OK because the method returns nothing.
+    condition: evaluates the `wait_until` of a blocking command.
     """
 
     signature: Signature
     call: Callable[..., Any]
     writes: bool
     answers_ok: bool
+    condition: _Handler | None = None
 
 
 class Machine(StateMachine):
@@ -117,6 +123,7 @@ class Machine(StateMachine):
     `context.date_ms`."""
 
     _handlers: ClassVar[dict[bytes, _Handler]] = {}
+    _conditions_by_command: ClassVar[dict[bytes, Condition]] = {}
     _effects: ClassVar[dict[str, tuple[Callable[..., Any], bool]]] = {}
     """Name of an effect -> (its method, whether the method has the parameter `effect_id`)."""
 
@@ -130,6 +137,8 @@ class Machine(StateMachine):
     _undo_log: UndoLog
     _stored_form: StoredForm
     _member_meter: Meter | None = None
+    _in_system_write = False
+    _in_blocking_command = False
     _position: int
     """Position of the present command in its batch."""
 
@@ -144,6 +153,7 @@ class Machine(StateMachine):
         cls._fields, cls._first_values = declared_fields(cls, Machine)
         declared_migrations(cls)  # reports a mistake at import
         cls._handlers, cls._effects, cls.commands = {}, {}, {}
+        cls._conditions_by_command = {}
         owners: dict[str, str] = {}
         methods = marked_methods(cls)
         can_free = any(isinstance(mark, CommandMark) and mark.memory == "frees" for mark, _ in methods.values())
@@ -159,9 +169,19 @@ class Machine(StateMachine):
             if spec.name in owners:
                 raise DeclarationError(f"{cls.__name__}: {owners[spec.name]} and {attribute} are both {spec.name!r}")
             owners[spec.name] = attribute
+            if mark.wait_until is not None:
+                condition = Condition(cls, mark.wait_until, handler.signature, f"{cls.__name__}.{attribute}")
+                cls._conditions_by_command[spec.name.encode()] = condition
+                spec, handler = _as_blocking(spec, handler, condition)
             table = command_table([spec])
             cls.commands = {**cls.commands, **table}
             cls._handlers |= dict.fromkeys(table, handler)
+        if cls._conditions_by_command:
+            cls.waiting_part = property(_waiting_part)  # type: ignore[assignment]
+        definer = next(base for base in cls.__mro__ if _SYSTEM_WRITE.name in vars(base))
+        is_new = definer is cls or not (definer is StateMachine or issubclass(definer, Machine))
+        if is_new and _SYSTEM_WRITE.name not in (*methods, *cls._fields):
+            cls.handle_system_write = _as_system_write(cls.handle_system_write)  # type: ignore[method-assign]
 
     def __new__(cls, *arguments: Any, **options: Any) -> Self:
         machine = super().__new__(cls, *arguments, **options)
@@ -180,7 +200,8 @@ class Machine(StateMachine):
     def __setattr__(self, name: str, value: Any) -> None:
         kind = self._fields.get(name)
         if kind is None:
-            if name.startswith("_") and not self._undo_log.is_open:
+            # Machines for 0.5.0 and earlier keep the members in a local attribute.
+            if name.startswith("_") and (self._in_system_write or not self._undo_log.is_open):
                 object.__setattr__(self, name, value)
                 return
             if hasattr(Machine, name):
@@ -233,6 +254,8 @@ class Machine(StateMachine):
         if self._is_time(context):
             put(self, "_position", 0)
             self._execute(_ON_TIME, [])
+        if context.waiters and self._conditions_by_command:
+            _serve_waiters(self, context)
         replies = []
         for position, argv in enumerate(commands):
             put(self, "_position", position)
@@ -262,6 +285,8 @@ class Machine(StateMachine):
             return wrong_arity(handler.signature.name)
         if reading and handler.writes:
             return Error(f"ERR '{handler.signature.name}' writes and must go through the log")
+        if handler.condition is not None:
+            return _attempt(self, handler, argv)[1]
         return self._execute(handler, argv)
 
     def _execute(self, handler: _Handler, argv: list[bytes]) -> Reply:
@@ -461,6 +486,9 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
     def ask(self: Machine, *arguments: Any) -> None:
         if not self._undo_log.is_open or not isinstance(self.context, Context):
             raise StateError(f"the effect {name!r} was called outside of a write handler")
+        if mark.before_reply and self._in_blocking_command:
+            raise StateError(f"the effect {name!r} has before_reply, which a blocking command does not support")
+        self.context.has_declared_effects = True
         form = self._stored_form
         if mark.durable:
             arguments = tuple(form.codec.stored(arguments))
@@ -539,6 +567,80 @@ def _declared_command(
         version=mark.version,
     )
     return spec, _Handler(signature, function, writes, returns_nothing)
+
+
+def _as_system_write(override: Callable[..., None]) -> Callable[..., None]:
+    """Wrap a subclass's `handle_system_write`, so that it runs like a write command."""
+
+    @functools.wraps(override)
+    def handle_system_write(self: Machine, kind: str, content: Any, context: Context) -> None:
+        def call(machine: Machine) -> None:
+            override(machine, kind, content, context)
+
+        if self._undo_log.is_open:  # through super()
+            call(self)
+            return
+        object.__setattr__(self, "context", context)
+        self._position = 0
+        self._in_system_write = True
+        try:
+            self._execute(_Handler(_SYSTEM_WRITE, call, writes=True, answers_ok=True), [])
+        finally:
+            self._in_system_write = False
+
+    return handle_system_write
+
+
+# ---- blocking commands (`blocking.py`). These are no methods, because subclasses may have methods with any name
+
+
+def _as_blocking(spec: Command, handler: _Handler, condition: Condition) -> tuple[Command, _Handler]:
+    replace = msgspec.structs.replace
+    flags = (*spec.flags, "blocking")
+    categories = (*spec.categories, "@blocking")
+    spec = replace(spec, flags=flags, categories=categories, wait_ms=condition.timeout_ms)
+    evaluate = _Handler(handler.signature, condition.holds, writes=False, answers_ok=False)
+    return spec, replace(handler, condition=evaluate)
+
+
+def _waiting_part(machine: Machine) -> ConditionWaiting:
+    def is_ready(argv: list[bytes]) -> bool:
+        condition = machine._handlers[argv[0].lower()].condition
+        assert condition is not None
+        object.__setattr__(machine, "context", ReadContext(machine.time_ms))
+        return machine._execute(condition, argv) is not False
+
+    return ConditionWaiting(machine._conditions_by_command, is_ready)
+
+
+def _serve_waiters(machine: Machine, context: Context) -> None:
+    """Execute the blocked commands whose conditions hold, oldest first."""
+    session = context.session
+    for waiter in context.still_waiting():
+        argv = waiter.command
+        handler = machine._handlers.get(argv[0].lower()) if argv else None
+        if handler is None or handler.condition is None or not handler.signature.fits(len(argv)):
+            continue  # the entry comes from other code, which the change digests detect
+        context.session = waiter.session
+        has_ended, reply = _attempt(machine, handler, argv)
+        if has_ended:
+            context.serve(waiter.ticket, reply)
+    context.session = session
+
+
+def _attempt(machine: Machine, handler: _Handler, argv: list[bytes]) -> tuple[bool, Reply]:
+    """Execute a command if its condition holds. Return whether a wait has ended, and the reply."""
+    assert handler.condition is not None
+    holds = machine._execute(handler.condition, argv)
+    if isinstance(holds, Error):
+        return True, holds
+    if not holds:
+        return False, None
+    machine._in_blocking_command = True
+    try:
+        return True, machine._execute(handler, argv)
+    finally:
+        machine._in_blocking_command = False
 
 
 @as_state_machine.register(Machine)

@@ -57,7 +57,8 @@ class UndoLog:
         now."""
         if not self.is_open:
             raise StateError(
-                "the state was changed outside of a write: only @write handlers, setup and on_time may change it"
+                "the state was changed outside of a write: only @write handlers, setup, on_time, handle_system_write"
+                " and migrations may change it"
             )
         self._undo.append((undo, arguments))
 

@@ -37,6 +37,7 @@ from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
+from raftkv.machine.waiting import KeylessWaiting
 from raftkv.raft.state import Role
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.peer import WaitReport, WaitsForgotten
@@ -66,6 +67,9 @@ itself serves all clients that wait for this list. The next entries serve the ot
 REPORTED_BYTES_MAX: Final = 2 * MEMBER_BYTES_MAX
 """A member whose reports have more than this is faulty. It may know of a served client earlier than this leader, and so
 have room for another one."""
+
+SESSIONS_KEY: Final = b"(session)"
+"""The key of the queues in which a numbered command waits together with its retries."""
 
 Order = tuple[int, int]
 """(when the client began to wait, a number that tells clients of the same millisecond apart)"""
@@ -126,6 +130,7 @@ class WaitingQueue(Part):
         self._node = group.node
         self._state = group.state
         self._machine = group.state.machine
+        self._is_keyless = isinstance(waiting_of(self._machine), KeylessWaiting)
         self._room_bytes = 0
         """The room for the commands of further clients in the entry that is being made, once it names one."""
 
@@ -245,7 +250,7 @@ class WaitingQueue(Part):
         client.queues = [self._queue_of(waiter.database, key, kind) for key in dict.fromkeys(keys)]
         if waiter.session:
             # A repeated command gets its first reply, even if others wait longer for the same key.
-            client.queues.append(self._queue_of(0, b"(session)", b"%d %d" % (waiter.session, waiter.seq)))
+            client.queues.append(self._queue_of(0, SESSIONS_KEY, b"%d %d" % (waiter.session, waiter.seq)))
         for queue in client.queues:
             insort(queue.clients, client, key=_order_of)
         last_index = self._node.log.last_index
@@ -288,7 +293,8 @@ class WaitingQueue(Part):
     def poll(self) -> bool:
         if self._may_serve:
             self._serve()
-        return bool(self._follow_ups) or self._may_serve
+        awaits_entry = self._is_keyless and bool(self.clients) and self._state.applied < self._node.log.last_index
+        return bool(self._follow_ups) or self._may_serve or awaits_entry
 
     def work(self) -> bool:
         """Ask for the next turn if queues are left to look at, and no entry is in flight."""
@@ -324,6 +330,7 @@ class WaitingQueue(Part):
             for client in chosen:
                 client.is_carried = True
             self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=written.is_all))
+        if self._follow_ups or self._is_keyless:
             self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
         self._commands, self._taken_from = [], {}
         return [client.waiter for client in sorted(chosen, key=_order_of)]
@@ -401,6 +408,8 @@ class WaitingQueue(Part):
             if self._is_any_changed and not self._others:
                 self._is_any_changed = False
                 self._others, self._passed = list(self._queues), set()
+                if self._is_keyless and SESSIONS_KEY in self._queues:
+                    self._others.remove(SESSIONS_KEY)  # otherwise each entry would cost a look per client
             self._look_at_others(chosen)
 
     def _look_at_others(self, chosen: dict[_Client, None]) -> None:
@@ -480,6 +489,9 @@ class WaitingQueue(Part):
                 self._note_due(queue, due_ms[first])
         if applied.context.removed and self.clients:  # last, because this may have happened after all serving
             self._look_again(applied.context.removed)
+            self.wake()
+        if self._is_keyless and self.clients:
+            self._is_any_changed = True
             self.wake()
 
     def _on_served(self, client: _Client) -> None:
