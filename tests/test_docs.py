@@ -18,7 +18,7 @@ PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benc
 SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.py*"))
 SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx")]
 DEPLOYMENT = sorted(path for top in ("deploy", "conf", ".ci") for path in (ROOT / top).rglob("*") if path.is_file())
-EXAMPLES = {"votes.py", "compiled/NAME.pyx"}
+EXAMPLES = {"votes.py", "store.py", "compiled/NAME.pyx"}
 
 
 def page(name: str) -> str:

@@ -421,6 +421,7 @@ def test_lolwut_draws_every_member(three: Cluster) -> None:
     assert client.ask("lolwut version x") == Error("ERR value is not an integer or out of range")
 
 
+@pytest.mark.internal_errors("asked='snapshot'")
 def test_info_describes_the_current_and_the_last_snapshot(three: Cluster) -> None:
     client, taker = three.connect(), three.replicas[1].snapshots.taker
 
