@@ -227,6 +227,8 @@ class Cluster:
         newest = max(leaders, key=lambda view: view["term"])
         all_follow = all((view["leader"], view["term"]) == (newest["id"], newest["term"]) for view in views)
         is_old = newest["machine_version_effective"] < min(view["machine_version"] for view in views)
+        if "groups" in newest or any(view.get("holds_upgrade") for view in views):  # an upgrade may stay pending
+            is_old = is_old and newest["machine_version_effective"] == 1
         if not all_follow or len(views) <= len(asked) // 2 or (is_old and len(views) == len(self.members)):
             return None
         return self.members[newest["id"]]
