@@ -5,6 +5,9 @@ from typing import Any
 
 import raftkv
 from examples.bloom import DEFAULT_CAPACITY, Filter, bloom, exists
+from raftkv.machine.interface import Context
+from raftkv.server.machine_loading import make_machine
+from raftkv.settings import Settings
 from tests.support.cluster import Cluster
 
 STOCK = "examples.stock:stock"
@@ -101,3 +104,12 @@ def restart_with(cluster: Cluster, extensions: str, *members: int) -> None:
         if was_leader:
             cluster.replicas[member].node.campaign()
         cluster.advance(3000 if was_leader else 600, 50)
+
+
+def reply_at_version(version, line, *extensions):
+    """Execute a command in an entry of this version of the Redis machine."""
+    machine = make_machine(Settings(), extensions=extensions)
+    loaded = machine.inspection_part.extensions
+    loaded.activate(loaded.newest)
+    context = Context(index=1, term=1, time_ms=1, seed=1, version=version)
+    return machine.handle_write(context, [line.encode().split()])[0]

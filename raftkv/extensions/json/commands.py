@@ -48,7 +48,8 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 
 def _allowance(db: DatabaseHandle) -> Allowance:
-    return Allowance(db.setting(limits.BYTES_SETTING), db.setting(limits.VALUES_SETTING), db.charge)
+    locates_errors = db.machine_version >= limits.ERROR_POSITIONS_SINCE
+    return Allowance(db.setting(limits.BYTES_SETTING), db.setting(limits.VALUES_SETTING), db.charge, locates_errors)
 
 
 def _path(text: bytes, allowance: Allowance) -> Path:

@@ -19,6 +19,9 @@ REPLY_BYTES_MAX: Final = 64 << 20
 COMMAND_COST_MAX: Final = 2_000_000
 """It limits commands that repeat their work for many keys or paths. It grows with `values_max`."""
 
+ERROR_POSITIONS_SINCE: Final = 14
+"""A `DatabaseHandle.machine_version`."""
+
 BYTES_PER_UNIT: Final = 64
 CONTAINERS_PER_UNIT: Final = 4
 
@@ -46,15 +49,21 @@ class Allowance:
     """What one command may still use. Its methods raise Refused at a limit.
 
     charge: reports cost units to the server.
+    locates_errors: whether to spend work on the position of a syntax error.
     """
 
-    __slots__ = ("_charge", "_cost_left", "_reply_bytes", "bytes_max", "values_max")
+    __slots__ = ("_charge", "_cost_left", "_reply_bytes", "bytes_max", "locates_errors", "values_max")
 
     def __init__(
-        self, bytes_max: int = BYTES_MAX, values_max: int = VALUES_MAX, charge: Callable[[int], None] = lambda _: None
+        self,
+        bytes_max: int = BYTES_MAX,
+        values_max: int = VALUES_MAX,
+        charge: Callable[[int], None] = lambda _: None,
+        locates_errors: bool = False,
     ) -> None:
         self.bytes_max = bytes_max
         self.values_max = values_max
+        self.locates_errors = locates_errors
         self._charge = charge
         self._cost_left = COMMAND_COST_MAX + values_max
         self._reply_bytes = 0

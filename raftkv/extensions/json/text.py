@@ -10,6 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from raftkv import Refused
+from raftkv.extensions.json import syntax_errors
 from raftkv.extensions.json.limits import BYTES_PER_UNIT, CONTAINERS_PER_UNIT, DEPTH_MAX, Allowance
 
 INTEGERS: Final = range(-(2**63), 2**64)
@@ -62,7 +63,15 @@ def text_to_packed(text: bytes, allowance: Allowance) -> bytes:
             allowance.spend(count_values(text))
             return pack(_with_doubles(value))
     except (msgspec.DecodeError, ValueError, OverflowError):
-        raise Refused(_INVALID) from None
+        raise _invalid(text, allowance) from None
+
+
+def _invalid(text: bytes, allowance: Allowance) -> Refused:
+    if allowance.locates_errors and len(text) <= syntax_errors.BYTES_MAX:
+        allowance.spend(len(text) // 2)
+        if error := syntax_errors.first_error(text):
+            return Refused(f"ERR invalid JSON: {error}")
+    return Refused(_INVALID)
 
 
 def _with_doubles(value: Any) -> Any:
@@ -90,7 +99,7 @@ def check_limits(text: bytes, allowance: Allowance) -> None:
     allowance.check_size(len(text), values)
     depth_changes = structure.translate(_DEPTH_CHANGES, _NOT_BRACKETS)
     if len(depth_changes) > 2 * values:
-        raise Refused(_INVALID)
+        raise _invalid(text, allowance)
     allowance.spend(len(depth_changes) // CONTAINERS_PER_UNIT)
     if max(accumulate(memoryview(depth_changes).cast("b"), initial=0)) > DEPTH_MAX:
         raise Refused(f"ERR a JSON document can have at most {DEPTH_MAX} levels")

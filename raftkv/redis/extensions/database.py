@@ -145,6 +145,11 @@ class DatabaseHandle:
         if units > 0:
             self._db.keyspace.budget.units += units
 
+    @property
+    def machine_version(self) -> int:
+        """The version of the built-in commands that is in force. It rises when an upgrade of raftkv is finalized."""
+        return self._db.keyspace.version
+
     def setting(self, name: str, /) -> int:
         """Return the value of a setting from `Extension.setting`."""
         keyspace = self._db.keyspace
