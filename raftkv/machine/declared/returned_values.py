@@ -9,11 +9,13 @@ A `Push` is not allowed, because a RESP3 client does not take it for a reply and
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import dataclasses
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
 from raftkv.commands.replies import OK, ByProtocol, Error, NullArray, Reply, SetReply, Simple, Verbatim
+from raftkv.machine.user_code import is_user_module
 
 DEPTH_MAX: Final = 16
 """How deep lists may be nested. This is far from the end of Python's stack, and more than clients can read (hiredis:
@@ -29,8 +31,11 @@ _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
 """Plain type -> how to convert an instance of a subclass, such as an IntEnum, to it."""
 
 
-def reply_of(result: Any, depth: int = 0) -> Reply:
-    """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one."""
+def reply_of(result: Any, depth: int = 0, takes_records: bool = False) -> Reply:
+    """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one.
+
+    takes_records: a dataclass or a Struct becomes a map of its fields.
+    """
     kind = type(result)
     if kind in _READY or result is OK:
         return result  # type: ignore[no-any-return]
@@ -44,9 +49,9 @@ def reply_of(result: Any, depth: int = 0) -> Reply:
     if depth == DEPTH_MAX:
         raise ValueError(f"a reply must not be nested more than {DEPTH_MAX} deep")
     if isinstance(result, tuple | list):
-        return [reply_of(item, depth + 1) for item in result]
+        return [reply_of(item, depth + 1, takes_records) for item in result]
     if isinstance(result, dict):
-        return {_key(key): reply_of(value, depth + 1) for key, value in result.items()}
+        return {_key(key): reply_of(value, depth + 1, takes_records) for key, value in result.items()}
     if kind is ByProtocol:
         return ByProtocol(reply_of(result.resp2, depth + 1), reply_of(result.resp3, depth + 1))
     if kind is SetReply:
@@ -59,7 +64,17 @@ def reply_of(result: Any, depth: int = 0) -> Reply:
     for plain, convert in _PLAIN.items():
         if isinstance(result, plain):
             return reply_of(convert(result), depth)
+    if takes_records and (names := _field_names(kind)):
+        return reply_of({name: getattr(result, name) for name in names}, depth, takes_records)
     raise TypeError(f"a {kind.__name__} cannot be a reply: return a list, a dict, or a single value")
+
+
+def _field_names(kind: type) -> Sequence[str]:
+    if not is_user_module(kind.__module__):  # such as `Push`
+        return ()
+    if dataclasses.is_dataclass(kind):
+        return [field.name for field in dataclasses.fields(kind)]
+    return getattr(kind, "__struct_fields__", ())
 
 
 def _key(key: Any) -> Any:

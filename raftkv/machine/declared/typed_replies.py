@@ -75,15 +75,16 @@ def _converted_array(reply: list[Any], kind: kinds.Type) -> Any:
     raise ValueError(kind)
 
 
-def _converted_map(reply: dict[Any, Any], kind: kinds.Type) -> dict[Any, Any]:
+def _converted_map(reply: dict[Any, Any], kind: kinds.Type) -> Any:
     match kind:
         case kinds.DictType():
             return {_converted(key, kind.key_type): _converted(value, kind.value_type) for key, value in reply.items()}
-        case kinds.TypedDictType():
+        case kinds.TypedDictType() | kinds.DataclassType() | kinds.StructType():
             fields = {field.name.encode(): field for field in kind.fields}
             required = {key for key, field in fields.items() if field.required}
             if required <= reply.keys():
-                return {field.name: _converted(reply[key], field.type) for key, field in fields.items() if key in reply}
+                given = [(field, reply[key]) for key, field in fields.items() if key in reply]
+                return kind.cls(**{field.name: _converted(value, field.type) for field, value in given})
     raise ValueError(kind)
 
 

@@ -117,5 +117,8 @@ WHOLE_TRANSACTIONS_SINCE: Final = 14
 EFFECTS_CHECK_MEMORY_SINCE: Final = 14
 """Once this is the `cluster_version`, a full group leaves it to the sequencer to refuse commands on copies."""
 
+RECORD_REPLIES_SINCE: Final = 14
+"""A command of an extension can return a dataclass or a Struct."""
+
 NEWEST: Final = 14
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, and 13 that of 0.5.0. No release has version 14 yet."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import typing
 from collections.abc import Callable, Mapping
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -14,10 +15,10 @@ from raftkv.commands.specs import Spec, Specs
 from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
-from raftkv.machine.read_timeout import interruptible
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import Budget
+from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE
 from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
 from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
@@ -101,8 +102,7 @@ class DeclaredCommand:
         key_places = self._key_places
         answers_ok = signature.returns in (None, type(None))
         is_recorded = writes and is_user_module(self.python_module)
-        if not writes and is_user_module(self.python_module):
-            function = interruptible(function)
+        has_time_limit = not writes and is_user_module(self.python_module)
 
         def execute(db: Database, argv: list[bytes]) -> Reply:
             entry = db.keyspace.entry if is_recorded else None
@@ -112,6 +112,7 @@ class DeclaredCommand:
                 return wrong_arity(signature.name)
             arguments, options = signature.convert(argv)
             keyspace = db.keyspace
+            call = partial(keyspace.meter.run_read, function) if has_time_limit else function
             outer_budget, in_script = keyspace.budget, keyspace.is_scripting
             outer_budget.spend(_COMMAND_COST.units)
             budget = keyspace.budget = Budget(inf)  # a command that has begun is not cut short
@@ -119,8 +120,12 @@ class DeclaredCommand:
             changes: list[Change] | None = None if entry is None else []
             try:
                 handle = DatabaseHandle(db, argv, {*argv[key_places]}, types, writes, changes)
-                result = function(handle, *arguments, **options)
-                return OK if answers_ok and result is None else reply_of(result)
+                result = call(handle, *arguments, **options)
+                return (
+                    OK
+                    if answers_ok and result is None
+                    else reply_of(result, 0, keyspace.version >= RECORD_REPLIES_SINCE)
+                )
             except Refused as refused:
                 return reply_of(refused.reply)
             except NonDeterministic:

@@ -88,7 +88,7 @@ class DeclaredProcedure:
 def _reply_in_slices(result: Any, depth: int, converted: Iterator[int]) -> Steps[Any]:
     """Like `reply_of`, but yield now and then. `converted` counts the items of all lists and dicts."""
     if depth == DEPTH_MAX or type(result) not in (list, dict):
-        return reply_of(result, depth)
+        return reply_of(result, depth, takes_records=True)
     items = []
     for item in result.values() if type(result) is dict else result:
         items.append(item if type(item) is bytes else (yield from _reply_in_slices(item, depth + 1, converted)))
