@@ -648,6 +648,20 @@ class SnapshotSection:
         "entries",
         ge=0,
     )
+    stop_timeout_ms: int = _setting(
+        20_000,
+        "With a custom state machine or extension, a member takes a snapshot when it stops, so that edited code has"
+        " nothing to replay. Give up after this time. 0: take none.",
+        "milliseconds",
+        ge=0,
+    )
+    idle_bytes_max: int = _setting(
+        MIB,
+        "With a custom state machine or extension, also take a snapshot when writes pause, at most every ten seconds,"
+        " if the last one was smaller than this. 0: never.",
+        "bytes",
+        ge=0,
+    )
     keep: int = _setting(2, "Number of snapshots to retain.", "snapshots", ge=1, le=1000)
     send_bytes_per_s_max: int = _setting(
         0,
@@ -809,6 +823,18 @@ class MachineSettings:
         "Start although edited code changes the result of this log entry, and perhaps of later ones. This changes"
         " acknowledged data. Use it only with the index from the error message. 0: accept no change.",
         "log index",
+        ge=0,
+    )
+    warn_nondeterminism: bool = _setting(
+        False,
+        "Log the file and line where a write of a custom state machine or extension first uses a clock, random numbers,"
+        " environment variables or files. It checks up to 200 commands per second. raftkv dev turns it on.",
+    )
+    read_timeout_ms: int = _setting(
+        5000,
+        "Interrupt a read of a custom state machine or extension after this time, and reply with an error. A read that"
+        " is part of a log entry, such as in a transaction with writes, cannot be interrupted. 0: no limit.",
+        "milliseconds",
         ge=0,
     )
     strict: bool = _setting(

@@ -202,6 +202,30 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has not confirmed the latest ACL change"
           description: "Restore its quorum and its links to group 1."
 
+      - alert: RaftkvCodeDiffers
+        expr: max by (job, group) (raftkv_problem{kind="code_differs"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} runs different code under one version"
+          description: "raftkv status names the members. Deploy the same code on all of them."
+
+      - alert: RaftkvTimerStuck
+        expr: max by (job, group) (raftkv_problem{kind="timer_stuck"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a failing timer, so later timers do not fire"
+          description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms."
+
+      - alert: RaftkvEffectStuck
+        expr: max by (job, group) (raftkv_problem{kind="effect_stuck"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
+          description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
+
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}

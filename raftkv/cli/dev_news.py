@@ -43,7 +43,7 @@ def plain_line(line: str) -> Text | None:
         return Text.from_ansi(line)
     if level not in LEVEL_STYLES or event in TOLD_OTHERWISE:
         return None
-    traceback = fields.pop("exception", None)
+    traceback = fields.pop("exception", None) or fields.pop("stack", None)
     sentences = ". ".join(str(fields.pop(name)) for name in EXPLAINING if name in fields)
     details = ", ".join(f"{name} {value}" for name, value in fields.items() if name not in ("member", "timestamp"))
     text = event.replace("_", " ") + (f" ({details})" if details else "") + (f": {sentences}" if sentences else "")

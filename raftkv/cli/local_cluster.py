@@ -170,7 +170,8 @@ class LocalCluster:
                 bufsize=0,
                 process_group=0,
                 preexec_fn=_die_with_parent(),
-                env=os.environ
+                env={"RAFTKV_MACHINE_WARN_NONDETERMINISM": "yes"}
+                | os.environ
                 | {"PYTHONUNBUFFERED": "1", "RAFTKV_LOG_FORMAT": "plain" if self._is_verbose else "json"},
             )
 

@@ -45,7 +45,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
     barrier_index: this leader proposes nothing until this entry is applied, because it decides what may follow.
-    is_stopping: this member proposes nothing more (`Replica.stop_proposing`).
+    is_stopping: this member proposes nothing more (`Snapshots.stop_proposing`).
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.

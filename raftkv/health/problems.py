@@ -20,6 +20,7 @@ from raftkv.wording import as_duration, as_size, counted
 OLD_ARCHIVE_S: Final = 300
 STALLED_MOVE_S: Final = 300
 OLD_LOCK_MS: Final = 5000
+STUCK_CODE_S: Final = 3
 WRONG_CLOCK_MS: Final = 1000
 LAG_ENTRIES_MAX: Final = 10_000
 NEARLY_FULL: Final = 0.9
@@ -62,6 +63,9 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
     "missed_move": (WARNING, "If it has lost keys, restore them from the archive or a backup"),
     "old_lock": (WARNING, f"Repair the awaited group: see {_TROUBLESHOOTING}#keys-stay-locked"),
+    "code_differs": (WARNING, "Deploy the same code on all members. If writes behave differently, raise its version"),
+    "timer_stuck": (WARNING, f"Correct on_time or deadline_ms: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
@@ -309,6 +313,32 @@ def _cause(divergences: list[ReportedDivergence]) -> str:
     return text
 
 
+def _sources(group: Group, groups: Groups) -> Iterator[Problem]:
+    """Each member is compared with the first one in the cluster that has the same versions."""
+    everyone = {member: each for other in groups.values() for member, each in other.member_resources.items()}
+    first = {everyone[member].code_versions: member for member in sorted(everyone, reverse=True)}
+    differing = _members_with(group, lambda each: each.source_hash != everyone[first[each.code_versions]].source_hash)
+    if differing:
+        versions = everyone[differing[0]].code_versions
+        text = f"has different source code for {versions} at {_named(differing)} than at member {first[versions]}"
+        yield _problem("code_differs", group, text, differing)
+
+
+def _timers_and_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """Only a leader fires timers and runs effects."""
+    leading = group.resources
+    if leading is None or group.leader is None:
+        return
+    if leading.timer_stuck_s >= STUCK_CODE_S:
+        age = as_duration(1000 * leading.timer_stuck_s)
+        yield _problem(
+            "timer_stuck", group, f"has a timer that has been failing for {age}, so later timers do not fire"
+        )
+    if leading.effect_stuck_s >= STUCK_CODE_S:
+        age = as_duration(1000 * leading.effect_stuck_s)
+        yield _problem("effect_stuck", group, f"has been retrying the effect {leading.stuck_effect!r} for {age}")
+
+
 def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
     skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
     yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
@@ -335,5 +365,7 @@ _RULES: Final = (
     _move,
     _replication,
     _results,
+    _sources,
+    _timers_and_effects,
     _hosts,
 )

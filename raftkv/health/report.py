@@ -68,6 +68,11 @@ class Resources(msgspec.Struct, frozen=True):
     move_stalled_s: int = 0
     settings: dict[str, str] = {}
     divergence: ReportedDivergence | None = None
+    code_versions: str = ""
+    source_hash: str = ""
+    timer_stuck_s: int = 0
+    stuck_effect: str = ""
+    effect_stuck_s: int = 0
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -184,6 +189,11 @@ def _resources(info: Info) -> Resources:
         certificate_days_left=_number(info, "tls_certificate_days_left"),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
         settings=values_in(info),
+        code_versions=info.get("code_versions", ""),
+        source_hash=info.get("code_source_hash", ""),
+        timer_stuck_s=_number(info, "timer_stuck_seconds") or 0,
+        stuck_effect=info.get("effect_stuck_name", ""),
+        effect_stuck_s=_number(info, "effect_stuck_seconds") or 0,
     )
 
 

@@ -86,14 +86,8 @@ def _guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
         found: list[NonDeterministic] = []
 
         def on_call(frame: FrameType, event: str, called: Any) -> None:
-            forbidden = (
-                _forbidden_c_call(frame, called)
-                if event == "c_call"
-                else _forbidden_python_call(frame)
-                if event == "call"
-                else None
-            )
-            if forbidden is not None and not found and not _is_local_work(frame):
+            forbidden = forbidden_call(frame, event, called)
+            if forbidden is not None and not found:
                 found.append(NonDeterministic(where, *forbidden))
                 raise found[0]
 
@@ -117,6 +111,16 @@ def _is_local_work(frame: FrameType | None) -> bool:
             return True
         frame = frame.f_back
     return False
+
+
+def forbidden_call(frame: FrameType, event: str, called: Any) -> tuple[str, str] | None:
+    """Take the arguments of a profiling hook. Return (the call, what to use instead) if it is forbidden."""
+    forbidden = None
+    if event == "c_call":
+        forbidden = _forbidden_c_call(frame, called)
+    elif event == "call":
+        forbidden = _forbidden_python_call(frame)
+    return None if forbidden is None or _is_local_work(frame) else forbidden
 
 
 def _forbidden_c_call(frame: FrameType, called: Any) -> tuple[str, str] | None:

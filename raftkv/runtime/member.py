@@ -18,6 +18,7 @@ from raftkv.runtime.effect_runner import EffectStats
 from raftkv.runtime.memory import PROGRAM, MemoryGauge, resident_bytes
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
+from raftkv.runtime.user_code_health import UserCodeHealth
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 
@@ -72,6 +73,7 @@ class Member:
             else UnassignedMember(settings, log)
         )
         self.effects = EffectStats()
+        self.user_code = UserCodeHealth(replica, self.effects)
         evictor = replica.machine.evictor
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes

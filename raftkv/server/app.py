@@ -19,6 +19,7 @@ import resource
 import signal
 import sys
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from typing import Any
 
 import trio
@@ -30,8 +31,9 @@ from raftkv.runtime.memory import PROGRAM
 from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
+from raftkv.server.forced_stop import ForcedStop
 from raftkv.server.handle import EmbeddedServer
-from raftkv.server.machine_loading import make_machine
+from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.server.settings_reloading import reload
 from raftkv.settings import Settings
 
@@ -64,8 +66,10 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
     _tune_process()
     collector = Collector(freezes=settings.machine.class_ == "redis")
     PROGRAM.measure()
+    has_user_code = settings.machine.class_ not in SHIPPED or bool(settings.redis.extensions)
+    forced_stop = ForcedStop(settings, log).installed() if has_user_code else nullcontext()
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals, forced_stop:
         async with run_server(
             settings,
             lambda: collector.begin(make_machine(settings)),

@@ -267,7 +267,7 @@ class EmbeddedServer:
             self._ports.close_clients()
             try:
                 if self._supervisor.member is not None:
-                    await self._supervisor.member.drain()
+                    await self._supervisor.member.stop()
             finally:
                 self._scope.cancel()
         await self._stopped.wait()

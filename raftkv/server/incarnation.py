@@ -45,6 +45,8 @@ from raftkv.group.events import (
 from raftkv.group.settings import group_settings
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
+from raftkv.machine.nondeterminism import NondeterminismWarnings
+from raftkv.machine.user_code import user_code_of
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
 from raftkv.raft.state import Role
@@ -57,6 +59,7 @@ from raftkv.runtime.cluster_setup import Joiner, SetupRequest, UnassignedMember
 from raftkv.runtime.counter_log import CounterLog
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
+from raftkv.runtime.early_snapshots import EarlySnapshots
 from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.extensions_log import ExtensionsLog
 from raftkv.runtime.job_thread import JobThread
@@ -66,6 +69,8 @@ from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.source_check import SourceCheck
+from raftkv.runtime.watchdog import Watchdog
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage import disk_space
@@ -188,8 +193,12 @@ class Incarnation:
         self._machine = machine
         self._store = store
         self._accepting = trio.CancelScope()
+        self._linking = trio.CancelScope()
+        self._stopping = trio.CancelScope()
         self.event_loop = event_loop
         self._report = partial(plan.log.machine_raised, type(machine).__name__)
+        if plan.settings.machine.warn_nondeterminism and user_code_of(machine) is not None:
+            NondeterminismWarnings(plan.log).watch(machine)
         self._skipped = SkippedEntries(Files(), None if plan.waits else plan.settings.node.data_dir)
         noted = self._open_applying(machine)
         self.applying = noted or Applying()
@@ -276,6 +285,10 @@ class Incarnation:
             self._backups = BackupWriter(
                 self.frontend, self.frontend.disk_watch, self._skipped.terms, self.frontend.reports
             )
+        self._early_snapshots: EarlySnapshots | None = None
+        if (code := self.frontend.user_code.code) is not None and not plan.waits:
+            source = SourceCheck(self.frontend, code, self.applying.durable)
+            self._early_snapshots = EarlySnapshots(self.frontend, source, self.calls.wake)
         self._peers: Peers | None = None
         self._leaderless_ns: int | None = clock.now_ns()
         """Since when this member knows no leader. None: it knows one."""
@@ -319,6 +332,12 @@ class Incarnation:
     async def run(self, ports: Listeners) -> None:
         """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
         `decided`."""
+        with contextlib.ExitStack() as stack:
+            if self.frontend.user_code.code is not None:
+                stack.enter_context(Watchdog(self.frontend, lambda: self._driver.turned_ms).watching())
+            await self._serve(ports)
+
+    async def _serve(self, ports: Listeners) -> None:
         plan, node = self._plan, self.replica.node
         await self._check_replay(ports)
         plan.log.info(
@@ -352,9 +371,10 @@ class Incarnation:
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.event_loop.run, self._driver)
-            nursery.start_soon(peers.run, ports.peers())
+            nursery.start_soon(self._link, peers, ports.peers())
+            clients = [] if self.frontend.is_stopping else ports.clients()  # a stop during the replay has closed them
             nursery.start_soon(
-                accept_clients, ports.clients(), self.client_port.accept, self._accepting, clock.now_ms, plan.log
+                accept_clients, clients, self.client_port.accept, self._accepting, clock.now_ms, plan.log
             )
             nursery.start_soon(self._effects.run)
             if listeners := ports.http():
@@ -389,6 +409,10 @@ class Incarnation:
             while self.replica.recorder.is_replaying:
                 await trio.lowlevel.checkpoint()
                 self.replica.applier.apply_committed()
+
+    async def _link(self, peers: Peers, listeners: list[trio.SocketListener]) -> None:
+        with self._linking:
+            await peers.run(listeners)
 
     @contextlib.contextmanager
     def _installing(self, ports: Listeners, info: SnapshotInfo) -> Iterator[None]:
@@ -429,6 +453,23 @@ class Incarnation:
         plan, settings = self._plan, self._plan.settings
         with blamed_on_settings(settings):
             await check_same_cluster(settings, addresses_in(settings.cluster.join), plan.identity.cluster_id, plan.log)
+
+    async def stop(self) -> None:
+        """Do what a clean stop needs before the incarnation is cancelled."""
+        if self._early_snapshots is None:
+            await self.drain()
+            return
+        self._early_snapshots.on_stopping()
+        with self._stopping:
+            await self.drain()
+            await self._early_snapshots.take_last(self._disconnect)
+
+    def _disconnect(self) -> None:
+        self.replica.snapshots.stop_proposing()
+        self.replica.close()
+        self._close_clients()
+        self._linking.cancel()
+        self._links.close()
 
     async def drain(self) -> None:
         """Accept no new clients, hand over the leadership, and wait up to STOP_GRACE_MS for the replies that are in
@@ -522,12 +563,11 @@ class Incarnation:
             self._machine.terminate(reason)
         except Exception as error:
             self._report("terminate", error)
+        self._stopping.cancel()
         self._jobs.stop()
         self._disk.stop()
         self.replica.close()
-        self.event_loop.send_all()
-        for client in list(self.frontend.clients.values()):
-            client.close("stopping")
+        self._close_clients()
         self.client_port.close()
         if self.frontend.audit is not None:
             self.frontend.audit.close()
@@ -537,6 +577,11 @@ class Incarnation:
         self.event_loop.close()
         self.applying.close()
         self._store.close()
+
+    def _close_clients(self) -> None:
+        self.event_loop.send_all()
+        for client in list(self.frontend.clients.values()):
+            client.close("stopping")
 
     # ---- calls of the driver
 
@@ -557,6 +602,9 @@ class Incarnation:
         self._bootstrap_log.on_tick()
         self._options_log.on_tick()
         self._extensions_log.on_tick()
+        if self._early_snapshots is not None:
+            self._early_snapshots.on_tick()
+            self.frontend.user_code.on_tick(self.frontend.now_ms())
         self._health_watch.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
         node = self.replica.node

@@ -76,6 +76,9 @@ _GAUGES: Final = """
     backup_safe_age_seconds backup_safe_age_seconds  How long ago that was; without an archive, since the start
     backup_is_failing backup_is_failing  1 if the archive cannot be written. INFO persistence says why
     tls_certificate_days_left tls_certificate_days_left  Days until the certificate ends, if TLS is on
+    timer_stuck_seconds timer_stuck_seconds  How long the deadline of a custom state machine has stayed in the past
+    effects_pending effects_pending  Durable effects in the outbox
+    effect_stuck_seconds effect_stuck_seconds  How long the oldest failing durable effect has been retried
     raft_term term  The term of this member
     raft_last log_last_index  The last entry of the log
     raft_synced log_synced_index  The last entry that is on this member's disk
@@ -100,6 +103,9 @@ _COUNTERS: Final = """
     evicted_keys keys_evicted_total  Keys that were removed to make room
     commands_not_done commands_not_done_total  Commands that the cluster could not carry out
     commands_outcome_unknown commands_unknown_total  Commands of which nobody knows whether they were carried out
+    effects_succeeded effects_succeeded_total  Effects that this member has run successfully
+    effects_failed effects_failed_total  Attempts to run an effect that raised an exception or timed out
+    effects_dropped effects_dropped_total  Non-durable effects that were not run
     acl_access_denied_auth logins_failed_total  Wrong passwords
     internal_errors internal_errors_total  Unexpected exceptions in raftkv or your code. The log has the details
 """

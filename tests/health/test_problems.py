@@ -14,6 +14,7 @@ GROUPS = {1: (1, 2, 3), 2: (4, 5, 6)}
 OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0": "keys=7,expires=1"}
 INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
 DIVERGENCE = {"raft_divergence_index": "9", "raft_divergence_commands": "{pay}", "raft_divergence_members": "5,6"}
+CODE = {"code_versions": "jobs@1", "code_source_hash": "a"}
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
 
 
@@ -63,6 +64,9 @@ CASES = {
     "move_stuck": everybody(report(4, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
     "missed_move": everybody(report(4, missed_move="why")),
     "old_lock": everybody(report(4, lock_age_ms=6000)),
+    "code_differs": everybody(report(5, INFO | CODE | {"code_source_hash": "b"}), info=INFO | CODE),
+    "timer_stuck": with_info(timer_stuck_seconds="3"),
+    "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
@@ -72,6 +76,8 @@ CASES = {
     "unchecked": everybody(report(5, None)),
 }
 HARMLESS = {
+    "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
+    "an effect that has just failed": with_info(effect_stuck_seconds="1", effect_stuck_name="mail"),
     "a full cache": with_info(used_memory="101", maxmemory_policy="allkeys-lru"),
     "no archive anywhere": everybody(info=INFO | {"backup_enabled": "0"}),
     "a follower sees no progress": everybody(report(5, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),

@@ -434,6 +434,7 @@ def _raft(frontend: Frontend) -> Fields:
         **(_locks(frontend) if groups.are_several else {}),
         **_verified(status),
         **_divergence(status),
+        **frontend.user_code.fields(frontend.now_ms()),
         "raft_follower_reads": status.follower_reads,
         "raft_clock_offset_ms": offsets_ms[status.member_id],
         "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
@@ -521,6 +522,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_backups(frontend, status),
         **_verified(status),
         **_settings(frontend),
+        **frontend.user_code.fields(frontend.now_ms()),
         **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
     }
 

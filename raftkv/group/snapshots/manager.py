@@ -192,6 +192,10 @@ class Snapshots(Part):
             self.wake()
         return self._requested
 
+    def stop_proposing(self) -> None:
+        """The member is about to take its last snapshot. Even if it leads, it lets the log come to rest."""
+        self.group.is_stopping = True
+
     def replace_all(self) -> None:
         """A snapshot on disk is damaged. Have a new one taken that replaces all others."""
         self.taker.wanted = self.taker.replaces_all = True

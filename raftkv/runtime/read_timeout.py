@@ -1,4 +1,4 @@
-"""Lets another thread interrupt a read of user code that takes too long (`runtime/watchdog.py`).
+"""Lets another thread interrupt a read of user code that takes too long (`watchdog.py`).
 
 Python can raise an exception in another thread, but it arrives a moment later. If the read had ended by then, it could
 hit a write. So both threads compete for a lock: the reader when it is done, and the watchdog before it interrupts. A
@@ -58,42 +58,36 @@ def _deliver_exception() -> None:
     """The interpreter raises a pending exception whenever a Python function begins."""
 
 
-RUNNING: Final[dict[int, RunningRead]] = {}
-"""By the ID of the thread."""
+class InterruptibleReads:
+    def __init__(self) -> None:
+        self.running: RunningRead | None = None
 
-
-def interruptible(function: Callable[..., Result]) -> Callable[..., Result]:
-    """Return a function that raises ReadTimedOut if it is interrupted."""
-
-    def read(*arguments: Any, **options: Any) -> Result:
-        thread_id = threading.get_ident()
-        if thread_id in RUNNING:  # another read has called this one
+    def run(self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
+        """Raises ReadTimedOut if the function is interrupted."""
+        if self.running is not None:  # another read has called this one
             return function(*arguments, **options)
         running = RunningRead()
         try:
             try:
-                RUNNING[thread_id] = running
+                self.running = running
                 return function(*arguments, **options)
             finally:
                 running.end()
         except _Interrupt:
             raise ReadTimedOut(TIMED_OUT) from None
         finally:
-            RUNNING.pop(thread_id, None)
+            self.running = None
 
-    return read
+    def wrap(self, machine: StateMachine) -> None:
+        """Run all reads of a custom machine here. `ReadExecutor` repeats an interrupted batch one by one."""
+        unwrapped = machine.handle_read
 
+        def handle_read(context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+            try:
+                return self.run(unwrapped, context, commands)
+            except ReadTimedOut as timed_out:
+                if len(commands) > 1:
+                    raise
+                return [timed_out.reply]
 
-def limit_reads(machine: StateMachine) -> None:
-    """Make the reads of a custom machine interruptible. `ReadExecutor` repeats an interrupted batch one by one."""
-    read = interruptible(machine.handle_read)
-
-    def handle_read(context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
-        try:
-            return read(context, commands)
-        except ReadTimedOut as timed_out:
-            if len(commands) > 1:
-                raise
-            return [timed_out.reply]
-
-    object.__setattr__(machine, "handle_read", handle_read)  # a declared machine accepts only declared state otherwise
+        object.__setattr__(machine, "handle_read", handle_read)  # a `Machine` accepts only declared state otherwise

@@ -1,0 +1,123 @@
+"""The extra snapshots of a member with user code: one when it stops, and one when writes to a small state pause.
+
+A restart executes the entries after the newest snapshot again, with whatever the code is by then. If there are none,
+an edit cannot change the past.
+
+Members that stop together must also stop at the same entry. Otherwise one would execute with the new code what another
+has executed with the old. So a stopping member proposes nothing, and stays connected until the log is quiet. By then
+the leader has announced its commit index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from raftkv.machine.interface import StateMachine
+from raftkv.machine.user_code import class_of, is_custom
+from raftkv.runtime.member import Member
+from raftkv.runtime.source_check import SourceCheck
+
+PAUSE_MS: Final = 1000
+INTERVAL_MS_MIN: Final = 10_000
+"""Limits the disk traffic of a service whose writes pause all the time."""
+
+QUIET_MS: Final = 200
+SETTLE_MS_MAX: Final = 1500
+"""The log does not become quiet if the other members keep serving."""
+
+POLL_S: Final = 0.005
+
+
+class EarlySnapshots:
+    def __init__(self, member: Member, source: SourceCheck, wake: Callable[[], None]) -> None:
+        """`wake`: has the event loop take a turn."""
+        self._member = member
+        self._source = source
+        self._wake = wake
+        self._replica = member.replica
+        self._snapshots = member.replica.snapshots
+        self._settings = member.settings.snapshot
+        self._seen_index = self._due_ms = 0
+        self._is_custom = is_custom(member.replica.machine)
+
+    @property
+    def _user_index(self) -> int:
+        """The last committed entry that may have run user code."""
+        commit = self._replica.node.log.commit
+        return commit if self._is_custom or self._replica.applied < commit else self._replica.state.changes.last_index
+
+    @property
+    def _has_entries_to_replay(self) -> bool:
+        return self._user_index > self._snapshots.newest_index
+
+    @property
+    def _obstacle(self) -> str:
+        """Why there are no early snapshots. Empty if there are."""
+        kind = class_of(self._replica.machine)
+        if kind.snapshot is StateMachine.snapshot or kind.restore is StateMachine.restore:
+            return "the state machine has no snapshot() and restore()"
+        if self._source.is_unconfirmed:
+            return "the log was replayed with changed code, and SAVE has not confirmed the result"
+        return ""
+
+    def on_tick(self) -> None:
+        self._source.on_tick()
+        now_ms, applied = self._member.now_ms(), self._replica.applied
+        if self._user_index != self._seen_index or applied < self._seen_index:
+            self._seen_index = self._user_index
+            self._due_ms = max(self._due_ms, now_ms + PAUSE_MS)
+        elif now_ms >= self._due_ms and self._has_entries_to_replay and self._is_cheap and not self._obstacle:
+            self._due_ms = now_ms + INTERVAL_MS_MIN
+            self._snapshots.request(applied)
+
+    @property
+    def _is_cheap(self) -> bool:
+        newest = self._snapshots.newest
+        size_bytes = 0 if newest is None else newest.size_bytes
+        return size_bytes < self._settings.idle_bytes_max and not self._snapshots.is_taking
+
+    def on_stopping(self) -> None:
+        if self._settings.stop_timeout_ms and self._replica.node.peers:
+            self._snapshots.stop_proposing()
+
+    async def take_last(self, disconnect: Callable[[], None]) -> None:
+        """Take the snapshot of a member that stops. `disconnect` cuts it off from further entries."""
+        if not self._settings.stop_timeout_ms:
+            return
+        await self._settle()
+        disconnect()
+        self._source.on_tick()
+        reason = self._obstacle
+        with trio.move_on_after(self._settings.stop_timeout_ms / 1000):
+            if self._is_cheap and self._replica.applied and not reason:
+                reason = await self._take()  # built-in commands may have deleted the keys of an extension
+            while self._has_entries_to_replay and not reason:
+                reason = await self._take()
+        if self._has_entries_to_replay:
+            self._member.log.warning(
+                "stop_snapshot_skipped",
+                reason=reason or "it takes longer than snapshot.stop_timeout_ms",
+                hint="The next start replays the log, so it needs code that gives the same results",
+            )
+
+    async def _settle(self) -> None:
+        node = self._replica.node
+        with trio.move_on_after(SETTLE_MS_MAX / 1000):
+            while any(self._member.links.get(peer) for peer in node.peers):
+                commit = node.log.commit
+                await trio.sleep(QUIET_MS / 1000)
+                if node.log.last_index == commit:
+                    return
+
+    async def _take(self) -> str:
+        """Return why the snapshot has failed, if it has."""
+        while self._replica.applied < self._replica.node.log.commit:  # noqa: ASYNC110 (bounded)
+            await trio.sleep(POLL_S)
+        number = self._snapshots.request(self._replica.applied)
+        self._wake()
+        while (outcome := self._snapshots.outcome_of(number)) is None:  # noqa: ASYNC110 (bounded)
+            await trio.sleep(POLL_S)
+        return f"it failed: {outcome}" if isinstance(outcome, str) else ""

@@ -1,0 +1,52 @@
+"""The fields of INFO about user code. The health rules and the metrics read them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.commands.replies import printable
+from raftkv.group.replica import Replica
+from raftkv.machine.user_code import is_custom, user_code_of
+from raftkv.runtime.effect_runner import EffectStats
+
+_RAISED: Final = -1
+"""Stands for the deadline of a machine whose `deadline_ms` raises."""
+
+
+class UserCodeHealth:
+    def __init__(self, replica: Replica, effects: EffectStats) -> None:
+        self.code = user_code_of(replica.machine)
+        self._replica = replica
+        self._effects = effects
+        # The deadline of the Redis machine also stays in the past while many keys expire.
+        self._has_timers = is_custom(replica.machine) and not replica.system_machine.lineage.has_base
+        self._missed_ms: int | None = None
+        self._missed_since_ms = 0
+
+    def on_tick(self, now_ms: int) -> None:
+        if self._has_timers and (missed_ms := self._missed_deadline_ms()) != self._missed_ms:
+            self._missed_ms, self._missed_since_ms = missed_ms, now_ms
+
+    def _missed_deadline_ms(self) -> int | None:
+        """Return the machine's deadline if an entry has reached it, but has not moved it."""
+        time = self._replica.state.time
+        deadline_ms = time.deadline_ms
+        if time.has_deadline_raised:
+            return _RAISED
+        return deadline_ms if deadline_ms is not None and deadline_ms <= time.applied_ms else None
+
+    def fields(self, now_ms: int) -> dict[str, str | int]:
+        if self.code is None:
+            return {}
+        effect, failing_since_ms = next(iter(self._effects.failing.values()), ("", now_ms))
+        return {
+            "code_versions": self.code.versions,
+            "code_source_hash": self.code.source_hash,
+            "timer_stuck_seconds": 0 if self._missed_ms is None else (now_ms - self._missed_since_ms) // 1000,
+            "effects_succeeded": self._effects.run,
+            "effects_failed": self._effects.failed,
+            "effects_dropped": self._effects.dropped,
+            "effects_pending": len(self._replica.system_machine.outbox),
+            "effect_stuck_name": printable(effect.encode()),
+            "effect_stuck_seconds": (now_ms - failing_since_ms) // 1000,
+        }

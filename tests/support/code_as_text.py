@@ -1,0 +1,78 @@
+"""User code as text, for tests that edit it between two starts."""
+
+from __future__ import annotations
+
+import importlib.util
+import sys
+from pathlib import Path
+from types import ModuleType
+
+COUNTER = """
+import raftkv
+
+STEP = 1
+
+class Counter(raftkv.Machine):
+    total: int = 0
+
+    @raftkv.write
+    def add(self) -> int:
+        self.total += STEP
+        return self.total
+
+    @raftkv.read
+    def get(self) -> int:
+        return self.total
+"""
+
+LOW_LEVEL_COUNTER = """
+import raftkv
+from raftkv.commands.command import Command, Kind, command_table
+
+STEP = 1
+
+class Counter(raftkv.StateMachine):
+    name = "counter"
+    commands = command_table([
+        Command(name="add", arity=1, kind=Kind.WRITE, handler=None),
+        Command(name="get", arity=1, kind=Kind.READ, handler=None),
+    ])
+    total = 0
+
+    def handle_write(self, context, commands):
+        self.total += STEP * len(commands)
+        return [self.total] * len(commands)
+
+    def handle_read(self, context, commands):
+        return [self.total] * len(commands)
+
+    def state_hash(self):
+        return b"%d" % self.total
+
+    def snapshot(self):
+        yield self.state_hash()
+
+    def restore(self, slices):
+        self.total = int(b"".join(slices))
+"""
+
+DOUBLED = {"STEP = 1": "STEP = 2"}
+
+
+def edited(source: str, edits: dict[str, str]) -> str:
+    for old, new in edits.items():
+        assert old in source
+        source = source.replace(old, new)
+    return source
+
+
+def imported(directory: Path, source: str) -> ModuleType:
+    """Import `source` from a new file."""
+    path = directory / f"edited_{len(list(directory.glob('*.py')))}.py"
+    path.write_text(source)
+    spec = importlib.util.spec_from_file_location(path.stem, path)
+    assert spec is not None
+    assert spec.loader is not None
+    module = sys.modules[path.stem] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
