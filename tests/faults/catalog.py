@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.faults import failures, maintenance, resharding
+from tests.faults import failures, maintenance, resharding, rollback
 from tests.faults.testbed import Testbed
 from tests.faults.topology import Need
 from tests.faults.workloads.availability import NoErrors, Stable
@@ -14,6 +14,7 @@ from tests.faults.workloads.change_stream import ChangeStream
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.counters import Counters
 from tests.faults.workloads.dataset import Dataset
+from tests.faults.workloads.documents import Documents
 from tests.faults.workloads.event_log import EventLog
 from tests.faults.workloads.journal import Journal
 from tests.faults.workloads.lists import Lists
@@ -32,6 +33,7 @@ WORKLOADS = {
     "event-log": EventLog,
     "change-stream": ChangeStream,
     "dataset": Dataset,
+    "documents": Documents,
     "journal": Journal,
     "bulk": Bulk,
     "migration": Migration,
@@ -65,6 +67,7 @@ FAULTS = {
     "transfer-leader": Fault(maintenance.transfer_leader),
     "restart": Fault(maintenance.restart),
     "upgrade": Fault(maintenance.upgrade, Need.RELEASE),
+    "rollback": Fault(rollback.rollback, Need.RELEASE),
     "add-shard": Fault(maintenance.add_shard),
     "reshard": Fault(resharding.reshard, Need.SHARDS, is_concurrent=True),
     "move-database": Fault(resharding.move_database, Need.SHARDS),

@@ -37,7 +37,7 @@ def upgrade(bed: Testbed) -> bool:
         _restart(bed, member)
     if _outdated(bed):
         return True
-    bed.wait("all members use the new version", lambda: _reported(bed, "machine_version_effective") == {NEWEST})
+    bed.wait("all members use the new version", lambda: reported(bed, "machine_version_effective") == {NEWEST})
     bed.wait("all members serve JSON", lambda: all(map(_serves_json, bed.cluster)))
     return False
 
@@ -51,7 +51,7 @@ def add_shard(bed: Testbed) -> bool:
         bed.joining = cluster.next_group(bed.topology.members)
         bed.give_http_ports(bed.joining)
         bed.enter_context(bed.joining)
-    if min(_reported(bed, "machine_version")) < FIRST_SHARDED_VERSION:
+    if min(reported(bed, "machine_version")) < FIRST_SHARDED_VERSION:
         has_begun = any((member.data / "CLUSTER").exists() for member in bed.joining)
         assert not has_begun, "the new shard has not waited for the upgrade"
     if _outdated(bed):
@@ -76,7 +76,7 @@ def _outdated(bed: Testbed) -> list[Member]:
     return [member for member in bed.cluster if member.checkout]
 
 
-def _reported(bed: Testbed, field: str) -> set[int]:
+def reported(bed: Testbed, field: str) -> set[int]:
     return {member.status()[field] for member in bed.cluster}
 
 
@@ -84,8 +84,12 @@ def _restart(bed: Testbed, member: Member) -> None:
     bed.stop(member)
     if bed.topology.members >= 3:
         bed.wait_for_clients()
-    bed.start(member)
-    bed.wait(f"member {member.id} is ready", lambda: _is_ready(member), SLOW_S)
+    start_until_ready(bed, member)
+
+
+def start_until_ready(bed: Testbed, *members: Member) -> None:
+    bed.start(*members)
+    bed.wait("the started members are ready", lambda: all(map(_is_ready, members)), SLOW_S)
 
 
 def _is_ready(member: Member) -> bool:

@@ -16,8 +16,6 @@ from tests.faults.resharding import SPLITTING_FAULTS
 from tests.faults.testbed import SLOW_S, Testbed
 from tests.faults.topology import InvalidRun, Topology
 from tests.faults.workloads.base import Workload
-from tests.integration.cluster import Cluster
-from tests.integration.groups import named
 
 REQUESTS = 10
 
@@ -39,6 +37,7 @@ def run(
     _validate(workloads, topology, faults)
     flags = [flag for workload in workloads for flag in workload.flags(seconds)]
     with Testbed(directory, topology, seed, requests) as bed:
+        bed.extensions = [name for workload in workloads for name in workload.extensions]
         bed.launch(flags, has_proxies="partition" in faults)
         for workload in workloads:
             workload.bed = bed
@@ -56,8 +55,7 @@ def run(
 
         for workload in workloads:
             workload.check()
-        for shard in bed.shards:
-            bed.wait("all members are compared", lambda shard=shard: _compare_members(shard), SLOW_S)
+        bed.compare_members()
         bed.kill(*bed.cluster)
         for workload in workloads:
             workload.check_restores()
@@ -74,6 +72,8 @@ def _validate(workloads: Sequence[Workload], topology: Topology, faults: Sequenc
         raise InvalidRun("reshard runs during the other faults, so it would undo a split or a merge")
     if topology.release and "add-shard" in faults and "upgrade" not in faults:
         raise InvalidRun("with --release, the fault add-shard needs the fault upgrade")
+    if {"rollback", "upgrade"} <= set(faults):
+        raise InvalidRun("the fault rollback upgrades the members itself, so leave out the fault upgrade")
     for workload in workloads:
         workload.validate(topology, faults)
 
@@ -111,12 +111,3 @@ def _inject_faults(bed: Testbed, workloads: Sequence[Workload], faults: Sequence
                 for workload in workloads:
                     workload.after_fault()
         bed.wait("the run is over", is_over, seconds + SLOW_S)
-
-
-def _compare_members(shard: Cluster) -> bool:
-    """Return False if a member was too busy to take part."""
-    with shard.wait_leader().client(SLOW_S) as client:
-        report = named(client("RAFT.VERIFY"))
-    verdicts = {named(member)["verdict"] for member in report["members"]}
-    assert b"differs" not in verdicts, f"the members have different data: {report}"
-    return verdicts == {b"equal"}

@@ -57,6 +57,7 @@ def copy_with_bug(directory, right, wrong, when=SOMETIMES):
         ("change-stream", b"'SET', KEYS[1]", b"'DEL', KEYS[1]", "entries for"),
         ("dataset:keys=300", b"RPUSH", b"LPUSH", "another value"),
         ("dataset:keys=300", b"86400", b"76400", "ended at"),
+        ("documents", b"page:", b"gone:", "acknowledged, but lost"),
         ("bulk:keys=1000", b"load:", b"lost:", "stale read"),
         ("migration:keys=100", b"time:", b"tame:", "only one server has"),
     ],

@@ -12,6 +12,7 @@ from tests.faults.workloads.change_stream import ChangeStream
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.counters import Counters
 from tests.faults.workloads.dataset import Dataset
+from tests.faults.workloads.documents import Documents
 from tests.faults.workloads.event_log import EventLog
 from tests.faults.workloads.journal import Journal
 from tests.faults.workloads.lists import Lists
@@ -19,11 +20,11 @@ from tests.faults.workloads.locks import Locks
 from tests.faults.workloads.migration import Migration
 from tests.faults.workloads.queues import QUEUES, Queues
 from tests.faults.workloads.transfers import Transfers
+from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
 
 pytestmark = pytest.mark.processes
 
-LAST_RELEASE, ITS_MACHINE_VERSION = "46b5b564", 12
-EARLIER_RELEASES = ["a23bdbbd", "74259c79"]
+from_sharded_releases = pytest.mark.parametrize(("release", "version"), [("46b5b564", 12), (LAST_RELEASE, 13)])
 
 
 def deep(test):
@@ -131,7 +132,8 @@ def test_a_change_stream_moves_with_its_database(tmp_path):
 
 
 @pytest.mark.long
-def test_a_rolling_upgrade_of_one_shard(tmp_path):
+@from_sharded_releases
+def test_a_rolling_upgrade_of_one_shard(tmp_path, release, version):
     workloads = [
         Lists(),
         Counters(),
@@ -141,16 +143,17 @@ def test_a_rolling_upgrade_of_one_shard(tmp_path):
         ChangeStream(),
         Dataset(300),
     ]
-    counts = run(tmp_path, workloads, Topology(release=LAST_RELEASE), ["upgrade", "failover"])
-    assert counts[f"members upgraded from machine version {ITS_MACHINE_VERSION}"] == 3
+    counts = run(tmp_path, workloads, Topology(release=release), ["upgrade", "failover"])
+    assert counts[f"members upgraded from machine version {version}"] == 3
 
 
 @pytest.mark.long
-def test_a_rolling_upgrade_during_resharding(tmp_path):
-    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE)
+@from_sharded_releases
+def test_a_rolling_upgrade_during_resharding(tmp_path, release, version):
+    topology = Topology(shards=2, archive="directory", release=release)
     workloads = [Lists(), Counters(), Transfers(restores=5), Queues()]
     counts = run(tmp_path, workloads, topology, ["upgrade", "upgrade", "kill-leader", "reshard"])
-    assert counts[f"members upgraded from machine version {ITS_MACHINE_VERSION}"] == 6
+    assert counts[f"members upgraded from machine version {version}"] == 6
 
 
 @deep
@@ -158,3 +161,11 @@ def test_a_rolling_upgrade_during_resharding(tmp_path):
 def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
     faults = ["add-shard", "upgrade", "failover", "failover"]
     assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=1000)["list elements"]
+
+
+@pytest.mark.long
+def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path):
+    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE, flags=PATIENT)
+    workloads = [Documents(), Transfers(scripts=True, restores=2), Queues()]
+    counts = run(tmp_path, workloads, topology, ["rollback"])
+    assert (counts["stages verified"], counts["restores by the release"]) == (5, 2)

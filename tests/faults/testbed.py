@@ -14,7 +14,7 @@ from raftkv.commands.keys import SLOTS
 from tests.faults.connection import Connection
 from tests.faults.topology import Topology, check_out
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
-from tests.integration.groups import PATIENCE_S, GroupedCluster, divide
+from tests.integration.groups import PATIENCE_S, GroupedCluster, divide, named
 from tests.support.archives import wait_archived
 from tests.support.keys import new_key
 from tests.support.s3 import S3Server
@@ -37,6 +37,7 @@ class Testbed(ExitStack):
         self.counts = Counter[str]()
         self.connections: list[Connection] = []
         self.archive = ""
+        self.extensions: list[str] = []
         self.restore_flags: tuple[object, ...] = ()
         self.joining: Cluster | None = None
         """The shard of the fault add-shard."""
@@ -55,7 +56,7 @@ class Testbed(ExitStack):
     def launch(self, workload_flags: Sequence[str], has_proxies: bool) -> None:
         topology = self.topology
         checkout = check_out(topology.release, self.directory / "release") if topology.release else None
-        flags = [*self._open_archive(), *workload_flags, *topology.flags]
+        flags = [*self._open_archive(), *self.extension_flags, *workload_flags, *topology.flags]
         sizes = (topology.members,) * topology.shards
         self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)
         for member in self.cluster:
@@ -82,6 +83,10 @@ class Testbed(ExitStack):
         else:
             self.archive = str(self.directory / "archive")
         return ["--backup-directory", self.archive, "--backup-log-every", "1s", *encryption]
+
+    @property
+    def extension_flags(self) -> tuple[str, ...]:
+        return tuple(word for name in self.extensions for word in ("--extension", name))
 
     def give_http_ports(self, members: Iterable[Member]) -> None:
         for member in members:
@@ -123,6 +128,10 @@ class Testbed(ExitStack):
         self.cluster.wait_whole()
         for shard in self.shards:
             shard.wait_linked()
+
+    def compare_members(self) -> None:
+        for shard in self.shards:
+            self.wait("all members are compared", lambda shard=shard: _compare_members(shard), SLOW_S)
 
     def wait_archived(self, shard: Cluster) -> None:
         if self.archive:
@@ -198,3 +207,12 @@ class Testbed(ExitStack):
 def _answers(member: Member) -> bool:
     assert member.process.poll() is None, f"member {member.id} has exited:\n{member.log_text()[-2000:]}"
     return member.status() is not None
+
+
+def _compare_members(shard: Cluster) -> bool:
+    """Return False if a member was too busy to take part."""
+    with shard.wait_leader().client(SLOW_S) as client:
+        report = named(client("RAFT.VERIFY"))
+    verdicts = {named(member)["verdict"] for member in report["members"]}
+    assert b"differs" not in verdicts, f"the members have different data: {report}"
+    return verdicts == {b"equal"}

@@ -22,7 +22,7 @@ import pytest
 import redis
 import trustme
 
-from tests.kubernetes.maintenance import MAINTENANCE, upgrade_from_release
+from tests.kubernetes.maintenance import MAINTENANCE, held_upgrade, upgrade_from_release
 from tests.kubernetes.release import Release, Writer, get, kubectl, put_certificate, put_secret, run, wait
 from tests.support.charts import write_parent_chart
 from tests.support.s3 import S3Server
@@ -311,6 +311,7 @@ def main(names):
     stories = {
         DAILY: partial(live, "db", install),
         MAINTENANCE: partial(live, "old", upgrade_from_release),
+        (held_upgrade,): partial(live, "held", held_upgrade),
         (subchart,): partial(live, "n", subchart),
         DISASTERS: lose,
     }

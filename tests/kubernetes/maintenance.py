@@ -1,4 +1,4 @@
-"""Steps for a release installed with the chart of 0.4.0: upgrades, a change of CA, a rollback and larger volumes."""
+"""Steps for a release installed with an older chart: upgrades, a change of CA, rollbacks and larger volumes."""
 
 from __future__ import annotations
 
@@ -9,27 +9,61 @@ import tempfile
 import pytest
 import trustme
 
-from tests.kubernetes.release import get, kubectl, put_certificate, run, wait
+from tests.kubernetes.release import PATIENCE_S, get, kubectl, put_certificate, run, wait
 from tests.support.charts import CHART
+from tests.support.releases import LAST_RELEASE
 
-RELEASED = "46b5b564"
-"""The Makefile builds an image of this commit."""
+FIRST_CHART = "46b5b564"
+"""The Makefile builds images of this commit and of `LAST_RELEASE`."""
 
 FORCE = ("--force-replace", "--server-side=false")
 
 
-def upgrade_from_release(db, writer):
+def _install_release(db, release):
+    """Return the image of this checkout."""
     image, root = db.values["image"], CHART.parents[1]
     with tempfile.NamedTemporaryFile(suffix=".tgz") as chart:
-        archive = ("archive", "--prefix=raftkv/", "--output", chart.name, f"{RELEASED}:deploy/helm")
+        archive = ("archive", "--prefix=raftkv/", "--output", chart.name, f"{release}:deploy/helm")
         run("git", "-C", root, "-c", f"safe.directory={root}", *archive)
-        db.helm("install", chart=chart.name, image=image | {"tag": RELEASED})
+        db.helm("install", chart=chart.name, image=image | {"tag": release})
     db.wait_whole()
+    return image
+
+
+def upgrade_from_release(db, writer):
+    image = _install_release(db, FIRST_CHART)
     writer.go_on()
     before = _state(db)
     db.helm("upgrade", "--reuse-values", image=image)
     db.wait_whole()
     assert _state(db) == before
+
+
+def held_upgrade(db, writer):
+    """All pods are upgraded, rolled back and upgraded again. Then the upgrade is finalized."""
+    image = _install_release(db, LAST_RELEASE)
+    released = _revision(db)
+    writer.go_on()
+
+    def verify(stage, tag):
+        db.wait_whole()
+        assert {pod["spec"]["containers"][0]["image"] for pod in db.pods().values()} == {f"raftkv:{tag}"}
+        writer.go_on()
+        db.exec(1, "member", "verify", "--at", "localhost:6379")
+        print(f"  {stage}: {writer.report()}", flush=True)
+
+    db.helm("upgrade", image=image, holdUpgrade=True)
+    verify("held", image["tag"])
+    assert "rollback: possible" in db.exec(1, "status", "localhost:6379").stdout
+
+    run("helm", "rollback", db.name, released, "--wait", "--timeout", f"{PATIENCE_S}s")
+    verify("rolled back", LAST_RELEASE)
+
+    db.helm("upgrade")
+    verify("held again", image["tag"])
+    db.exec(1, "upgrade", "finalize", "--yes", "--at", "localhost:6379")
+    verify("finalized", image["tag"])
+    assert "rollback: not possible" in db.exec(1, "status", "localhost:6379").stdout
 
 
 def _state(db):

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from raftkv.cli.archive import machine_maker
@@ -30,12 +33,17 @@ def wait_archived(leader: Member) -> None:
 
 
 @contextlib.contextmanager
-def restored(directory: Path, *words: object, serve: tuple[str, ...] = ()):
-    """Run `raftkv restore WORDS`, and yield a client of the new cluster."""
+def restored(directory: Path, *words: object, serve: tuple[str, ...] = (), checkout: Path | None = None):
+    """Run `raftkv restore WORDS`, and yield a client of the new cluster. `checkout`: the code of a release."""
     port, peer_port = free_ports(2)
     member = Member(1, port, peer_port, directory, ["--members", f"1=127.0.0.1:{peer_port}", *serve])
-    code, output = run_raftkv("restore", *words, "--data", member.data, "--peer-port", peer_port, timeout_s=300)
-    assert code == 0, output
+    member.checkout = checkout
+    command = ("restore", *words, "--data", member.data, "--peer-port", peer_port)
+    if checkout is None:
+        code, output = run_raftkv(*command, timeout_s=300)
+        assert code == 0, output
+    else:
+        subprocess.run([sys.executable, "-m", "raftkv", *map(str, command)], cwd=checkout, timeout=300, check=True)
     member.start()
     try:
         wait_until("the restored member leads", lambda: (member.status() or {}).get("role") == "leader", 60)
@@ -46,12 +54,17 @@ def restored(directory: Path, *words: object, serve: tuple[str, ...] = ()):
         shutil.rmtree(directory)
 
 
-def values_in(path: Path, until: str = "") -> dict[bytes, bytes]:
+def values_in(path: Path, until: str = "", extensions: Sequence[str] = ()) -> dict[bytes, bytes]:
     """A snapshot in which a key stands twice cannot be loaded."""
     with opened(str(path), None) as source:
-        return dict(state_at(source, until, "", machine_maker("", None)).machine.keyspace.databases[0].values)
+        state = state_at(source, until, "", machine_maker("", None, extensions))
+        return dict(state.machine.keyspace.databases[0].values)
 
 
 def archives(directory: Path) -> dict:
     [first] = archives_in(Directory(Files()), str(directory))
     return {1: first} | {group: each for group, [each] in archives_of_other_groups(first).items()}
+
+
+def archived_until_ms(directory):
+    return min(archive.complete_ms for archive in archives(Path(directory)).values())

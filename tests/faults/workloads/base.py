@@ -16,6 +16,8 @@ class Workload:
     together. The runner calls these methods from top to bottom."""
 
     bed: Testbed
+    extensions: Sequence[str] = ()
+    """Those that the members must load."""
 
     def validate(self, topology: Topology, faults: Sequence[str]) -> None:
         """Raise `InvalidRun` if the workload cannot be checked in such a run."""

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from raftkv.archive import merging
+from raftkv.cli.archive import machine_maker
 from raftkv.cli.backup import fetch_backup
 from raftkv.errors import CommandError, NotDone
 from raftkv.storage.files import Files
@@ -26,7 +27,7 @@ from tests.faults.workloads.base import Workload
 from tests.faults.workloads.leases import Leases
 from tests.integration.cluster import ReplyError
 from tests.integration.groups import PATIENCE_S
-from tests.support.archives import archives, restored, values_in
+from tests.support.archives import archived_until_ms, restored, values_in
 
 ACCOUNTS = [b"account:%d" % number for number in range(24)]
 FIRST_BALANCE = 1000
@@ -182,7 +183,7 @@ class Transfers(Workload):
             path = self.bed.directory / f"backup{len(self._backups)}"
             member = random.choice(list(self.bed.cluster))
             try:
-                fetch_backup(f":{member.port}", "", path)
+                fetch_backup(f":{member.port}", "", path, machine_for=machine_maker("", None, self.bed.extensions))
             except (NotDone, CommandError):
                 self.bed.count("backups failed")
             else:
@@ -207,21 +208,23 @@ class Transfers(Workload):
         bed.count("transfers refused", len(self._refused))
         if bed.archive:
             end_ms = self._now_ms()
-            bed.wait("the archives are complete", lambda: _archived_until_ms(bed.archive) > end_ms)
+            bed.wait("the archives are complete", lambda: archived_until_ms(bed.archive) > end_ms)
 
     def check_restores(self):
         bed = self.bed
         for path in self._backups:
-            self._check_state(values_in(path))
+            self._check_state(values_in(path, extensions=bed.extensions))
             bed.count("backups checked")
         if not bed.archive:
             return
         for date_ms in bed.random.choices(range(self._first_ms, self._last_ms), k=self.restores):
             with patch.object(merging, "settled", wraps=merging.settled) as settled, redirect_stdout(StringIO()):
-                self._check_state(values_in(Path(bed.archive), f"@{date_ms / 1000:.3f}"))
+                self._check_state(values_in(Path(bed.archive), f"@{date_ms / 1000:.3f}", bed.extensions))
             bed.count("restores checked")
             bed.count("restores with a prepared transaction", settled.called)
-        with restored(bed.directory / "restored", bed.archive) as client:
+        with restored(
+            bed.directory / "restored", bed.archive, *bed.extension_flags, serve=bed.extension_flags
+        ) as client:
             self._check_final_state(client)
 
     def _check_state(self, values):
@@ -245,10 +248,6 @@ class Transfers(Workload):
     def _now_ms(self):
         """Return the highest HLC timestamp. An unsharded cluster has only the date."""
         return max(member.status().get("moment_us") or time.time_ns() // 1000 for member in self.bed.cluster) // 1000
-
-
-def _archived_until_ms(directory):
-    return min(archive.complete_ms for archive in archives(Path(directory)).values())
 
 
 def _is_idle(member):

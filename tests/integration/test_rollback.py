@@ -1,0 +1,70 @@
+"""Each kind of machine returns to a release while the upgrade is held. `tests/faults/rollback.py` adds load."""
+
+import pytest
+
+from tests.faults.topology import check_out
+from tests.integration.cluster import Cluster
+from tests.support.forked import run_raftkv
+from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE, use_release
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+MACHINES = "tests.support.configured_machines"
+WORKLOADS = {
+    "redis": ("INCR k", "GET k", b"4"),
+    "register": ("SET x", "GET", b"x"),
+    f"{MACHINES}:Seats": ("BUY", "SEATS", [4, 5, 5]),
+    f"{MACHINES}:RelativeHits": ("HIT k", "GET k", b"4"),
+}
+"""Machine -> a write, a read, and its reply after four writes."""
+
+
+def call(cluster, *lines):
+    with cluster.wait_leader().client() as client:
+        return [client(*line.split()) for line in lines][-1]
+
+
+def restart(member, checkout):
+    member.kill()
+    use_release(member, checkout)
+    member.start()
+
+
+def finalize(member, *flags):
+    return run_raftkv("upgrade", "finalize", "--at", f":{member.port}", *flags)
+
+
+@pytest.mark.parametrize("machine", WORKLOADS)
+@pytest.mark.parametrize(
+    "release", [LAST_RELEASE, *(pytest.param(each, marks=pytest.mark.deep) for each in EARLIER_RELEASES)]
+)
+def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, release, machine):
+    write, read, expected = WORKLOADS[machine]
+    checkout = check_out(release, tmp_path / "release")
+    cluster = Cluster(tmp_path, 1, "--machine", machine)
+    [member] = cluster
+    use_release(member, checkout)
+    with cluster:
+        call(cluster, write)
+        assert "member 1 runs 0.5.0 or earlier" in finalize(member, "--yes")[1]
+
+        restart(member, None)
+        call(cluster, write, "RAFT.SNAPSHOT NOW", write)
+        assert "With --yes" in finalize(member)[1]
+
+        restart(member, checkout)
+        assert call(cluster, write, read) == expected
+
+        restart(member, None)
+        call(cluster, read)
+        for answer in ("the upgrade is finalized", "nothing is pending"):
+            code, output = finalize(member, "--yes")
+            assert (code, answer in output) == (0, True), output
+
+        for source in ("log", "snapshot"):
+            member.log.write_text("")
+            restart(member, checkout)
+            assert member.wait_exit(60) == 3, source
+            assert "start this member with the newer software" in member.log_text()
+            restart(member, None)
+            assert call(cluster, "RAFT.SNAPSHOT NOW", read) == expected

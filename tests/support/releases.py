@@ -1,0 +1,18 @@
+"""Switches a member between a release and a held upgrade."""
+
+from pathlib import Path
+
+from tests.integration.cluster import Member
+
+LAST_RELEASE = "255a8354"
+EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564"]
+"""Those that support a rolling upgrade."""
+
+
+def use_release(member: Member, checkout: Path | None) -> None:
+    """Takes effect at the next start. None: this checkout, with a hold. The releases refuse that setting."""
+    member.checkout = checkout
+    if checkout is None:
+        member.env["RAFTKV_CLUSTER_UPGRADE"] = "manual"
+    else:
+        member.env.pop("RAFTKV_CLUSTER_UPGRADE", None)
