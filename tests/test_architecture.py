@@ -61,7 +61,8 @@ GROUP_MODULES = {
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",
     "cli": "machine_start snapshots.slices system.machine_record system.commands",
     "migration": "snapshots.slices",
-    "archive": "machine_start log_time moments state snapshots.slices system.commands system.machine system.state",
+    "archive": "machine_start log_time moments state snapshots.slices system.commands system.machine system.state"
+    " system.machine_record",
     "testing": f"{INTERFACE} settings state admission log_time parts.effects snapshots.file_jobs system.machine"
     " system.machine_record system.sessions timeouts snapshots.slices",
 }

@@ -20,6 +20,7 @@ from raftkv.group.machine_start import record_of_snapshot, records_of, start_mac
 from raftkv.group.moments import US_PER_MS
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
@@ -50,12 +51,13 @@ def executable_snapshot(files: Files, path: str, machine_for: MachineFor | None)
         return snapshot
     machine: StateMachine = RedisMachine()  # the default extensions need no code or settings from the user
     try:
-        machine.inspection_part.extensions.activate(record.extensions)
+        machine.inspection_part.extensions.activate(record.extensions, record.all_schemas)
     except WrongMachine:
         if machine_for is None:
             raise
         machine = machine_for(files, path)
-        machine.inspection_part.extensions.activate(record.extensions)
+        machine.inspection_part.extensions.activate(record.extensions, record.all_schemas)
+        machine.inspection_part.extensions.require_all()
     assert isinstance(machine, RedisMachine)
     return snapshot._replace(registry=machine.keyspace.registry)
 
@@ -154,6 +156,19 @@ def _cut(archived: ArchivedEntry, commands: int) -> ArchivedEntry:
     return archived._replace(digests=None)
 
 
+def empty_state(machine: StateMachine, records: Iterable[MachineRecord], members: Membership) -> ReplicatedState:
+    """`records`: see `start_machine`."""
+    system = with_sharding(start_machine(machine, records))
+    return ReplicatedState(machine, system, members, LogTime(machine, lambda _what, _error: None, 0), Meter())
+
+
+def apply_archived(state: ReplicatedState, archived: ArchivedEntry) -> Context:
+    state.changes.expected = archived.digests
+    if archived.batch is None:
+        return state.apply_without_commands(archived.entry, tells_machine=not archived.is_skipped)
+    return state.apply(archived.entry, archived.batch, ())[1]
+
+
 class Replay:
     """A replicated state outside of any member. It begins with the backup at `path`."""
 
@@ -168,9 +183,8 @@ class Replay:
                 self.machine = machine = machine_for(files, path)
                 record = record_of_snapshot(file.slices())
                 later_records = records_of(each.batch for each in later)
-                system = with_sharding(start_machine(machine, chain([record] if record else [], later_records)))
-                time = LogTime(machine, lambda _what, _error: None, 0)
-                self.state = ReplicatedState(machine, system, Membership.founding({}), time, Meter())
+                records = chain([record] if record else [], later_records)
+                self.state = empty_state(machine, records, Membership.founding({}))
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
         except OSError as error:
             raise unreadable(path, error) from error
@@ -181,10 +195,7 @@ class Replay:
     def apply(self, archived: ArchivedEntry) -> Context:
         """Raises ReplayDiffers."""
         self._term = archived.entry.term
-        self.state.changes.expected = archived.digests
-        if archived.batch is None:
-            return self.state.apply_without_commands(archived.entry, tells_machine=not archived.is_skipped)
-        return self.state.apply(archived.entry, archived.batch, ())[1]
+        return apply_archived(self.state, archived)
 
     @property
     def meta(self) -> SnapshotMeta:

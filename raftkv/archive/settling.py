@@ -31,8 +31,8 @@ def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Decisio
     machine = RedisMachine(head.databases, _registry=registry)
     system = with_sharding(SystemMachine(machine, only_copies=True))
     restore(meta.index, slices(), system, machine)
-    if not registry.loaded:  # the commands of extensions would be skipped as unknown
-        system.loaded_extensions.activate(system.active_extensions)
+    if not registry.loaded and system.record is not None:  # the commands of extensions would be skipped as unknown
+        system.loaded_extensions.activate(system.active_extensions, system.record.all_schemas)
     system.extension.on_machine_restored()
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)
     state, indexes = shard_state(system), count(meta.index + 1)

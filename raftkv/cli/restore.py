@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -22,7 +23,8 @@ from raftkv.cli.tables import spinner
 from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
-from raftkv.errors import StorageCorrupt
+from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.group.machine_start import check_schema
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -63,6 +65,8 @@ def restore_file(
     cluster = ClusterOrigin(member.cluster_id or new_cluster_id(backup, member.members), member.members)
     warn_if_partial(backup.meta, TERMINAL)
     snapshot = executable_snapshot(source.files, source.path, machine_for)
+    if flags and machine_for is not None:
+        _check_schema(source, machine_for)
     check_group(source.path, snapshot.table, group, TERMINAL)
     with progress_bar("restoring", backup.size_bytes) as on_bytes:
         if snapshot.table is None:
@@ -71,6 +75,12 @@ def restore_file(
             restore_state(*alone(snapshot, TERMINAL), str(member.data), member.id, cluster, source.files)
     flags = flags or _machine_flags(source.files, backup.path)
     _finish(member, cluster, backup.meta, [*flags, *extension_flags])
+
+
+def _check_schema(source: Source, machine_for: MachineFor) -> None:
+    """Raises SchemaChanged. A single backup is only copied, so its machine need not be installed here."""
+    with suppress(YourFault, StorageCorrupt):
+        check_schema(machine_for(source.files, source.path), record_at(source.files, source.path))
 
 
 def restore_replayed(replay: Replay, member: NewMember, flags: list[str], extension_flags: Sequence[str] = ()) -> None:

@@ -42,6 +42,11 @@ def start_machine(machine: StateMachine, records: Iterable[MachineRecord]) -> Sy
     return system
 
 
+def check_schema(machine: StateMachine, record: MachineRecord | None) -> None:
+    """Raises SchemaChanged, as loading the data would."""
+    SystemMachine(machine).loaded_schemas.follow(record)
+
+
 def record_of_snapshot(slices: Slices) -> MachineRecord | None:
     """Damage is left for the restore to report."""
     with suppress(msgspec.DecodeError, StorageCorrupt):

@@ -120,6 +120,9 @@ class LoadedExtensions:
         self._activated: tuple[ActiveVersions, Sequence[CodeSchema]] = {}, ()
         self._active_commands: dict[bytes, Command] = {}
         self._has_unrecorded = False
+        self.decoders: dict[str, Callable[[list[bytes], int], object]] = {}
+        """Type of a user's extension -> its `from_chunks` in the newest version."""
+
         self.views: Views | None = None
         self.offered: dict[str, list[ExtensionVersion]] = {}
         """All versions that this member can execute."""

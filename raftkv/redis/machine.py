@@ -59,6 +59,7 @@ from raftkv.redis.extensions import loading
 from raftkv.redis.extensions.catalog_commands import adds_to_catalog, change_catalog, read_catalog
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
+from raftkv.redis.extensions.removal import check_no_keys
 from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
@@ -321,6 +322,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
             pass
         self._use(keyspace_from(chain(first, slices), len(old.databases), old.registry))
         old.databases = old.with_hidden = []  # a reference cycle
+        check_no_keys(self.keyspace, self.inspection_part.extensions.missing)
         self._unsaved = 0
 
     def count_types(self, items_max: int) -> Mapping[str, int]:

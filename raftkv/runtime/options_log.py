@@ -25,10 +25,10 @@ class OptionsLog:
         if options.in_use == self._logged:
             return
         self._logged = options.in_use
-        self._log.info("machine_options", in_use=as_flag(options.in_use))
+        self._log.info("machine_options", in_use=as_flag(options.by_parameter(options.in_use)))
         if pending := options.changes_in(options.configured):
             self._log.warning(
                 "machine_options_pending",
-                configured=as_flag(pending),
+                configured=as_flag(options.by_parameter(pending)),
                 reason="the values in the log apply until all members are running with the same new ones",
             )

@@ -18,6 +18,7 @@ from raftkv.frontend.command_table import is_free
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine, as_state_machine
+from raftkv.machine.schemas.declarations import stored_name
 from raftkv.machine.strict import watch
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
@@ -42,7 +43,8 @@ def make_machine(
     if name == "redis":
         options = {"databases": settings.redis.databases}
     kind = load_class(name)
-    options |= {option: value for option, value in (recorded or {}).items() if option in signature_of(kind).parameters}
+    parameters = {stored_name(kind, each): each for each in signature_of(kind).parameters}
+    options |= {parameters[option]: value for option, value in (recorded or {}).items() if option in parameters}
     return ready(_instance(name, kind, options), settings, extensions)
 
 

@@ -64,6 +64,7 @@ def shared_of(state: ShardState, table: GroupTable) -> Shared:
         settings,
         libraries,
         state.system.active_extensions,
+        state.system.schemas,
     )
 
 
@@ -75,6 +76,7 @@ def versions_of(state: ShardState) -> tuple[object, object]:
         state.system.settings,
         state.system.users.index,
         state.system.active_extensions,
+        state.system.schemas,
         sharing.settings_of(keyspace),
     )
 
@@ -253,7 +255,7 @@ def _begin_move(table: GroupTable, change: BeginMove, index: int) -> GroupTable 
 
 def _copy(state: ShardState, change: CopyShared, context: Context) -> Reply:
     shared, keyspace = change.shared, keyspace_of(state)
-    state.system.activate_extensions(shared.extensions)
+    state.system.activate_extensions(shared.extensions, shared.schemas)
     first, before = shared.table, state.groups or GroupTable(change.number, {})
     # If group 1 is the source, it knows of a portion before the target has it. Only `Take` may bring it here.
     owners = first.owners | ({} if first.move is None else {first.move.database: first.move.before})

@@ -16,6 +16,7 @@ import msgspec
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner, SlotRanges
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.internal_commands import GROUPS
+from raftkv.machine.schemas.schema import Schemas
 from raftkv.redis import sharing
 from raftkv.sharding.moves.entries import MoveChange
 from raftkv.sharding.recovery.entries import RecoveryChange
@@ -34,6 +35,7 @@ class Shared(msgspec.Struct, array_like=True, frozen=True):
     machine_settings: sharing.SharedMachineSettings
     libraries: sharing.Libraries | None
     extensions: ActiveVersions = {}
+    schemas: Schemas | None = None
 
 
 # ---- changes in group 1

@@ -440,6 +440,8 @@ class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
 
     format: Number = 0
     holds_upgrade: bool = False
+    schemas: list[Number] = []
+    """The checksums of the loaded schemas (`group/system/schemas.py`)."""
 
 
 PROBLEM_LENGTH_MAX: Final = 500

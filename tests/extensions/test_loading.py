@@ -36,6 +36,7 @@ async def test_an_embedded_member(tmp_path, machine, caplog):
     async with raftkv.open_server(machine, data=tmp_path, settings=SETTINGS, extensions=[stock, BLOOM]) as server:
         await server.write("HSET", "shop", "apples", 5)
         assert await server.write("STOCK.RESERVE", "shop", "apples", 2) == 3
+        await server.write("BLOOM.ADD", "seen", "ann")
     assert ("raftkv.Extension" in caplog.text) == (machine is Decorated)
     with pytest.raises(WrongMachine, match="extension 'bloom'"):
         async with raftkv.open_server(machine, data=tmp_path, settings=SETTINGS, extensions=[stock]) as server:

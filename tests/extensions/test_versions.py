@@ -60,7 +60,7 @@ def test_each_entry_is_executed_by_the_version_of_its_time(make_cluster):
         (BLOOM, "", "--extension"),
         (BLOOM_2, BLOOM, "install that version"),
         (BLOOM, "tests.support.extensions:without_previous", "pass version 1 as previous="),
-        (BLOOM, "tests.support.extensions:edited", "other commands"),
+        (BLOOM, "tests.support.extensions:edited", "declare it again"),
     ],
 )
 def test_a_member_that_lacks_the_version_names_it(make_cluster, active, loaded, advice, from_snapshot):

@@ -74,7 +74,7 @@ def test_a_rolling_restart_changes_options_once_whoever_leads():
             assert [ask(cluster, "SEATS", at)[1] for at in (1, 2, 3)] == [limit] * 3
         restart(cluster, 1, machine_options="limit=10")
         assert ask(cluster, "SEATS")[1] == 2
-        assert log_bytes(cluster).count(b"limit") == 2
+        assert log_bytes(cluster).count(b"RAFT.VERSION") == 2
 
 
 def test_local_options_stay_out_of_log_and_snapshots():

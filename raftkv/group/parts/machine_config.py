@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.system.activation import is_held
-from raftkv.group.system.formats import NEWEST_FORMAT
+from raftkv.group.system.formats import FORMAT_0_6, NEWEST_FORMAT
 from raftkv.group.system.levels import active_level, loaded_level, raised_level, version_names
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
-from raftkv.machine.extensions import ActiveVersions
+from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
 from raftkv.settings import FIRST_GROUP
@@ -43,6 +43,7 @@ class MachineConfig(Part):
             system.loaded_extensions.offered,
             NEWEST_FORMAT,
             group.settings.holds_upgrade,
+            system.loaded_schemas.offered,
         )
         self._first_group_level: Level | None = None
         """In the other groups: what group 1 has activated."""
@@ -105,6 +106,8 @@ class MachineConfig(Part):
                 return f"member {member} is not connected to member {own_id}. Start it, or remove it"
             if self._loaded_by(member) != self._loaded_by(own_id):
                 return f"{self._difference(member, own_id)}. Run the same software on all members"
+            if not self._system.loaded_schemas.agrees_with(self._offers.get(member, self._own)):
+                return f"members {member} and {own_id} have different schemas. Run the same code on all members"
         return ""
 
     def _difference(self, first: int, second: int) -> str:
@@ -160,8 +163,8 @@ class MachineConfig(Part):
             subclass = subclass or system.lineage.subclass
         extensions = system.active_extensions
         if advances and system.loaded_extensions.has_pending:
-            extensions = self._versions.activation.wanted(is_new=is_new)
-        return MachineRecord(
+            extensions = newest_of(extensions, self._versions.activation.wanted(is_new=is_new))
+        record = MachineRecord(
             version=level.version,
             base_version=level.base_version,
             subclass=subclass,
@@ -169,7 +172,12 @@ class MachineConfig(Part):
             options=self._wanted_options(),
             extensions=extensions,
             format=level.format,
+            schemas=system.schemas,
         )
+        if not advances or record.format < FORMAT_0_6:
+            return record
+        offers = [self._offers[each] for each in self._all_members() if each in self._offers]
+        return replace(record, schemas=system.loaded_schemas.wanted(record, offers))
 
     def _wanted_options(self) -> Values:
         group, options, recorded = self.group, self._system.options, self._system.recorded_options

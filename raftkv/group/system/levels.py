@@ -53,7 +53,7 @@ def raised_level(system: SystemState, supported: Sequence[Level]) -> Level:
 
 
 def active_versions(system: SystemState) -> list[str]:
-    return version_names(system, active_level(system), system.active_extensions)
+    return version_names(system, active_level(system), system.loaded_extensions.active)
 
 
 def pending_versions(system: SystemState) -> list[str]:
@@ -62,7 +62,7 @@ def pending_versions(system: SystemState) -> list[str]:
         return []
     loaded = version_names(system, loaded_level(system), system.loaded_extensions.newest)
     active = active_versions(system)
-    return [name for name in loaded if name not in active]
+    return [name for name in loaded if name not in active] + system.loaded_schemas.pending(system.record)
 
 
 def version_names(system: SystemState, level: Level, extensions: ActiveVersions) -> list[str]:

@@ -6,13 +6,17 @@ removed once no member offers it. The other groups copy these decisions with the
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
+from raftkv.group.system.formats import FORMAT_0_6
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.options import Options
-from raftkv.machine.schemas.schema import CodeSchema
+from raftkv.machine.schemas.schema import CodeSchema, Schemas
+from raftkv.wire.peer import MachineOffer
 
 
 class LoadedSchemas:
@@ -20,10 +24,24 @@ class LoadedSchemas:
         self._declared = declared_machine(machine)
         self._options = options
         schema = CodeSchema() if self._declared is None else self._declared._stored_form.schema()
-        self._of_machine = replace(schema, options=tuple(options.to_record(options.in_use)))
-        own = [self._of_machine, *machine.inspection_part.extensions.schemas]
-        self._checksums = {each: each.checksum() for each in own if each != CodeSchema()}
-        self.offered = list(self._checksums.values())
+        self._extensions = machine.inspection_part.extensions
+        own = [replace(schema, options=tuple(options.to_record(options.in_use))), *self._extensions.schemas]
+        self._by_checksum = {each.checksum(): each for each in own if each != CodeSchema()}
+        self.offered = list(self._by_checksum)
+
+    def agrees_with(self, offer: MachineOffer) -> bool:
+        """Whether another member has the same schemas in the newest versions."""
+        newest = {schema.extension: checksum for checksum, schema in self._by_checksum.items()}
+        return all(checksum in offer.schemas for checksum in newest.values())
+
+    def pending(self, record: MachineRecord | None) -> list[str]:
+        """Name the changes within the active versions that are not recorded yet."""
+        if record is None or record.format < FORMAT_0_6:
+            return []
+        own = [each for each in self._by_checksum.values() if _is_in_force(each, record)]
+        changed = [each.extension for each in own if each not in record.all_schemas]
+        names = [f"extension {name} schema" if name else "machine schema" for name in changed]
+        return names + [f"extension {each.extension} removal" for each in self._extensions.missing]
 
     def follow(self, record: MachineRecord | None) -> None:
         """Raises SchemaChanged. `LoadedExtensions.activate` does the same for extensions."""
@@ -31,3 +49,24 @@ class LoadedSchemas:
         self._options.check_names(recorded, record.options if record else {})
         if self._declared is not None:
             self._declared._stored_form.follow(recorded)
+
+    def wanted(self, record: MachineRecord, offers: Sequence[MachineOffer]) -> Schemas | None:
+        """Return the schemas for a new record, which has the present ones so far. `offers`: those of all members."""
+        present = {each.key: each for each in record.all_schemas}
+        wanted = dict(present)
+        for checksum, schema in self._by_checksum.items():
+            if _is_in_force(schema, record) and all(checksum in each.schemas for each in offers):
+                wanted[schema.key] = schema
+        for key, schema in present.items():
+            if schema.extension and not any(schema.extension in each.extensions for each in offers):
+                wanted[key] = replace(schema, is_removed=True)
+        if wanted == present:
+            return record.schemas
+        revision = record.schemas.revision if record.schemas else 0
+        return Schemas(revision + 1, tuple(wanted[key] for key in sorted(wanted)))
+
+
+def _is_in_force(schema: CodeSchema, record: MachineRecord) -> bool:
+    if schema.extension:
+        return schema.version == record.extensions.get(schema.extension, (0, 0))[0]
+    return schema.version in (0, record.version)

@@ -19,7 +19,7 @@ from raftkv.group.system.schemas import LoadedSchemas
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.users import UserTable
 from raftkv.machine.digests import part_hash
-from raftkv.machine.extensions import ActiveVersions, newest_of
+from raftkv.machine.extensions import ActiveVersions, missing_extension, newest_of
 from raftkv.machine.interface import Batch, Effect, StateMachine
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.options import Options, Values, as_flag
@@ -194,6 +194,9 @@ class SystemState:
         present = self.record or MachineRecord(self.logged_version, self.version)
         if (record := self._with_extensions(present, versions, schemas)) != present:
             self._use_record(record, keeps_state=True)
+        for schema in self.loaded_extensions.missing:
+            if schema.extension not in present.extensions:  # a new group must not take keys that it cannot serve
+                raise missing_extension(schema, "first send BGSAVE to each member")
 
     @staticmethod
     def _with_extensions(record: MachineRecord, versions: ActiveVersions, schemas: Schemas | None) -> MachineRecord:

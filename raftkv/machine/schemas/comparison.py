@@ -6,7 +6,9 @@ A type may gain fields with defaults, alternatives and choices. Everything else 
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Final
 
 import msgspec
@@ -18,8 +20,8 @@ from raftkv.machine.schemas.layouts import ClassLayout, ClassType, alternatives_
 from raftkv.machine.schemas.schema import FieldShape, TypeShape
 from raftkv.machine.schemas.shapes import RECURSIVE, encoded_default, shape_of, shown
 
-log: Final = logging.getLogger("raftkv.machine.schemas")
-
+_log: Final = logging.getLogger("raftkv.machine")
+_collected: Final[ContextVar[list[str] | None]] = ContextVar("schema warnings", default=None)
 _decode: Final = msgspec.msgpack.decode
 _MIGRATE: Final = "undo this edit. To convert the data, declare a migration in a new version"
 
@@ -84,7 +86,21 @@ def undeclared(cls: type, what: str, name: str, added: Collection[str] = ()) -> 
 
 def warn_unrecorded(change: SchemaChanged) -> None:
     """Data without a recorded schema is not refused, because programs for earlier releases must keep running."""
-    log.warning("%s", change)
+    texts = _collected.get()
+    if texts is None:
+        _log.warning("%s", change)
+    elif str(change) not in texts:
+        texts.append(str(change))
+
+
+@contextmanager
+def collecting_warnings(texts: list[str]) -> Iterator[None]:
+    """Append these warnings to `texts`, instead of logging them."""
+    token = _collected.set(texts)
+    try:
+        yield
+    finally:
+        _collected.reset(token)
 
 
 def _reads(info: inspect.Type, recorded: TypeShape) -> bool:

@@ -45,7 +45,10 @@ def load(
     if is_offered:
         activate({}, (), ())
     versions = map(_loaded_version, definitions)
-    return LoadedExtensions(versions, activate, is_offered=is_offered, schemas=map(schema_of, of_users))
+    loaded = LoadedExtensions(versions, activate, is_offered=is_offered, schemas=map(schema_of, of_users))
+    kinds = (kind for each in of_users for kind in each.types.values() if kind.version == each.version[0])
+    loaded.decoders = {kind.name: kind.from_chunks for kind in kinds}
+    return loaded
 
 
 @cache

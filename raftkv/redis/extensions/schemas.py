@@ -32,8 +32,12 @@ def schema_of(definition: Definition) -> CodeSchema:
         definition.name,
         definition.version[0],
         types=tuple(FieldShape(name, _shape(cls)) for name, cls in sorted(_classes(definition).items())),
-        commands=tuple(CommandShape(name, each.arity, each.routing, each.categories) for name, each in commands),
-        settings=tuple((name, *each) for name, each in sorted(definition.settings.items())),
+        commands=tuple(
+            CommandShape(name, each.arity, tuple(map(int, each.routing)), each.categories) for name, each in commands
+        ),
+        settings=tuple(
+            (name, int(each.default), int(each.maximum)) for name, each in sorted(definition.settings.items())
+        ),
     )
 
 
@@ -68,7 +72,7 @@ def _check_types(recorded: CodeSchema, definition: Definition) -> None:
     for stored in recorded.types:
         if stored.name not in classes:
             raise SchemaChanged(
-                f"the type {stored.name}, which this code lacks",
+                f"the type {stored.name} of the extension {recorded.extension!r}, which this code lacks",
                 f'declare it again. A renamed class keeps its type with .type(name="{stored.name}")',
             )
         shape, version = stored.shape, recorded.version
