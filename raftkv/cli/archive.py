@@ -25,18 +25,23 @@ from raftkv.machine.options import decoded
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
 from raftkv.server.machine_loading import SHIPPED, make_machine
+from raftkv.settings import Settings
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 
 
-def machine_maker(machine_class: str, settings_file: Path | None, extensions: Sequence[str] = ()) -> MachineFor:
-    """Return what makes the machine for a backup. A backup never decides which code is imported: the user names it."""
+def code_settings(machine_class: str, settings_file: Path | None, extensions: Sequence[str]) -> Settings:
     flags = {"machine.class": machine_class} if machine_class else {}
     if extensions:
         flags["redis.extensions"] = ",".join(extensions)
+    return config.load(settings_file, os.environ, flags)
+
+
+def machine_maker(machine_class: str, settings_file: Path | None, extensions: Sequence[str] = ()) -> MachineFor:
+    """Return what makes the machine for a backup. A backup never decides which code is imported: the user names it."""
 
     def machine_for(files: Files, path: str) -> StateMachine:
-        settings = config.load(settings_file, os.environ, flags)
+        settings = code_settings(machine_class, settings_file, extensions)
         name, needed = settings_for(files, path)
         settings = config.overridden(settings, needed if settings.machine.class_ in SHIPPED else {})
         record = record_at(files, path)

@@ -791,6 +791,35 @@ def restore(
 
 
 @app.command(cls=WithoutGuess)
+def check_code(
+    address: Annotated[
+        str, typer.Argument(metavar="SOURCE", help="An archive, a backup file, or a stopped member's data directory.")
+    ],
+    machine: MachineClass = "",
+    extensions: Extensions = None,
+    config: SettingsFile = None,
+    key_file: KeyFile = None,
+) -> None:
+    """Try a changed state machine or extension on existing data.
+
+    Loads the data into memory, checks the schema, compares a replay of the log with the recorded results, and runs the
+    migrations. It changes nothing, and runs no effects. The exit code is 1 if the code is not safe.
+
+    \b
+    Examples:
+      raftkv check-code backups --machine shop:Shop
+      raftkv check-code monday.raftkv --extension stock:stock
+    """
+    from raftkv.cli.archive import code_settings
+    from raftkv.cli.code_check import show_check
+    from raftkv.cli.source import opened
+
+    with opened(address, key_file) as source:
+        is_safe = show_check(source, code_settings(machine, config, extensions or ()))
+    raise typer.Exit(0 if is_safe else 1)
+
+
+@app.command(cls=WithoutGuess)
 def history(
     directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="The archive (backup.directory).")],
     keys: Annotated[

@@ -1,0 +1,150 @@
+"""Tries user code on existing data, in memory: ``raftkv check-code`` and `raftkv.testing.check_code`.
+
+It does what a member would do at its start and at the upgrade: load the newest snapshot, replay the entries after it,
+and run the migrations. Then it replays older entries, too. A member would not, but they show whether the code behaves
+like the members that it would run beside in a rolling restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from itertools import chain, takewhile
+
+from raftkv.archive.recordings import Recording
+from raftkv.archive.replay import apply_archived, empty_state
+from raftkv.commands.replies import printable
+from raftkv.datadir.backup import TAKE_ANOTHER
+from raftkv.errors import MachineTooOld, MemberFailed, ReplayDiffers, StorageCorrupt, WrongMachine, YourFault
+from raftkv.group.machine_start import record_of_snapshot, records_of
+from raftkv.group.state import ReplicatedState
+from raftkv.group.system.machine_record import MachineRecord
+from raftkv.machine.declared.machine import run_migrations
+from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.interface import Context, StateMachine
+from raftkv.machine.options import decoded
+from raftkv.machine.schemas.comparison import collecting_warnings
+from raftkv.redis.machine import RedisMachine
+from raftkv.redis.types.module.value import ModuleValue
+from raftkv.storage.files import Files
+from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.wording import counted
+
+MakeMachine = Callable[[dict[str, object]], StateMachine]
+"""Takes the recorded options."""
+
+_REFUSALS = (WrongMachine, MachineTooOld, MemberFailed, DeclarationError)
+
+
+class CodeCheck:
+    """passed: the steps that succeeded. problems: why the code is not safe. warnings: the limits of the result."""
+
+    def __init__(self, files: Files, recording: Recording, make_machine: MakeMachine) -> None:
+        """Runs the check. Raises YourFault, StorageCorrupt and OSError if the data or the code cannot be loaded."""
+        self._files, self._recording, self._make_machine = files, recording, make_machine
+        self.passed: list[str] = []
+        self.problems: list[str] = []
+        self.warnings: list[str] = []
+        self._compared = 0
+        try:
+            with collecting_warnings(self.problems):
+                snapshot_index = self._start_and_upgrade()
+        except ReplayDiffers as difference:
+            self.problems.append(_described(difference))
+        except _REFUSALS as error:
+            self.problems.append(str(error))
+        else:
+            with collecting_warnings([]):
+                self._replay_older(snapshot_index)
+
+    def _start_and_upgrade(self) -> int:
+        state = self._loaded(self._recording.snapshots[-1])
+        snapshot_index = state.applied
+        if snapshot_index:
+            self.passed.append(f"loaded the snapshot at entry {snapshot_index}")
+        for archived in self._recording.entries_after(snapshot_index):
+            apply_archived(state, archived)
+        self._compared += state.changes.checked
+        if not state.records_changes:
+            self.warnings.append("the data has no schemas or digests, because the upgrade of raftkv is not finalized")
+        elif state.changes.unchecked:
+            self.warnings.append(f"there are no digests to compare for {state.changes.unchecked} of the entries")
+        self._migrate(state)
+        if isinstance(state.machine, RedisMachine):
+            self._decode_values(state.machine)
+        return snapshot_index
+
+    def _loaded(self, path: str | None) -> ReplicatedState:
+        if path is None:
+            return self._started(self._recording.machine, None, 0)
+        with closing(SnapshotFile(self._files, path, TAKE_ANOTHER)) as file:
+            state = self._started(file.meta.machine, record_of_snapshot(file.slices()), file.meta.index)
+            state.restore_slices(file.meta, file.slices())
+        return state
+
+    def _started(self, name: str, record: MachineRecord | None, index: int) -> ReplicatedState:
+        later = records_of(each.batch for each in self._recording.entries_after(index))
+        record = record or next(later, None)
+        machine = self._make_machine(record.fixed_options | decoded(record.options) if record else {})
+        if machine.name != name:
+            raise YourFault(
+                f"{self._recording.name} has the data of the state machine {name!r}, not of {machine.name!r}. Name its"
+                f' class with --machine MODULE:CLASS. A renamed class keeps its data with name = "{name}"'
+            )
+        return empty_state(machine, chain([record] if record else [], later), self._recording.founders)
+
+    def _migrate(self, state: ReplicatedState) -> None:
+        before, after, time = state.system_machine.own_version, state.machine.version, state.time
+        if before < after:
+            context = Context(
+                index=state.applied + 1,
+                term=1,
+                time_ms=time.applied_ms,
+                date_ms=time.applied_date_ms,
+                seed=0,
+                members=state.membership.voters,
+            )
+            run_migrations(state.machine, context, before, after)
+            self.passed.append(f"upgraded the state from version {before} to {after}")
+
+    def _decode_values(self, machine: RedisMachine) -> None:
+        """This runs the migrations of extensions, and their own `from_chunks`."""
+        extensions, count = machine.inspection_part.extensions, 0
+        self.warnings += [f"this removes the extension {each.extension!r}" for each in extensions.missing]
+        for key, value in chain.from_iterable(each.values.items() for each in machine.keyspace.with_hidden):
+            if type(value) is not ModuleValue or value.type_name not in extensions.decoders:
+                continue
+            try:
+                extensions.decoders[value.type_name](list(value.chunks), value.version)
+            except Exception as error:
+                self.problems.append(f"reading the {value.type_name} at the key {printable(key)!a} raises {error!r}")
+                return
+            count += 1
+        if count:
+            self.passed.append(f"read {counted(count, 'value')} with the newest versions of the extensions")
+
+    def _replay_older(self, last_index: int) -> None:
+        """Data that is too old for this code, or has gaps, is no reason against it."""
+        for path in self._recording.snapshots[:-1]:
+            with suppress(*_REFUSALS, StorageCorrupt):
+                state = self._loaded(path)
+                entries = self._recording.entries_after(state.applied)
+                try:
+                    for archived in takewhile(lambda each: each.entry.index <= last_index, entries):
+                        apply_archived(state, archived)
+                except ReplayDiffers as difference:
+                    self.warnings.append(_described(difference))
+                    return
+                self._compared += state.changes.checked
+                break
+        if self._compared:
+            self.passed.append(f"replayed the log, with the recorded results in {self._compared} of its entries")
+        else:
+            self.warnings.append("no log entry was compared, so changed logic would not be noticed")
+
+
+def _described(difference: ReplayDiffers) -> str:
+    return (
+        f"this code changes the result of {', '.join(difference.commands)} in entry {difference.index}. Unless that"
+        " change is already deployed, put it under a new version, or stop all members cleanly before you deploy it"
+    )
