@@ -2,7 +2,7 @@
 
 A cache has room for about half of all keys. Clients read keys with a skewed distribution (Zipf), and write each key
 that they do not find. The share of reads that find their key is the hit rate. redis-server gets the same reads, and a
-limit with which it holds as many keys.
+limit with which it holds as many keys. With ``--scripts``, a restricted user sends each command inside a script.
 
 The hit rate does not depend on the speed of the machine. At the end, the members compare their data (RAFT.VERIFY).
 """
@@ -31,6 +31,7 @@ from benchmarks.resp import RespClient, as_mapping
 BATCH: Final = 100
 POLICIES: Final = "allkeys-lru,allkeys-lfu,volatile-ttl"
 SECONDS_TO_LIVE: Final = 3600
+SCRIPT: Final = "return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))"
 
 
 class CacheLoad(msgspec.Struct, frozen=True):
@@ -40,6 +41,7 @@ class CacheLoad(msgspec.Struct, frozen=True):
     requests: int
     skew: float
     value_bytes: int
+    scripts: bool = False
 
     def names(self) -> Iterator[list[int]]:
         """The keys that are read, in batches. They are the same for every system."""
@@ -51,7 +53,11 @@ class CacheLoad(msgspec.Struct, frozen=True):
 
     def write(self, number: int) -> tuple[str | int, ...]:
         """The command that writes a key. Its time to live depends on the key, for the policy volatile-ttl."""
-        return "SET", f"key:{number:08d}", "x" * self.value_bytes, "EX", SECONDS_TO_LIVE + number
+        return self.command("SET", number, "x" * self.value_bytes, "EX", SECONDS_TO_LIVE + number)
+
+    def command(self, name: str, number: int, *args: str | int) -> tuple[str | int, ...]:
+        key = f"key:{number:08d}"
+        return ("EVAL", SCRIPT, 1, key, name, *args) if self.scripts else (name, key, *args)
 
 
 class CacheResult(msgspec.Struct, frozen=True):
@@ -89,21 +95,24 @@ class Client(RespClient):
         return [int(values.get(field, 0)) for field in fields]
 
 
-def measure(peer: Peer, load: CacheLoad, policy: str) -> CacheResult:
-    """Limit the memory of a freshly started peer to what half of the keys take, and use it as a cache. The second half
+def measure(peer: Peer, load: CacheLoad, policy: str, room: int) -> CacheResult:
+    """Limit the memory of a freshly started peer to what `room` keys take, and use it as a cache. The second half
     of the reads counts."""
     clients = [Client(port, timeout_s=60) for port in peer.ports]
     client = Client(peer.main_port, timeout_s=60)
     client.command("CONFIG", "SET", "appendonly", "no")  # redis-server is faster then. raftkv refuses this
-    for first in range(0, load.keys // 2, BATCH):
+    for first in range(0, room, BATCH):
         client.replies([load.write(number) for number in range(first, first + BATCH)])
     limit_bytes = max(each.counted_bytes() for each in clients)
     client.command("CONFIG", "SET", "maxmemory", limit_bytes, "maxmemory-policy", policy)
     client.command("FLUSHALL")
+    if load.scripts:
+        client.command("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", "-@dangerous", "+info")
+        client.command("AUTH", "app", "any")
     hits = counted = errors = 0
     memory = 0.0
     for position, numbers in enumerate(load.names()):
-        found = client.replies([("GET", f"key:{number:08d}") for number in numbers])
+        found = client.replies([load.command("GET", number) for number in numbers])
         missing = [number for number, value in zip(numbers, found, strict=True) if value is None]
         written = client.replies([load.write(number) for number in missing])
         errors += sum(isinstance(reply, Exception) for reply in written)
@@ -128,18 +137,21 @@ def main(
     skew: Annotated[float, typer.Option(help="Exponent of the Zipf distribution.")] = 1.0,
     value_bytes: Annotated[int, typer.Option(help="Length of the values.")] = 2000,
     policies: Annotated[str, typer.Option(help="Values of maxmemory-policy, comma separated.")] = POLICIES,
+    scripts: Annotated[bool, typer.Option(help="Read and write through scripts.")] = False,
 ) -> None:
     """Compare raftkv's hit rate as a cache with that of redis-server."""
-    load, console = CacheLoad(keys, requests, skew, value_bytes), Console()
+    load, console = CacheLoad(keys, requests, skew, value_bytes, scripts), Console()
     titles = ("policy", "system", "hit rate", "keys", "evicted", "memory / limit", "refused writes", "members")
     table = Table(*titles)
     for policy in policies.split(","):
-        for kind in (Redis, Raftkv):
+        room = keys // 2
+        for kind in (Raftkv, Redis):
             scratch = Path(tempfile.mkdtemp(prefix="raftkv-cache-"))
             peer = kind(scratch)
             try:
                 peer.start()
-                found = measure(peer, load, policy)
+                found = measure(peer, load, policy, room)
+                room = found.keys
                 verdict = verify(peer) if isinstance(peer, Raftkv) else ""
             finally:
                 peer.stop()

@@ -268,7 +268,7 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self._measure_reply(argv)
                 self._hand_over(reply)
                 return
-            if spec.wait_ms is None and not spec.is_system:  # those that may wait count when they are executed
+            if spec.wait_ms is None and not spec.is_system and spec.name != "exec":  # these count in the machine
                 self.own_commands.append(argv)
                 self.own_replies.append(None)
             client.audited = noted

@@ -61,6 +61,7 @@ class _Run(OwnResponder):
         self._prefixes: list[bytes] = []
         self._reply: Reply = None
         self._steps = self._run()
+        frontend.latency.procedures[client] = argv
 
     def _run(self) -> Steps[Reply]:
         machine, name = self._frontend.replica.machine_view, self._spec.name.encode()
@@ -91,6 +92,7 @@ class _Run(OwnResponder):
             )
         if isinstance(reply, Error):
             self._frontend.meter.count_error(reply, 1)
+        self._frontend.latency.procedures.pop(client, None)
         return client.end_wait(reply)
 
     def _run_slice(self) -> None:
@@ -122,6 +124,7 @@ class _Run(OwnResponder):
             return self._resume_with(too_large(self.command_bytes_max))
         databases = {0: self.database} if self.database else IN_DATABASE_0
         cost = replica.keys.cost_of(wanted.argv, self.database) or 0
+        client.pipeline = [argv]  # SLOWLOG finds the client by its pipeline
         return replica.router.submit(
             Request(wanted.kind, [argv], databases, size_bytes, self, [client], cost=cost, route=_NOT_REDIRECTED)
         )

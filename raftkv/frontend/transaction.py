@@ -233,6 +233,8 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         frontend.ended_watches.release(watched)
         client.end_transaction()
         return exec_abort(too_large(frontend.commands.bytes_max))
+    if not commands:  # the machine cannot tell it from a release of watches
+        frontend.meter.add_calls([argv])
     if transaction.own_commands or is_for_replica:
         request = TransactionRequest(client, transaction, kept)
         request.may_redirect = not is_for_replica
@@ -260,7 +262,11 @@ def _exec_reply(reply: Reply) -> Reply:
 
 
 def _own_reply(client: ClientState, spec: Command, argv: list[bytes]) -> Reply:
+    meter = client.frontend.meter
     reply = client.execute(spec, argv)
+    meter.add_calls([argv])
+    if isinstance(reply, Error):
+        meter.count_failure(argv, reply)
     return None if isinstance(reply, NoReply) else reply
 
 

@@ -11,7 +11,7 @@ from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.part import Applied, Part, ReplicaContext
 from raftkv.group.proposer import Proposals
-from raftkv.group.request import Request, Submit, answer
+from raftkv.group.request import Request, Submit, answer, part_ids
 from raftkv.group.state import Share, commands_of
 from raftkv.group.timeouts import STALL_MS_MIN
 from raftkv.machine.interface import DEFERRED
@@ -115,9 +115,13 @@ class Applier:
             if group.before_entry is not None:
                 group.before_entry(batch.moment_us)
             keeps_replies = any(origin.foreign for origin in batch.origins)
-            group.executing, group.state.meter.is_muted = requests, not shares
+            group.executing = requests
+            group.state.meter.parts = parts = part_ids(requests)
+            for forwarded, origin in named:
+                if any(request.is_part for request in forwarded.requests):  # it has a message of its own
+                    parts.update(map(id, batch.commands[origin.start : forwarded.stop_in(origin)]))
             replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
-            group.executing, group.state.meter.is_muted = (), False
+            group.executing = group.state.meter.parts = ()
             group.other_groups.on_entry(batch, context, replies)
         if requests:
             group.pending.writes.on_answered(requests)

@@ -49,7 +49,7 @@ from raftkv.group.admission import read_one_by_one
 from raftkv.group.callbacks import internal_error
 from raftkv.group.part import ReplicaContext
 from raftkv.group.proposer import Proposer
-from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age, join, prepare
+from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age, join, part_ids, prepare
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.reads import ROUND_PATIENCE_MS
@@ -202,11 +202,12 @@ class ReadExecutor:
         if group.owner_check is not None:
             group.owner_check.check_reads(requests)
             group.executing = requests
+            self._meter.parts = part_ids(requests)
         if len(requests) > 1 and requests[0].weight > ROUND_WEIGHT_MAX:
             replies = self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
         else:
             replies = self.read(*join(requests))
-        group.executing = ()
+        group.executing = self._meter.parts = ()
         return replies
 
     def read(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:

@@ -29,6 +29,7 @@ from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.compiled import has_compiled
 from raftkv.group.pace import Pace
+from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.wire.resp_values import error_in
 
 _T = TypeVar("_T")
@@ -222,6 +223,11 @@ class Request(msgspec.Struct, gc=False, eq=False):
         return b"" if self.route is None else self.route.share
 
     @property
+    def is_part(self) -> bool:
+        """Whether it is one shard's part of cross-shard commands, which their client's member counts."""
+        return bool(self.commands) and (bool(self.share) or self.commands[0][:1] == [LAST_CHANGE])
+
+    @property
     def original(self) -> Request:
         """The request whose commands need the permissions of the senders."""
         return self if self.route is None or self.route.stands_for is None else self.route.stands_for.original
@@ -271,6 +277,11 @@ def _join_admitted(
             if position in request.databases:
                 databases[len(commands)] = request.databases[position]
             commands.append(argv)
+
+
+def part_ids(requests: Iterable[Request]) -> set[int]:
+    """See `Meter.parts`."""
+    return {id(argv) for request in requests if request.is_part for argv in request.commands}
 
 
 def by_age(requests: Iterable[Request], since_ms: int) -> tuple[list[Request], list[Request]]:

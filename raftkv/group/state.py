@@ -45,6 +45,13 @@ Extent = tuple[int, int]
 _decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
 
 
+def _ids_outside(shares: Sequence[Share], commands: list[list[bytes]]) -> set[int]:
+    others = commands.copy()
+    for start, stop in sorted(shares, reverse=True):
+        del others[start:stop]
+    return set(map(id, others))
+
+
 def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
     """The commands of an entry, or None if it has none. An entry that cannot be decoded comes from a faulty leader. All
     members have it, so it must not stop them at each start. Of a skipped entry, only the time is left."""
@@ -100,7 +107,7 @@ class ReplicatedState:
         self.machine = machine
         self.system_machine = system_machine
         self.time = time
-        self.meter = meter
+        self.meter = system_machine.meter = meter
         self.changes = ChangeChain()
         self._is_custom = is_custom(machine)
 
@@ -150,8 +157,12 @@ class ReplicatedState:
         if shares:
             mark = self.meter.begin()
             commands = batch.commands
+            is_all_own = len(shares) == 1 and shares[0] == (0, len(commands))
+            if not is_all_own:
+                self.meter.others = _ids_outside(shares, commands)
             replies = execute(context, commands)
-            if len(shares) == 1 and shares[0] == (0, len(commands)) and not (replies and replies[-1] is DEFERRED):
+            self.meter.others = ()
+            if is_all_own and not (replies and replies[-1] is DEFERRED):
                 self.meter.end(mark, commands, replies)
             else:
                 own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not DEFERRED]

@@ -9,15 +9,19 @@ would make the GETs beside it look slow::
     begin  |  GET a   GET b   begin_long  KEYS *  end_long   GET c  |  end
               '-------------- 3 equal shares ---------------'
 
-Only commands for somebody who waits for the reply are counted. The other members execute the same writes without
-measuring them one by one.
+Each command of a client counts once in the cluster, under its own name:
+
+- All members execute a write, but only the one that answers it counts it, with whatever is executed inside it.
+- A cross-shard command is a call at its client's member. The shards time its *parts*, which are no calls.
+- The calls of a script are counted, but not timed.
+- Internal commands are not shown.
 """
 
 from __future__ import annotations
 
 import operator
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
 from typing import Any, Final, TypeVar
@@ -27,7 +31,8 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.compiled import has_compiled
 from raftkv.errors import Fatal
-from raftkv.machine.envelope import decode_envelope, name_in_effects
+from raftkv.machine.envelope import name_in_effects, unwrap
+from raftkv.machine.internal_commands import GROUPS
 
 T = TypeVar("T")
 
@@ -42,7 +47,7 @@ LONG_NS_MIN: Final = 20_000
 """A command that might have taken long, but has not, is measured together with others."""
 
 LONG_MAX: Final = 1000
-"""So many long commands are counted one by one, among those that are executed together."""
+"""So many long commands are counted one by one, among those that are executed together, and all slow ones."""
 
 NEVER_NS: Final = 1 << 62
 """A limit for long durations that none reaches."""
@@ -153,16 +158,22 @@ def _tally(items: Iterable[T]) -> dict[T, int]:
 class CommandFigures:
     """The figures of one command.
 
-    durations: one for each time that it was executed.
+    durations: one for each time that it, or a part of it, was executed and timed here.
+    extra_calls: the calls without a duration, minus the durations that are no call.
     failed: how often the reply was an error. rejected: how often it was refused before it could begin.
     """
 
-    __slots__ = ("durations", "failed", "rejected")
+    __slots__ = ("durations", "extra_calls", "failed", "rejected")
 
     def __init__(self) -> None:
         self.durations = Durations()
         self.failed = 0
         self.rejected = 0
+        self.extra_calls = 0
+
+    @property
+    def calls(self) -> int:
+        return self.durations.count + self.extra_calls
 
 
 class _Contained:
@@ -191,10 +202,12 @@ class Meter:
     clock_ns: returns the time in nanoseconds. Without a clock, all durations are 0.
     on_slow: called with each command that has taken `slow_ns_min` or longer, and with its duration.
     on_slow_elsewhere: the same for a command that another group has executed, and with its client here, or None.
-    is_muted: whether the commands that are being executed are measured by another member.
+    others, parts: the `id` of each command in the present batch that another member counts, and that is a part.
+    counts_script: whether the calls of the running script count here.
+    script_calls, script_failures: those of the present batch. A speculative read may still be dropped.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
-    key_sampler: while hot keys are sampled, it gets the arguments of `sample_keys`.
+    key_sampler: while hot keys are sampled, it gets commands, their databases, and whether they are in the log.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
     errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
@@ -218,7 +231,15 @@ class Meter:
         self.long_event_ns_min = NEVER_NS
         self.on_slow: Callable[[list[bytes], int], None] = lambda _argv, _duration_ns: None
         self.on_slow_elsewhere: Callable[[list[bytes], int, Any], None] = lambda _argv, _duration_ns, _client: None
-        self.is_muted = False
+        self.others: Container[int] = ()
+        self.parts: Container[int] = ()
+        self._around: list[list[bytes]] = []
+        """The commands that contain the running one, the outermost first."""
+
+        self.counts_script = False
+        self.script_calls = defaultdict[CommandFigures, int](int)
+        self.script_failures = defaultdict[CommandFigures, int](int)
+        self._hidden = CommandFigures()
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
         self.run_read: Callable[..., Any] = operator.call
@@ -234,7 +255,7 @@ class Meter:
     def reset(self) -> None:
         """Begin anew (CONFIG RESETSTAT)."""
         self.commands: dict[str, CommandFigures] = {}
-        self._known: dict[bytes | None, CommandFigures] = {}
+        self.known: dict[bytes | None, CommandFigures] = {}
         """The figures of commands without subcommands, by the name as clients have spelled it."""
 
         self.errors: Counter[str] = Counter()
@@ -242,7 +263,7 @@ class Meter:
         self.keys_found = self.keys_missing = 0
 
     def calls_of(self, names: Iterable[str]) -> int:
-        """Return how often these commands were executed, together."""
+        """Return how often these commands or their parts were timed here."""
         return sum(self.commands[name].durations.count for name in names if name in self.commands)
 
     def contained(self, work: str) -> _Contained:
@@ -251,11 +272,39 @@ class Meter:
         rule one such setting could end all members, again at each start."""
         return _Contained(self, work)
 
-    def sample_keys(self, commands: Sequence[list[bytes]], databases: Mapping[int, int], *, is_entry: bool) -> None:
-        """The machine has executed these commands. Call this only while there is a `key_sampler`."""
-        assert self.key_sampler is not None
-        with self.contained("hot keys"):
-            self.key_sampler(commands, databases, is_entry)
+    # ---- commands inside others
+
+    def enter(self, command: list[bytes]) -> int:
+        """What is executed until `leave` belongs to this command. Give the result to `leave`."""
+        self._around.append(command)
+        return len(self._long) if self._long else 0
+
+    def leave(self, entered: int) -> None:
+        command = self._around.pop()
+        if self._long and len(self._long) > entered:
+            self._long[entered:] = [(command, sum(duration_ns for _, duration_ns in self._long[entered:]))]
+
+    def outermost(self, argv: list[bytes]) -> list[bytes]:
+        """Return the command of the batch that is, or contains, the running command `argv`."""
+        return self._around[0] if self._around else argv
+
+    def counts(self, argv: list[bytes]) -> bool:
+        """Whether the running command counts on this member. Hot."""
+        return self._long is not None and (not self.others or id(self.outermost(argv)) not in self.others)
+
+    def is_part(self, argv: list[bytes]) -> bool:
+        """Whether the running command belongs to a cross-shard request."""
+        outermost = self.outermost(argv)
+        return outermost[0] == GROUPS or id(outermost) in self.parts
+
+    def add_calls(self, commands: Sequence[list[bytes]], times: int = 1) -> None:
+        """Count calls that are not timed here. With -1, take back commands that are timed, but are no calls."""
+        with suppress(IndexError):  # see `end`
+            if (figures := self.known.get(common_name(commands, ()))) is not None:
+                figures.extra_calls += times * len(commands)
+                return
+            for argv in commands:
+                (self.known.get(argv[0]) or self.figures_of(argv)).extra_calls += times
 
     # ---- commands that are executed together
 
@@ -268,7 +317,7 @@ class Meter:
         self, mark: Mark, commands: Sequence[list[bytes]], replies: Iterable[Reply] = (), *, among: int = 0
     ) -> None:
         """The commands are executed, and these are the replies. `among`: how many commands there were in all, if
-        others are not counted here. Hot: once for each log entry and read round."""
+        others are not counted here. Without commands, nothing counts. Hot: once for each log entry and read round."""
         duration_ns = self._clock_ns() - mark[1]
         if duration_ns > self.longest_ns:
             self.longest_ns = duration_ns
@@ -277,8 +326,12 @@ class Meter:
         long, self._long = self._long, mark[0]
         if self._inside[0]:
             self._count_inside()
+        if self.script_calls and not self._around:
+            self._end_scripts(is_dropped=not commands)
+        if self.parts:
+            self.add_calls([argv for argv in commands if id(argv) in self.parts], -1)
         try:
-            figures = self._known.get(common_name(commands, replies))
+            figures = self.known.get(common_name(commands, replies))
             if figures is not None and not long and duration_ns < self.slow_ns_min:
                 count = len(commands)
                 figures.durations.add(duration_ns // count, count)
@@ -289,13 +342,27 @@ class Meter:
         except IndexError:
             return  # an empty command, from a faulty member. It must not stop the members that find it in the log
 
-    def end_transaction(self, mark: Mark, commands: Sequence[list[bytes]], replies: Sequence[Reply]) -> None:
+    def _end_scripts(self, *, is_dropped: bool) -> None:
+        if not is_dropped:
+            for figures, count in self.script_calls.items():
+                figures.extra_calls += count
+                figures.failed += self.script_failures[figures]
+        self.script_calls.clear()
+        self.script_failures.clear()
+
+    def begin_transaction(self) -> Mark | None:
+        """Like `begin`, for the commands inside the one that was entered. None: they do not count here."""
+        return self.begin() if self._around and self.counts(self._around[0]) else None
+
+    def end_transaction(self, mark: Mark | None, commands: Sequence[list[bytes]], replies: Sequence[Reply]) -> None:
         """Like `end`, for the commands inside an EXEC. To count a few commands takes as long as to execute them. So
         those of all transactions in a log entry are counted together, by the `end` of the commands around them."""
-        if self.is_muted:
-            return self.end(mark, ())
+        if mark is None:
+            return None
+        if self._around and self.is_part(self._around[0]):
+            self.add_calls(commands, -1)
         duration_ns = self._clock_ns() - mark[1]
-        if self._long or duration_ns >= self.slow_ns_min or mark[0] is None:
+        if self._long or duration_ns >= self.slow_ns_min:
             return self.end(mark, commands, replies)
         self._long = mark[0]
         self._inside_ns += duration_ns
@@ -321,12 +388,18 @@ class Meter:
             long_ones = {id(argv) for argv, _ in long}
             short = [argv for argv in commands if id(argv) not in long_ones]
         for argv, each_ns in long:
-            (self._known.get(argv[0]) or self.figures_of(argv)).durations.add(each_ns)
+            (self.known.get(argv[0]) or self.figures_of(argv)).durations.add(each_ns)
             duration_ns -= each_ns
-        if not short:
-            return
-        share_ns = max(0, duration_ns) // len(short)
-        self._count_shares(short, share_ns)
+            if each_ns >= self.slow_ns_min:
+                self._tell_slow(argv, each_ns)
+        if short:
+            duration_ns = max(0, duration_ns)
+            self._count_shares(short, duration_ns // len(short))
+            self.find_slow(short, duration_ns)
+
+    def find_slow(self, short: Sequence[list[bytes]], duration_ns: int) -> None:
+        """Report the slow ones among commands that have taken this time together."""
+        share_ns = duration_ns // len(short)
         if share_ns >= self.slow_ns_min:
             for argv in short:
                 self._tell_slow(argv, share_ns)
@@ -340,7 +413,7 @@ class Meter:
         """Count commands that have taken `share_ns` each."""
         others = set()
         for name, count in _tally(map(_name_of, short)).items():
-            figures = self._known.get(name)
+            figures = self.known.get(name)
             if figures is not None:
                 figures.durations.add(share_ns, count)
             else:
@@ -351,15 +424,17 @@ class Meter:
 
     def figures_of(self, argv: list[bytes]) -> CommandFigures:
         """Return the figures of the command `argv`."""
-        argv = [inner] if (inner := name_in_effects(argv)) else decode_envelope(argv).sent
-        spelled = argv[0]
+        argv = unwrap(argv)
+        spelled = name_in_effects(argv) or argv[0]
         spec = self._specs.get(spelled) or self._specs.get(spelled.lower())
+        if self._specs and spec is None:
+            return self._hidden
         name = spelled.lower().decode("utf-8", "replace") if spec is None else spec.meant(argv).name
         figures = self.commands.get(name)
         if figures is None:
             figures = self.commands[name] = CommandFigures()
         if not (spec is not None and spec.subcommands) and spelled in (spelled.lower(), spelled.upper()):
-            self._known[spelled] = figures  # other spellings could fill the memory
+            self.known[spelled] = figures  # other spellings could fill the memory
         return figures
 
     # ---- long commands
@@ -376,10 +451,10 @@ class Meter:
         duration_ns = self._clock_ns() - began_ns
         if duration_ns < LONG_NS_MIN and duration_ns < self.slow_ns_min:
             return  # nearly always
-        if self._long is not None and len(self._long) < LONG_MAX:
+        if self._long is None or not self.counts(argv):
+            return
+        if len(self._long) < LONG_MAX or duration_ns >= self.slow_ns_min:
             self._long.append((argv, duration_ns))
-        if duration_ns >= self.slow_ns_min and not self.is_muted:
-            self._tell_slow(argv, duration_ns)
 
     def _tell_slow(self, argv: list[bytes], duration_ns: int) -> None:
         with self.contained("slow commands"):
@@ -402,8 +477,13 @@ class Meter:
     def _count_failures(self, commands: Sequence[list[bytes]], replies: Iterable[Reply]) -> None:
         for argv, reply in zip(commands, replies, strict=False):
             if isinstance(reply, Error):
-                self.figures_of(argv).failed += 1
-                self.count_error(reply)
+                self.count_failure(argv, reply)
+
+    def count_failure(self, argv: list[bytes], error: Error) -> None:
+        figures = self.figures_of(argv)
+        if figures is not self._hidden:
+            figures.failed += 1
+            self.count_error(error)
 
     def count_error(self, error: Error, times: int = 1) -> None:
         """Count an error reply that no command has made."""
@@ -416,6 +496,7 @@ class Meter:
     def reject(self, argv: list[bytes], error: Error) -> None:
         """Count a command that was refused, and its error reply."""
         self.count_error(error)
+        argv = unwrap(argv)
         spec = self._specs.get(argv[0].lower()) if argv else None
         if spec is None or (spec.subcommands and (len(argv) < 2 or spec.subcommand(argv[1]) is None)):
             return  # names that clients have made up would fill the memory

@@ -30,7 +30,6 @@ import msgspec
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Reply
-from raftkv.machine.envelope import ENVELOPE_NAMES, commands_in
 from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
 from raftkv.machine.internal_commands import MALFORMED, decode_evicted, evict_command
 from raftkv.redis.change_stream import stream_keys
@@ -81,6 +80,9 @@ class KeyEvictor(Evictor):
         self._settings = EvictionSettings()
         self.view_bytes: Callable[[], int] = lambda: 0
         self._keyspace = keyspace
+        self._random = keyspace.read_random()
+        """Taken now, because inside a script it would be the generator of the log entry."""
+
         self.notes_use = False
         """Whether the policy asks for the use of keys. Call `on_writes` and `on_reads` only then."""
 
@@ -150,9 +152,7 @@ class KeyEvictor(Evictor):
             use = self._keyspace.use = (
                 LastUses(now_ms)
                 if settings.eviction_policy.endswith(("lru", "lrm"))
-                else UseCounts(
-                    now_ms, self._keyspace.read_random(), settings.lfu_log_factor, settings.lfu_decay_minutes
-                )
+                else UseCounts(now_ms, self._random, settings.lfu_log_factor, settings.lfu_decay_minutes)
             )
             self.on_tick()
         return use
@@ -359,28 +359,27 @@ def _with_keys(registry: Registry, only_writes: bool) -> dict[bytes, Command | N
         for name, spec in registry.commands.items()
         if spec.name not in _UNTOUCHED and (spec.key_specs or spec.keys != (0, 0, 0))
         if spec.kind is Kind.WRITE or not only_writes
+        if spec.group != "scripting"  # a script reports its calls
     }
 
 
 _OTHER: Final = False
 
 
-def _hashes_of(
-    commands: Iterable[list[bytes]], specs: Mapping[bytes, Command | None], *, are_inner: bool = False
-) -> list[int]:
-    """Return the CRC-32 of each key that these commands use, if they are in `specs`. `are_inner`: they come from
-    another command, such as a transaction, and are not opened themselves."""
+def _hashes_of(commands: Iterable[list[bytes]], specs: Mapping[bytes, Command | None]) -> list[int]:
+    """Return the CRC-32 of each key that these commands use, if they are in `specs`."""
     hashes: list[int] = []
     add, find = hashes.append, specs.get
     for argv in commands:
-        spec = find(argv[0], _OTHER) if len(argv) > 1 else _OTHER
+        if len(argv) < 2:
+            continue
+        spec = find(argv[0], _OTHER)
+        if spec is _OTHER:
+            spec = find(argv[0].lower(), _OTHER)
         if spec is None:
             add(crc32(argv[1]))
-        elif isinstance(spec, Command):
-            if spec.takes(len(argv)):
-                hashes += [crc32(key) for key, _ in keys_of(spec, argv) or ()]
-        elif argv and argv[0] in ENVELOPE_NAMES and not are_inner:
-            hashes += _hashes_of(commands_in(argv), specs, are_inner=True)
+        elif isinstance(spec, Command) and spec.takes(len(argv)):
+            hashes += [crc32(key) for key, _ in keys_of(spec, argv) or ()]
     return hashes
 
 

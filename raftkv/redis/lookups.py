@@ -25,7 +25,7 @@ FREQUENT: Final = (
 )
 """Reads whose first argument is their only key, and whose reply is empty, 0 or null if this key is missing."""
 
-_SPELLINGS: Final = frozenset(name for each in FREQUENT for name in (each.encode(), each.upper().encode()))
+_NAMES: Final = frozenset(map(str.encode, FREQUENT))
 _GET: Final = frozenset({b"get", b"GET"})
 
 
@@ -33,22 +33,32 @@ def count_missing(
     keyspace: Keyspace, commands: Sequence[list[bytes]], replies: Sequence[Reply], databases: Mapping[int, int]
 ) -> None:
     """Count the keys that frequent reads have not found. Call this only if a reply is empty."""
+    meter = keyspace.meter
+    if not meter.others and not meter.counts(commands[0]):
+        return
     missing = 0
     for position in compress(count(), map(not_, replies)):
         reply, argv = replies[position], commands[position]
+        if meter.others and not meter.counts(argv):
+            continue
         if argv[0] in _GET:
             missing += reply is None
-        elif argv[0] in _SPELLINGS:
+        elif argv[0].lower() in _NAMES:
             missing += keyspace.databases[databases.get(position, 0)].peek_stored(argv[1]) is None
-    keyspace.meter.keys_missing += missing
-    keyspace.meter.keys_found -= missing  # `fields` adds all calls of these commands
+    meter.keys_missing += missing
+    meter.keys_found -= missing  # `fields` adds all calls of these commands
 
 
 def counting(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also counts its keys, unless `count_missing` does that."""
+    return handler if spec.name in FREQUENT else counting_each(spec, handler)
+
+
+def counting_each(spec: Command, handler: Handler) -> Handler:
+    """Like `counting`, but also for a frequent read."""
     if spec.name == "object":
         return _counting_at(slice(2, 3), handler)  # all its subcommands have the key there, and HELP has none
-    if spec.kind is not Kind.READ or spec.name in FREQUENT or spec.group == "scripting":
+    if spec.kind is not Kind.READ or spec.group == "scripting":
         return handler
     if not spec.key_specs:
         return handler
@@ -59,9 +69,11 @@ def counting(spec: Command, handler: Handler) -> Handler:
         return _counting_at(slice(first, last + 1 or None, step), handler)
 
     def read(db: Database, argv: list[bytes]) -> Reply:
+        meter = db.keyspace.meter
+        if not meter.counts(argv):
+            return handler(db, argv)
         keys = keys_of(spec, argv) or []
         missing = sum(db.peek_stored(key) is None for key, _ in keys)
-        meter = db.keyspace.meter
         meter.keys_missing += missing
         meter.keys_found += len(keys) - missing
         return handler(db, argv)
@@ -74,7 +86,7 @@ def _counting_at(positions: slice, handler: Handler) -> Handler:
 
     def read(db: Database, argv: list[bytes]) -> Reply:
         meter = db.keyspace.meter
-        for key in argv[positions]:
+        for key in argv[positions] if meter.counts(argv) else ():
             if db.peek_stored(key) is None:
                 meter.keys_missing += 1
             else:

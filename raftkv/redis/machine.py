@@ -66,6 +66,7 @@ from raftkv.redis.handlers.blocking import wait_of
 from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
+from raftkv.redis.observers import KeyObservers
 from raftkv.redis.put_back import put_back
 from raftkv.redis.read_deadlines import ReadDeadlines
 from raftkv.redis.registry import BUILT_IN
@@ -123,6 +124,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
         self.keyspace = Keyspace(databases, registry)
         self.evictor = KeyEvictor(self.keyspace)
+        self.__observers = KeyObservers(self.evictor, self._meter)
         self._use(self.keyspace)
         self.__base_registry = registry
         if not registry.loaded:  # it can replay any data with the default extensions. A member also offers them
@@ -176,6 +178,14 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def use_meter(self, meter: Meter) -> None:
         self._meter = self.keyspace.meter = meter
+        self.__observers = KeyObservers(self.evictor, meter)
+
+    def __observe(self, commands: list[list[bytes]], now_ms: int, *, is_entry: bool) -> KeyObservers | None:
+        self.keyspace.observers = None
+        if self.evictor.notes_use or self._meter.key_sampler is not None:
+            self.keyspace.observers = self.__observers
+            self.__observers.begin(commands, now_ms, is_entry=is_entry)
+        return self.keyspace.observers
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         if context.base_version and context.base_version != context.version:
@@ -194,9 +204,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if budget.units > budget.defer_after:  # by an earlier part of this entry
             return [DEFERRED] * len(commands)
         self._unsaved += len(commands)
-        if self.evictor.notes_use:
-            with self._meter.contained("use of keys"):
-                self.evictor.on_writes(commands, context.time_ms)
+        observers = self.__observe(commands, context.time_ms, is_entry=True)
         if context.waiters:
             replies = _run_and_serve(handlers, self.keyspace, commands, context)
         else:
@@ -205,8 +213,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             budget.add(change_stream.record(self.keyspace))  # what internal commands have removed
         if context.wants_replies and not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
-        if self._meter.key_sampler is not None:
-            self._meter.sample_keys(commands[: len(replies)], context.databases, is_entry=True)
+        if observers is not None:
+            observers.end(commands[: len(replies)], context.databases)
         if len(replies) < len(commands):
             replies += [DEFERRED] * (len(commands) - len(replies))
         return replies
@@ -223,17 +231,15 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.keyspace.date_ahead_ms, self.keyspace.read_index = context.date_ahead_ms, context.index
         self.keyspace.budget = Budget()
         self.keyspace.script_steps = 0
-        if self.evictor.notes_use:
-            with self._meter.contained("use of keys"):
-                self.evictor.on_reads(commands, context.now_ms)
+        observers = self.__observe(commands, context.now_ms, is_entry=False)
         if self.keyspace.notifier is not None and self.keyspace.notifier.wants(MISSING):
             self.keyspace.notifier.entry = None
             handlers = _table(self.keyspace.registry, Use(is_entry=False, notifies=True))
         replies = _run(handlers, self.keyspace, commands, context.databases)
         if not all(replies):
             lookups.count_missing(self.keyspace, commands, replies, context.databases)
-        if self._meter.key_sampler is not None:
-            self._meter.sample_keys(commands, context.databases, is_entry=False)
+        if observers is not None:
+            observers.end(commands, context.databases)
         return replies
 
     def may_grow(self, argv: list[bytes]) -> bool:
@@ -491,6 +497,18 @@ def _run(
     return replies
 
 
+def _run_inside(handlers: _Handlers, db: Database, outer: list[bytes], argv: list[bytes]) -> Reply:
+    """Execute a command that the internal command `outer` contains."""
+    keyspace = db.keyspace
+    if keyspace.observers is not None:
+        keyspace.observers.on_command(db.number, argv)
+    entered = keyspace.meter.enter(outer)
+    try:
+        return _run(handlers, keyspace, [argv], {0: db.number})[0]
+    finally:
+        keyspace.meter.leave(entered)
+
+
 def _run_and_serve(
     handlers: _Handlers, keyspace: Keyspace, commands: list[list[bytes]], context: Context
 ) -> list[Reply]:
@@ -522,7 +540,7 @@ def _commands_for(registry: Registry, use: Use) -> _Handlers:
 @cache
 def _table(registry: Registry, use: Use) -> _Handlers:
     """Return the whole table. An internal command may have those inside it that were added before it."""
-    handlers = _with_exec(_commands_for(registry, use), is_read=not use.is_entry)
+    handlers = _with_exec(_commands_for(registry, use), use)
     handlers |= _internal(internal_commands.READ_CATALOG, read_catalog, 2)
     return _with_put_back(_with_origins(_LOG_ONLY | handlers)) if use.is_entry else _READS_ONLY | handlers
 
@@ -542,13 +560,16 @@ def _internal(name: bytes, handler: Handler, arity: int) -> _Handlers:
     return {name: (handler, arity), name.lower(): (handler, arity)}
 
 
-def _with_exec(handlers: _Handlers, *, is_read: bool) -> _Handlers:
+def _with_exec(handlers: _Handlers, use: Use) -> _Handlers:
     """Add the internal command EXEC to a table. The commands of the transaction use the same table."""
+    is_read, counts = not use.is_entry, use.wants_replies
 
     def run(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
-        if keyspace.entry is not None and not keyspace.entry.wants_replies:
+        if keyspace.observers is not None:
+            for position, argv in enumerate(commands):
+                keyspace.observers.on_command(databases.get(position, 0), argv)
+        if not counts or (mark := keyspace.meter.begin_transaction()) is None:
             return _run(handlers, keyspace, commands, databases)
-        mark = keyspace.meter.begin()
         replies = _run(handlers, keyspace, commands, databases)
         keyspace.meter.end_transaction(mark, commands, replies)
         if not all(replies):
@@ -556,9 +577,17 @@ def _with_exec(handlers: _Handlers, *, is_read: bool) -> _Handlers:
         return replies
 
     def exec_(db: Database, argv: list[bytes]) -> Reply:
-        return transactions.execute(db.keyspace, argv[1], run, _spend_ahead, is_read=is_read)
+        return transactions.execute(db.keyspace, argv, run, _spend_ahead, is_read=is_read)
 
-    return handlers | _internal(internal_commands.EXEC, exec_, 2)
+    def counted_exec(db: Database, argv: list[bytes]) -> Reply:
+        meter = db.keyspace.meter
+        entered = meter.enter(argv)
+        try:
+            return exec_(db, argv)
+        finally:
+            meter.leave(entered)
+
+    return handlers | _internal(internal_commands.EXEC, counted_exec if counts else exec_, 2)
 
 
 def _with_limits(handlers: _Handlers) -> _Handlers:
@@ -569,7 +598,7 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
         rights_of = _rights_reader(db.keyspace.registry, db.keyspace.is_before(NEWER_REPLIES_SINCE))
         caller.rights = rights_of(argv[1])
         try:
-            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+            return _run_inside(handlers, db, argv, argv[2:])
         finally:
             caller.rights = None
 
@@ -583,7 +612,7 @@ def _with_replica(handlers: _Handlers) -> _Handlers:
         caller = db.keyspace.host.runner.caller
         caller.is_at_replica = True
         try:
-            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+            return _run_inside(handlers, db, argv, argv[2:])
         finally:
             caller.is_at_replica = False
 
@@ -597,7 +626,7 @@ def _with_shard(handlers: _Handlers) -> _Handlers:
         caller = db.keyspace.host.runner.caller
         caller.covers_shard = parse_integer(argv[1]) == db.keyspace.group
         try:
-            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+            return _run_inside(handlers, db, argv, argv[2:])
         finally:
             caller.covers_shard = False
 
@@ -613,7 +642,9 @@ def _with_messages(handlers: _Handlers) -> _Handlers:
         runner = db.keyspace.host.runner
         runner.messages = []
         try:
-            [reply] = _run(handlers, db.keyspace, [argv[2:]], {0: db.number})
+            reply = _run_inside(handlers, db, argv, argv[2:])
+            if isinstance(reply, Error) and db.keyspace.meter.counts(argv):  # the array hides it from the meter
+                db.keyspace.meter.count_failure(argv, reply)
             return [reply, runner.messages]
         finally:
             runner.messages = None
@@ -627,7 +658,7 @@ def _with_copies(handlers: _Handlers) -> _Handlers:
     def effects(db: Database, argv: list[bytes]) -> Reply:
         if not db.keyspace.is_committing:
             return unknown_command(argv)
-        return apply_effects(db, argv[1], lambda each: _run(handlers, db.keyspace, [each], {0: db.number})[0])
+        return apply_effects(db, argv[1], lambda each: _run_inside(handlers, db, argv, each))
 
     reading = _internal(internal_commands.COPY_KEYS, copy_keys, -3)
     return handlers | reading | _internal(internal_commands.EFFECTS, effects, 3)
@@ -639,10 +670,10 @@ def _with_origins(handlers: _Handlers) -> _Handlers:
     def on_behalf(db: Database, argv: list[bytes]) -> Reply:
         entry = db.keyspace.entry
         if entry is None:  # a speculative read invalidates nothing
-            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+            return _run_inside(handlers, db, argv, argv[2:])
         entry.origin = parse_integer(argv[1]) or 0
         try:
-            return _run(handlers, db.keyspace, [argv[2:]], {0: db.number})[0]
+            return _run_inside(handlers, db, argv, argv[2:])
         finally:
             entry.origin = 0
 
@@ -654,7 +685,7 @@ def _with_put_back(handlers: _Handlers) -> _Handlers:
 
     def execute(db: Database, argv: list[bytes]) -> Reply:
         push = argv[2:]
-        return put_back(db, int(argv[1]), push[1], lambda: _run(handlers, db.keyspace, [push], {0: db.number})[0])
+        return put_back(db, int(argv[1]), push[1], lambda: _run_inside(handlers, db, argv, push))
 
     return handlers | _internal(internal_commands.PUT_BACK, execute, -5)
 
@@ -737,7 +768,7 @@ def _last_change(db: Database, argv: list[bytes]) -> Reply:
     transaction = [internal_commands.EXEC, argv[1]]
     if work_of(db.keyspace, transaction, ENTRY_COST_MAX) is None:
         return None
-    return [index, *_run(_table(db.keyspace.registry, Use(is_entry=False)), db.keyspace, [transaction], {})]
+    return [index, _run_inside(_table(db.keyspace.registry, Use(is_entry=False)), db, argv, transaction)]
 
 
 def _query_view(db: Database, argv: list[bytes]) -> Reply:

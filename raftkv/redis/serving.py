@@ -96,6 +96,8 @@ class Serving:
 
     def _serve(self, waiter: Waiter, wait: Wait, key: bytes) -> None:
         self._served.add(waiter.ticket)
+        if self._keyspace.observers is not None:
+            self._keyspace.observers.on_command(waiter.database, waiter.command)
         if wait.gives_back and not self._keyspace.is_before(PUT_BACK_SINCE):
             deadline_ms = self._keyspace.databases[waiter.database].expires.get(key)
             self._keyspace.deliveries.add(Delivery(waiter.ticket, waiter.database, key, deadline_ms))

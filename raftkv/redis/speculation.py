@@ -83,6 +83,8 @@ class KeyspaceSpeculation(Speculation):
             replies = self._read(context, commands)
         except NeedsEntry as needed:
             meter.keys_found, meter.keys_missing = lookups
+            if keyspace.observers is not None:
+                keyspace.observers.discard_reads()
             if needed.script:
                 self._back_off(needed.script)
             return None

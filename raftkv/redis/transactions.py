@@ -32,15 +32,17 @@ CheckWork = Callable[[Sequence[Database], list[list[bytes]], Mapping[int, int]],
 """(databases, commands, their databases). Raises Refused if they are too much work for one transaction."""
 
 
-def execute(keyspace: Keyspace, packed: bytes, run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
+def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
     """Execute a whole transaction, if no watched key has changed.
 
     is_read: the transaction must not change the state. So its watches stay, too.
     """
     try:
-        transaction = decode_transaction(packed)
+        transaction = decode_transaction(argv[1])
     except msgspec.DecodeError:
         return MALFORMED
+    if not transaction.commands and keyspace.meter.counts(argv) and not keyspace.meter.is_part(argv):
+        keyspace.meter.add_calls([argv], -1)  # a member releases watches
     unchanged = not transaction.watched or are_unchanged(keyspace, transaction.watched)
     if transaction.watched and not is_read:
         unwatch(keyspace, transaction.watched)

@@ -76,6 +76,7 @@ def _measured(spec: Command, handler: Handler) -> Handler:
     if cost is None or spec.cost_use == "spent by handler":
         return handler
     spends = spec.cost_use == "spent first"
+    is_script = spec.group == "scripting"
 
     def measure(db: Database, argv: list[bytes]) -> Reply:
         keyspace = db.keyspace
@@ -85,10 +86,12 @@ def _measured(spec: Command, handler: Handler) -> Handler:
             if needed.units < _MEASURED_COST_MIN:
                 return handler(db, argv)
         meter = keyspace.meter
+        meter.counts_script = is_script and meter.counts(argv)
         began_ns = meter.begin_long()
         try:
             return handler(db, argv)
         finally:
+            meter.counts_script = False
             meter.end_long(began_ns, argv)
 
     return measure

@@ -43,6 +43,7 @@ def gather(routes: Routes, request: Request) -> Plan[None]:
             current = {group: replies[group, share] for group, share in shares.items()}
             if argv[0] == QUERY_VIEW:  # its procedure joins the replies
                 return give_replies(request.responder, [list(current.values())])
+            routes.group.state.meter.add_calls([argv])
             return give_replies(request.responder, [merge(keys.spec_of(argv), current, routes.group.random)])
         steps = {group: step_of(request, Step(group=group, share=share)) for group, share in missing.items()}
         unmarked = replace(decode_envelope(request.commands[0]), shard=None, is_at_replica=False).encode()

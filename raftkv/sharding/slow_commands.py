@@ -6,19 +6,14 @@ command and its client. The parts of a cross-shard transaction stay in the SLOWL
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, Requester, apart
-from raftkv.machine.envelope import commands_in
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.wire.peer import SlowCommand
-
-_Key = int | tuple[bytes, ...]
-"""The `id` of a command. A command inside another one is decoded anew, and so is known only by its arguments."""
 
 _Source = tuple[RemoteResponder, int]
 """Who has sent a command, and its `SlowCommand.position`."""
@@ -30,19 +25,16 @@ class SlowCommands(Part):
         self._remote = remote
         self._index(())
 
-    def _parts_of(self, argv: list[bytes]) -> list[list[bytes]]:
-        return [] if argv[0] == GROUPS else commands_in(self.group.state.system_machine.inner(argv) or argv)
-
     # ---- at the leader
 
     def pass_on(self, argv: list[bytes], duration_ns: int) -> bool:
         """Tell the foreign member that has sent a command which is being executed. Returns whether there is one."""
         if self.group.executing is not self._indexed:
             self._index(self.group.executing)
-        sources = self._sources.get(id(argv)) or self._sources.get(tuple(argv))
-        if not sources:
+        source = self._sources.get(id(self.group.state.meter.outermost(argv)))
+        if source is None:
             return False
-        responder, position = sources.popleft()
+        responder, position = source
         inner = [] if responder.forward.commands[position] is argv else argv
         self.group.links.send(responder.member, SlowCommand(responder.forward.request_id, position, inner, duration_ns))
         return True
@@ -50,16 +42,14 @@ class SlowCommands(Part):
     def _index(self, requests: Sequence[Request]) -> None:
         """With a low limit, all commands of an entry are slow, and a search for each would take too long."""
         self._indexed = requests
-        self._sources: defaultdict[_Key, deque[_Source]] = defaultdict(deque)
+        self._sources: dict[int, _Source] = {}
+        """By the `id` of the command."""
+
         for request in requests:
             if isinstance(request.responder, RemoteResponder) and request.responder.is_foreign:
-                for key, source in self._sources_in(request.responder):
-                    self._sources[key].append(source)
-
-    def _sources_in(self, responder: RemoteResponder) -> Iterator[tuple[_Key, _Source]]:
-        for position, argv in enumerate(responder.forward.commands):
-            for inner in self._parts_of(argv):
-                yield id(argv) if inner is argv else tuple(inner), (responder, position)
+                for position, argv in enumerate(request.responder.forward.commands):
+                    if argv[0] != GROUPS:
+                        self._sources[id(argv)] = request.responder, position
 
     def on_tick(self, tick: Tick) -> None:
         if self._indexed:

@@ -230,7 +230,7 @@ def _prefix_labels(database: int, prefix: bytes) -> dict[str, str]:
 
 def _commands(frontend: Frontend) -> Iterator[Lines]:
     figures = {name: each for name, each in frontend.meter.commands.items() if name.isprintable()}
-    calls = [({"command": name}, float(each.durations.count)) for name, each in figures.items()]
+    calls = [({"command": name}, float(each.calls)) for name, each in figures.items()]
     yield _metric("commands_total", "counter", "Commands that this member has carried out for clients", calls)
     times = [({"command": name}, each.durations.total_ns / 1e9) for name, each in figures.items()]
     yield _metric("command_duration_seconds_total", "counter", "Processor time of these commands", times)

@@ -179,7 +179,7 @@ def test_slowlog_shows_no_hashes_and_no_session_numbers(make_cluster: Callable[.
     assert [b"raft.once", b"(redacted)", b"1", b"incr", b"a"] in entries
     assert not re.search(f"hunter2|[0-9a-f]{{32}}|{session}", repr(entries))
     internal = [args for args in entries if args[0] in (b"RAFT.USERS", b"RAFT.SETTINGS", b"RAFT.SESSIONKEY")]
-    assert {arg for args in internal for arg in args[1:]} == {b"(redacted)"}
+    assert internal == []
 
 
 def test_slowlog_shows_no_passwords_and_no_long_arguments(client: Client) -> None:
@@ -271,7 +271,7 @@ def test_the_search_for_the_clients_of_slow_commands_ends(cluster: Cluster) -> N
 
     client = cluster.connect()
     client.connection.pipeline = Pipeline([b"GET", b"a"] for _ in range(SEARCHED_MAX // 10))
-    assert cluster.frontend.latency._client_of(client.connection.pipeline[5])[0] == client.connection.address
+    assert cluster.frontend.latency._client_of(client.connection.pipeline[5]) is client.connection
     for _ in range(100):
         cluster.frontend.latency._client_of([b"GET", b"of another member"])
     assert looks <= 11

@@ -31,7 +31,9 @@ def names(keys) -> list[tuple[int, bytes]]:
 
 def test_reads_writes_transactions_and_scripts_count_in_their_database(cluster) -> None:
     asker, client = sampling(cluster), cluster.connect()
-    client.pipeline("SET a 1", "GET a", "MGET a b", "GET a", "SELECT 2", "MULTI", "INCR a", "EXEC", "EVAL return 1 a")
+    client.pipeline(
+        "SET a 1", "GET a", "MGET a b", "GET a", "SELECT 2", "MULTI", "INCR a", "EXEC", "EVAL redis.call('get','a') 0"
+    )
     hot = wait(asker)[b"hot"]
     assert names(hot) == [(0, b"a"), (2, b"a"), (0, b"b")]
     assert [each[b"reads"] + each[b"writes"] for each in hot] == [4, 2, 1]

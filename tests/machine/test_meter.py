@@ -60,7 +60,9 @@ def test_a_command_that_could_have_been_long_shares_the_time(bench: Bench) -> No
     bench.meter.end(mark, [[b"GET", b"a"], keys, [b"GET", b"b"]])
     assert bench.figures() == {"keys": (1, 10), "get": (2, 20)}
     bench.meter.slow_ns_min = 30
+    mark = bench.meter.begin()
     bench.run_long(30, keys)
+    bench.meter.end(mark, [keys])
     assert bench.slow == [(keys, 30)]
 
 
@@ -113,7 +115,7 @@ def test_names_that_unauthenticated_clients_make_up_take_no_memory(bench: Bench)
         spelled = "".join(letter.upper() if number >> place & 1 else letter for place, letter in enumerate("hello"))
         bench.run(1, f"{spelled} 3")
     assert bench.figures() == {"hello": (32, 32)}
-    assert len(bench.meter._known) == 2
+    assert len(bench.meter.known) == 2
     for number in range(1000):
         bench.meter.reject([b"made-up-%d" % number], Error("ERR unknown command"))
         bench.meter.count_error(Error(f"KIND{number} x"))

@@ -385,9 +385,9 @@ def _modules(frontend: Frontend) -> Fields:
 def _commandstats(frontend: Frontend) -> Fields:
     fields = {}
     for name, figures in frontend.meter.commands.items():
-        calls, usec = figures.durations.count, figures.durations.total_ns // 1000
+        timed, usec = figures.durations.count, figures.durations.total_ns // 1000
         fields[f"cmdstat_{name}"] = (
-            f"calls={calls},usec={usec},usec_per_call={usec / max(calls, 1):.2f},"
+            f"calls={figures.calls},usec={usec},usec_per_call={usec / max(timed, 1):.2f},"
             f"rejected_calls={figures.rejected},failed_calls={figures.failed}"
         )
     return fields
@@ -505,7 +505,7 @@ def _settings(frontend: Frontend) -> Fields:
 def executed_commands(frontend: Frontend) -> int:
     """The state machine's commands. Each counts at one member of the group that has its keys."""
     meter, known = frontend.meter, frontend.replica.machine_view.commands
-    names = (name for name in meter.commands if name == "raft.once" or name.partition("|")[0].encode() in known)
+    names = (name for name in meter.commands if name.partition("|")[0].encode() in known)
     return meter.calls_of(names)
 
 

@@ -15,6 +15,7 @@ import msgspec
 from raftkv.commands.command import Command
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.redaction import redacted
+from raftkv.machine.envelope import unwrap
 from raftkv.machine.meter import NEVER_NS
 from raftkv.runtime.member import Member
 
@@ -90,6 +91,9 @@ class Latency(FrontendPart[PartClient]):
         """Who wants to hear of every command and its nanoseconds. Call `on_settings` after a change."""
 
         self.samples: dict[str, Samples] = {}
+        self.procedures: dict[PartClient, list[bytes]] = {}
+        """The running procedures, such as FT.SEARCH. Each is logged in place of its first slow internal command."""
+
         self._clients = clients
         self._commands = commands
         self._searched = (0, 0)
@@ -116,21 +120,37 @@ class Latency(FrontendPart[PartClient]):
         limit_us = self.member.settings.log.slow_us_min
         if limit_us < 0 or duration_ns < limit_us * 1000:
             return
-        spec = self._commands.get(argv[0].lower())
+        meter, spec = self.member.meter, self._spec_of(argv)
         if spec is not None and "skip_slowlog" in spec.flags:
             return
+        if spec is not None and spec.scope == "each key" and meter.is_part(argv):
+            return  # this shard may have only some of its keys. The client's member reports the whole command
         if not self.member.replica.groups.pass_on_slow(argv, duration_ns):
-            self.slow_log.add(duration_ns // 1000, argv, *self._client_of(argv))
+            self._log(argv, duration_ns, self._client_of(meter.outermost(argv)))
 
     def _on_slow_elsewhere(self, argv: list[bytes], duration_ns: int, client: PartClient | None) -> None:
         if 0 <= self.member.settings.log.slow_us_min <= duration_ns // 1000:
-            address, name = (UNKNOWN_ADDRESS, b"") if client is None else (client.address, client.name)
-            self.slow_log.add(duration_ns // 1000, argv, address, name)
+            self._log(argv, duration_ns, client)
 
-    def _client_of(self, argv: list[bytes]) -> tuple[str, bytes]:
-        """Return the address and the name of the client that waits for this command. It is unknown if it is connected
-        to another member, or if the search would take too long: if an operator calls all commands slow, a log entry may
-        have fifty thousand of them."""
+    def _spec_of(self, command: list[bytes]) -> Command | None:
+        """None: it is an internal command."""
+        return self._commands.get(unwrap(command)[0].lower())
+
+    def _log(self, argv: list[bytes], duration_ns: int, client: PartClient | None) -> None:
+        is_internal = self._spec_of(argv) is None
+        if client in self.procedures and (is_internal or self.procedures[client] is argv):
+            argv = self.procedures.pop(client)
+        elif is_internal:
+            return
+        address, name = (UNKNOWN_ADDRESS, b"") if client is None else (client.address, client.name)
+        self.slow_log.add(duration_ns // 1000, argv, address, name)
+
+    def on_closed(self, client: PartClient) -> None:
+        self.procedures.pop(client, None)
+
+    def _client_of(self, argv: list[bytes]) -> PartClient | None:
+        """Return the client that waits for this command. It is unknown if it is connected to another member, or if the
+        search would take too long: if an operator calls all commands slow, an entry may have fifty thousand of them."""
         pass_ms, count = self._searched
         if pass_ms != self.member.event_loop.pass_ms:
             pass_ms, count = self.member.event_loop.pass_ms, 0
@@ -140,9 +160,9 @@ class Latency(FrontendPart[PartClient]):
             count += 1 + len(client.pipeline)
             if any(each is argv for each in client.pipeline):
                 self._searched = pass_ms, count
-                return client.address, client.name
+                return client
         self._searched = pass_ms, count
-        return UNKNOWN_ADDRESS, b""
+        return None
 
     def on_long_event(self, event: str, duration_ns: int) -> None:
         duration_ms, limit_ms = duration_ns // 1_000_000, self.member.settings.log.latency_ms_min

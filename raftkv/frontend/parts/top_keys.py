@@ -16,7 +16,6 @@ from raftkv.commands.command import Command
 from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.parts.usage import COUNTED_KEYS_MAX, KEY_BYTES_MAX
-from raftkv.machine.envelope import client_commands
 from raftkv.machine.inspection import KeySize
 from raftkv.machine.meter import Meter
 from raftkv.runtime.member import Member
@@ -58,17 +57,14 @@ class KeySampler:
 
     def on_batch(self, commands: Sequence[list[bytes]], databases: Mapping[int, int], is_entry: bool) -> None:
         for position, weight in self._sample(len(commands), 1):
-            inner = list(client_commands(commands[position], databases.get(position, 0)))
-            for at, inner_weight in self._sample(len(inner), weight):
-                envelope, database = inner[at]
-                self._count(envelope.argv, database, inner_weight, is_entry)
+            self._count(commands[position], databases.get(position, 0), weight, is_entry)
         if len(self.accesses) >= COUNTED_KEYS_MAX:
             self.accesses = Counter(dict(self.accesses.most_common(COUNTED_KEYS_MAX // 2)))
             self.logged &= self.accesses
 
     def _count(self, argv: list[bytes], db: int, weight: int, is_entry: bool) -> None:
         spec = self._find(argv)
-        if spec is None or not spec.takes(len(argv)):
+        if spec is None or spec.group == "scripting" or not spec.takes(len(argv)):  # a script reports its calls
             return
         keys = keys_of(spec, argv) or []
         for position, key_weight in self._sample(len(keys), weight):

@@ -49,6 +49,7 @@ from raftkv.machine.declared.machine import run_migrations
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
+from raftkv.machine.meter import Meter
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
 """(context of the entry, position of the command in it, argv) -> reply"""
@@ -83,6 +84,7 @@ class SystemMachine(SystemState):
         self._handlers[GROUPS.lower()] = self._change_groups
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[MARK.lower()] = self._mark
+        self.meter = Meter()
         self.is_marked = False
         """Whether an entry with a RAFT.MARK was executed. Whoever reads this sets it back. Not part of the state."""
 
@@ -219,12 +221,15 @@ class SystemMachine(SystemState):
         return replies
 
     def _execute(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
+        entered = self.meter.enter(argv)
         try:
             return handler(context, position, argv)
         except Exception as error:
             if is_once(argv):
                 raise  # the machine has raised: see its contract
             return context.contain(argv, error)
+        finally:
+            self.meter.leave(entered)
 
     def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         before = self.own_version

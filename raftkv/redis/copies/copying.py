@@ -76,6 +76,8 @@ class Copier:
 
     def copies(self, needs: Mapping[bytes, KeyNeed]) -> list[KeyCopy]:
         """Keys that do not exist are left out."""
+        if (observers := self._db.keyspace.observers) is not None:  # the effects report the other keys
+            observers.on_read(self._db.number, [key for key, need in needs.items() if need.is_whole])
         return [self.copy(key, need) for key, need in needs.items() if self._db.peek_stored(key) is not None]
 
     def copy(self, key: bytes, need: KeyNeed) -> KeyCopy:

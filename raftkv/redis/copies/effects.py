@@ -71,6 +71,8 @@ def apply_effects(db: Database, packed: bytes, run: Callable[[list[bytes]], Repl
 
 
 def _write(db: Database, write: KeyWrite) -> None:
+    if db.keyspace.observers is not None:
+        db.keyspace.observers.on_written(db.number, write.name)
     db.fetch_stored(write.name)  # a key that had expired when it was locked
     if (copy := write.copy) is None:
         db.remove(write.name)

@@ -65,8 +65,9 @@ class Scratch:
     def begin(
         self, model: Keyspace, libraries: Libraries, database: int, copies: Iterable[KeyCopy], now: Context
     ) -> None:
-        """model: has the settings. now: has the times, the version and a seed."""
+        """model: has the settings and the meter. now: has the times, the version and a seed."""
         keyspace = self._keyspace
+        keyspace.meter = model.meter
         keyspace.configure_thresholds(model.configured_thresholds)
         keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
         keyspace.missed_keys = []
@@ -106,9 +107,22 @@ class Scratch:
         now.exceptions += context.exceptions
         return reply, context
 
+    def _measure(self, command: list[bytes], index: int) -> tuple[Reply, Context]:
+        """Execute a client's command. Its own member counts the call."""
+        meter = self._keyspace.meter
+        outer_parts, meter.parts = meter.parts, {id(command)}
+        mark = meter.begin()
+        reply = None
+        try:
+            reply, context = self._execute(command, index)
+        finally:
+            meter.end(mark, [command], [reply])
+            meter.parts = outer_parts
+        return reply, context
+
     def read(self, command: list[bytes]) -> Reply:
         """Reads with the same `Context.index` share one budget."""
-        return self._execute(command, self._now.index)[0]
+        return self._measure(command, self._now.index)[0]
 
     def copier(self, bytes_max: int) -> Copier:
         return Copier(self._db, bytes_max)
@@ -124,7 +138,7 @@ class Scratch:
         effects = {group: GroupEffects() for group in groups.values()}
         before = {key: (db.values.get(key), db.expires.get(key)) for key in groups}
         fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []
-        reply, context = self._execute(command, next(self._indexes))
+        reply, context = self._measure(command, next(self._indexes))
         self.units += self._keyspace.budget.units
         if self._keyspace.missed_keys:
             raise Refused(undeclared_key(self._keyspace.missed_keys[0]))

@@ -72,6 +72,7 @@ from raftkv.redis.engine.versions import (
     ROUNDS_SINCE,
 )
 from raftkv.redis.engine.watches import Watches
+from raftkv.redis.observers import KeyObservers
 from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -167,6 +168,7 @@ class Keyspace:
         "meter",
         "missed_keys",
         "notifier",
+        "observers",
         "on_stream_setting",
         "prepared_writes",
         "query_view",
@@ -225,6 +227,7 @@ class Keyspace:
         self.host: Any = None
         self.use: KeyUse | None = None
         self.meter = Meter()
+        self.observers: KeyObservers | None = None
         self.script_keys: set[tuple[int, bytes]] = set()
         self.script_seed = 0
         self.script_steps = 0

@@ -69,7 +69,12 @@ def refcount(db: Database, argv: list[bytes]) -> Reply:
 def _known_use(db: Database) -> KeyUse | None:
     """Return what this member knows of the use of keys. Scripts get nothing: each member knows something else, and a
     script may store the answer."""
-    return None if db.keyspace.is_scripting else db.keyspace.use
+    keyspace = db.keyspace
+    if keyspace.is_scripting:
+        return None
+    if keyspace.observers is not None:
+        keyspace.observers.flush()
+    return keyspace.use
 
 
 @command("object|idletime", 3, "readonly", keys="RO at 2")

@@ -245,7 +245,10 @@ def _look_up(db: Database, pattern: bytes, element: bytes) -> String | None:
     after, arrow, field = after.partition(b"->")
     if arrow and not field:
         after += arrow
-    found = db.peek_stored(before + element + after)
+    key = before + element + after
+    if db.keyspace.observers is not None:
+        db.keyspace.observers.on_read(db.number, [key])
+    found = db.peek_stored(key)
     if field:
         return found.members.get(field) if isinstance(found, (Hash, Packed)) and found.type_name == "hash" else None
     return found if isinstance(found, String) else None

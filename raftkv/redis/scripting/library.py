@@ -53,6 +53,7 @@ from raftkv.redis.scripting.calls import (
 )
 from raftkv.redis.scripting.command_steps import FREE_WORDS, steps_of
 from raftkv.redis.scripting.conversions import FRACTION_STEPS, LONG_BYTES, error_table, lua_value
+from raftkv.redis.scripting.observed_calls import reporting
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
 from raftkv.redis.used_keys import CommandKeys
 
@@ -82,8 +83,12 @@ class SpeculativeWrite(OutOfSteps):
     """A script that runs as a speculative read is about to write. Nothing in the script can catch this."""
 
 
-def _commands_of(commands: Mapping[bytes, ScriptCommand], version: int) -> dict[bytes, PlainCommand]:
+def _commands_of(
+    commands: Mapping[bytes, ScriptCommand], version: int, is_counted: bool, is_observed: bool
+) -> dict[bytes, PlainCommand]:
     known = known_in(max(version, SECOND_RELEASE), commands)
+    for name, each in known.items():
+        known[name] = each._replace(handler=reporting(name, each, is_counted=is_counted, is_observed=is_observed))
     if version < LONG_SCRIPTS_SINCE:
         return {name: (*each[:3], 0, 0) for name, each in known.items()}
     return {name: (*each[:3], *steps_of(name.lower())) for name, each in known.items()}

@@ -169,7 +169,7 @@ class Runner:
         caller.database = db
         caller.is_read_only = not may_write
         caller.is_speculative = is_speculative
-        caller.commands = caller.commands_of(version)
+        caller.commands = caller.commands_of(version, keyspace.meter.counts_script, keyspace.observers is not None)
         caller.refuses_growth = memory_is_full and script.flags is None
         is_unrestricted = may_write and caller.rights is None and reach is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING

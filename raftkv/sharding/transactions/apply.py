@@ -224,7 +224,7 @@ def _run(
     context.wants_replies = keyspace.is_committing = True
     context.memory_is_full = False  # the commands were admitted, and other groups execute theirs
     scripts.libraries, scripts.functions = libraries or current
-    mark = keyspace.meter.begin()
+    mark = keyspace.meter.begin_transaction()
     try:
         replies = machine.handle_write(context, commands)
     finally:

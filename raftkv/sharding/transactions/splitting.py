@@ -62,6 +62,8 @@ class SplitRequest:
     """
 
     def __init__(self, routes: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
+        self._meter = routes.group.state.meter
+        began_ns = self._meter.begin_long()
         self.request = request
         self.placement = routes.placement
         self._routes = routes
@@ -91,6 +93,8 @@ class SplitRequest:
         self.of_group = self._branches.of_group
         self.has_copies = self._branches.has_copies
         self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and b"xread" in self.names)
+        self._commands = contents.commands
+        self._splitting_ns = self._meter.taken_ns(began_ns)
 
     @property
     def is_pipeline(self) -> bool:
@@ -134,13 +138,33 @@ class SplitRequest:
 
     def answer_from_arrays(self, arrays: Mapping[int, Reply]) -> None:
         """`arrays`: group -> the reply to its `exec_for`."""
+        began_ns = self._meter.begin_long()
         replies = self._branches.joined(arrays, self._routes.group.random)
+        self._count(self._commands)
+        self._find_slow(joining_ns=self._meter.taken_ns(began_ns))
         if self.request.clients > 1:  # hot: their responder encodes all replies in one call
             self.request.responder.on_replies(replies, 0, len(replies))
         else:
             give_replies(self.request.responder, [replies] if self._is_exec else replies)
 
+    def _count(self, executed: list[list[bytes]]) -> None:
+        """The shards only time the parts. The attempts of a blocked client have no sender, and do not count."""
+        if self.request.senders and self._commands:
+            self._meter.add_calls(executed + self.request.commands if self._is_exec else executed)
+
+    def _find_slow(self, joining_ns: int) -> None:
+        """No shard knows all keys of a command like MSET, so the time of this member decides whether it is slow."""
+        keys, duration_ns = self.placement.keys, self._splitting_ns
+        if self.names <= keys.key_steps.keys():  # otherwise joining may have executed a read on copies
+            duration_ns += joining_ns
+        if duration_ns < self._meter.slow_ns_min:
+            return
+        if splittable := [argv for argv in self._commands if keys.split_step(argv)]:
+            share = sum(map(len, splittable)) / sum(map(len, self._commands))
+            self._meter.find_slow(splittable, int(duration_ns * share))
+
     def fail_watch(self) -> None:
+        self._count([])
         give_replies(self.request.responder, [NULL_ARRAY])
 
     def retry(self) -> None:
