@@ -298,7 +298,7 @@ class RaftState:
         """Members that need a snapshot, because the log no longer has their next entry. As of the last output."""
 
         self.unreadable = 0
-        """Entries up to this one are perhaps damaged on the disk. Members that lack them need a snapshot."""
+        """Entries up to this one may be damaged, or may need older code. Members that lack them get a snapshot."""
 
         self.has_commit_to_tell = False
         """Whether a follower may not know yet what is committed. See `replication.tell_commit`."""

@@ -228,7 +228,7 @@ class BackupWriter:
             return True
         if any(self._backup.last < index <= self._state.applied for index in self._skipped):
             return True  # the archive may have this entry from the time before it was skipped
-        if self._state.changes.value and self._backup.last < self._recorder.unchecked_until:
+        if self._backup.last < self._recorder.unchecked_until:
             return True  # the code may have been edited, and no code could replay the entries of both versions
         # `abs`, because a backup that was made with a wrong clock must not be the last one for years.
         age_ms = abs(self._date_ms() - self._backup.made_ms)

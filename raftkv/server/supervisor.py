@@ -215,6 +215,8 @@ class Supervisor:
             reason = repr(worst)
             if isinstance(worst, MachineTooOld | WrongMachine):
                 member.applying.begin(0, 0)  # the entry is sound: the right machine applies it
+            if isinstance(worst, ReplayNeeded):
+                member.replica.recorder.void_unanswered()
             raise
         finally:
             self._applied, self._died_at = member.replica.applied, member.applying.index

@@ -3,8 +3,9 @@
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.errors import ReplayDiffers
+from raftkv.errors import ReplayDiffers, WrongMachine
 from raftkv.group.events import StateDifference
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.health.problems import assess
 from raftkv.health.report import KnownGroup, MemberReport, _resources, read_info
 from raftkv.storage.digest_log import DigestLog
@@ -55,7 +56,7 @@ def start():
     clusters = []
 
     def start(code, voters=1):
-        cluster = EditedCluster(voters, newest=True, **(flags_for(code) if code else {}))
+        cluster = EditedCluster(voters, newest=True, snapshot_idle_bytes_max="0", **(flags_for(code) if code else {}))
         cluster.does_jobs = True
         clusters.append(cluster)
         return cluster
@@ -116,6 +117,21 @@ def test_the_writes_of_an_extension_are_checked(start, lines, command):
     with pytest.raises(ReplayDiffers) as refusal:
         cluster.restart_with(1, "till_with_higher_fee")
     assert refusal.value.commands == [command]
+
+
+def test_renamed_and_added_fields_pass_a_rolling_restart(start):
+    cluster = start("Orders", 3)
+    for member in (3, 2, 1, 3):
+        assert cluster.ask(1, "ORDER tea") == OK
+        cluster.restart_with(member, "EvolvedOrders")
+        cluster.settle()
+        assert cluster.problems() == cluster.unready() == []
+
+
+def test_a_changed_first_value_is_refused(start):
+    cluster = start("Shop")
+    with pytest.raises(WrongMachine):
+        cluster.restart_with(1, "OtherFirstValue")
 
 
 def test_accepting_needs_the_index_and_discards_new_effects(start):
@@ -194,6 +210,20 @@ def test_a_member_that_catches_up_with_edited_code_serves_nothing_from_its_state
     cluster.settle()
     assert cluster.problems() == cluster.unready() == []
     assert cluster.ask(3, "PEEK bob") == 99
+
+
+def test_a_member_that_missed_entries_of_the_previous_code_gets_a_snapshot(start, monkeypatch):
+    monkeypatch.setattr(Snapshots, "_cut_log", lambda _self: None)  # as if the archive lacked the entries
+    cluster = start("Shop", 3)
+    cluster.cut_off_only({3})
+    cluster.ask(1, "PAY ann bob 10")
+    cluster.advance(100)
+    for member in (1, 2, 3):
+        cluster.snapshot(member)
+        cluster.restart_with(member, "HigherFee")
+    cluster.cut_off_only(set())
+    cluster.settle()
+    assert cluster.ask(3, "PEEK ann") == 90
 
 
 def test_an_outvoted_member_keeps_the_quorum_and_is_not_quarantined(start):

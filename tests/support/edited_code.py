@@ -108,6 +108,54 @@ class Refactored(Shop):
         return len(self.balances)
 
 
+class Order(msgspec.Struct, frozen=True):
+    item: str
+    state: str = "open"
+
+    def __eq__(self, other):
+        return self.item == other.item
+
+
+class Orders(raftkv.Machine):
+    name = "orders"
+    orders: raftkv.Map[int, Order]
+    last: int = 0
+
+    @raftkv.write
+    def order(self, item: str) -> None:
+        self.last += 1
+        self.orders[self.last] = Order(item)
+        self.confirm(Order(item), {item, "new"})
+
+    @raftkv.effect(durable=True)
+    def confirm(self, order: Order, tags: set[str]) -> None:
+        pass
+
+
+@raftkv.renamed("state", to="status")
+class EvolvedOrder(msgspec.Struct, frozen=True):
+    item: str
+    attempts: int = 3
+    status: str = "open"
+
+
+@raftkv.renamed("last", to="sequence")
+class EvolvedOrders(raftkv.Machine):
+    name = "orders"
+    orders: raftkv.Map[int, EvolvedOrder]
+    sequence: int = 0
+
+    @raftkv.write
+    def order(self, item: str) -> None:
+        self.sequence += 1
+        self.orders[self.sequence] = EvolvedOrder(item)
+        self.confirm(EvolvedOrder(item), {"new", item})
+
+    @raftkv.effect(durable=True)
+    def confirm(self, order: EvolvedOrder, tags: set[str]) -> None:
+        pass
+
+
 def _till(fee, order=list):
     extension = raftkv.Extension("till")
 

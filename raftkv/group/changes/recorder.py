@@ -34,8 +34,11 @@ class ChangeRecorder(Part):
         self.answered = 0 if newest is None else newest.answered
         """The newest entry whose replies this member has given to clients."""
 
-        self.unchecked_until = group.state.applied
-        """Entries up to here may have been executed by other code than the present one."""
+        self.unchecked_until = 0
+        """Entries up to here may have been executed by other user code than the present one."""
+
+        if chain.value:
+            self._set_unchecked_until(group.state.applied)
 
         self._has_accepted = False
         self._chain_known_from = 0
@@ -79,6 +82,10 @@ class ChangeRecorder(Part):
         with self._reporting_errors():
             self.log.void_from(index)
 
+    def void_unanswered(self) -> None:
+        """This member has executed entries with the wrong options, and its next start corrects that."""
+        self.void_from(self.answered + 1)
+
     def _record(self, context: Context, digests: Digests) -> None:
         chain, index = self._chain, context.index
         if index <= self.replay_end:
@@ -109,8 +116,13 @@ class ChangeRecorder(Part):
             return
         if difference.index != self.group.settings.accept_replay:
             raise difference
-        self._has_accepted, self.unchecked_until = True, self.replay_end
+        self._has_accepted = True
+        self._set_unchecked_until(self.replay_end)
         self.group.events.append(ReplayAccepted(difference.index, difference.commands))
+
+    def _set_unchecked_until(self, index: int) -> None:
+        """A member that lacks these entries gets a snapshot, because it probably has the present code."""
+        self.unchecked_until = self.group.node.unreadable = index
 
     def on_tick(self, tick: Tick) -> None:
         if self._chain.last_index:
@@ -119,7 +131,8 @@ class ChangeRecorder(Part):
 
     def on_restored(self) -> None:
         self.replay_end = self.answered = 0
-        self.unchecked_until = self.group.state.applied
+        if self._chain.value:
+            self._set_unchecked_until(self.group.state.applied)
         self._end_replay()
         with self._reporting_errors():
             self.log.clear()

@@ -130,6 +130,7 @@ class Machine(StateMachine):
     _fields: ClassVar[dict[str, Any]] = {}
     """Name of a field -> its type."""
 
+    _field_labels: ClassVar[dict[str, str]] = {}
     _first_values: ClassVar[dict[str, Any]] = {}
     """Name of a plain field -> its first value, as `values.checked` returns it. Maps are not in here."""
 
@@ -140,7 +141,7 @@ class Machine(StateMachine):
     _in_system_write = False
     _in_blocking_command = False
     _position: int
-    """Position of the present command in its batch."""
+    """Position of the present command in its batch. Only effects need it."""
 
     def __init_subclass__(cls, **more: Any) -> None:
         super().__init_subclass__(**more)
@@ -151,6 +152,7 @@ class Machine(StateMachine):
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
         cls._fields, cls._first_values = declared_fields(cls, Machine)
+        cls._field_labels = {name: f"{cls.__name__}.{name}" for name in cls._fields}
         declared_migrations(cls)  # reports a mistake at import
         cls._handlers, cls._effects, cls.commands = {}, {}, {}
         cls._conditions_by_command = {}
@@ -212,13 +214,12 @@ class Machine(StateMachine):
                 f"{type(self).__name__}.{name} is not declared. If it is part of the state, annotate it in the class"
                 f" body ({name}: int = 0). If not, give it a name with an underscore and set it in __init__"
             )
-        if isinstance(getattr(self, name), Map):
+        if name not in self._first_values:
             raise StateError(f"{type(self).__name__}.{name} is a Map: change its items, or empty it with clear()")
-        value = checked(value, kind, f"{type(self).__name__}.{name}")
-        before = getattr(self, name)
-        self._undo_log.record(object.__setattr__, self, name, before)
-        self._undo_log.changes.append((name, None, before, value))
-        object.__setattr__(self, name, value)
+        value = checked(value, kind, self._field_labels[name])
+        put, before = object.__setattr__, getattr(self, name)
+        self._undo_log.record((name,), before, value, (put, self, name, before))
+        put(self, name, value)
 
     # ---- to be overridden
 
@@ -246,11 +247,7 @@ class Machine(StateMachine):
 
     def handle_write(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         put = object.__setattr__
-        put(self, "context", context)
-        context.record_change("", None)  # edited code may accept commands that this code refuses
-        if not self.time_ms:  # the first entry with commands
-            context.record_change("setup", self._initial_state())
-        put(self, "time_ms", max(self.time_ms, context.time_ms))
+        _begin_entry(self, context)
         if self._is_time(context):
             put(self, "_position", 0)
             self._execute(_ON_TIME, [])
@@ -258,7 +255,8 @@ class Machine(StateMachine):
             _serve_waiters(self, context)
         replies = []
         for position, argv in enumerate(commands):
-            put(self, "_position", position)
+            if self._effects:
+                put(self, "_position", position)
             replies.append(self._answer(argv))
         return replies
 
@@ -321,27 +319,15 @@ class Machine(StateMachine):
             if type(reply) is Error:
                 self._roll_back(effects_before)
             elif handler.writes:
-                self._record_changes(handler.signature.name, undo_log.net_changes(), effects_before)
+                name, entry = handler.signature.name, self.context
+                if undo_log.net_changes:
+                    entry.record_change(name, self._stored_form.stored_changes(undo_log.net_changes))
+                if len(entry.effects) > effects_before:
+                    _record_effects(entry, name, effects_before)
             return reply
         finally:
             undo_log.forget()
             undo_log.is_open = False
-
-    def _record_changes(self, command: str, changes: list[tuple[Any, ...]], effects_before: int) -> None:
-        """Report the result of `UndoLog.net_changes`, and the durable effects of the present command."""
-        context = self.context
-        if changes:
-            context.record_change(command, self._stored_form.stored_changes(changes))
-        if len(context.effects) > effects_before:
-            effects = sorted(_canonical(effect) for _, effect in context.effects[effects_before:] if effect.durable)
-            context.record_change(EFFECTS_OF + command, effects or None)
-
-    def _initial_state(self) -> object:
-        """Return the first values of the fields, and what `setup` has stored."""
-        items = [(name, *item) for name, content in sorted(self._maps().items()) for item in content.items()]
-        form = self._stored_form
-        plain = self._plain_fields() if form.has_record else {}  # only a record tells which fields were added later
-        return sorted(plain.items()), form.codec.stored(items)
 
     def _roll_back(self, effects_before: int) -> None:
         """Undo all changes of the present command. `effects_before`: how many effects were requested before it."""
@@ -450,6 +436,23 @@ def declared_machine(machine: StateMachine) -> Machine | None:
     return declared if isinstance(declared, Machine) else None
 
 
+def _begin_entry(machine: Machine, context: Context) -> None:
+    put = object.__setattr__
+    put(machine, "context", context)
+    context.record_change("", None)  # edited code may accept commands that this code refuses
+    if not machine.time_ms:  # the first entry with commands
+        context.record_change("setup", _initial_state(machine))
+    put(machine, "time_ms", max(machine.time_ms, context.time_ms))
+
+
+def _initial_state(machine: Machine) -> object:
+    """Return the first values of the fields, and what `setup` has stored."""
+    form = machine._stored_form
+    plain = machine._plain_fields() if form.has_record else {}  # only a record tells which fields were added later
+    items = [(name, *item) for name, content in sorted(machine._maps().items()) for item in content.items()]
+    return sorted(plain.items()), form.codec.stored(items)
+
+
 def run_migrations(machine: StateMachine, context: Context, before: int, after: int) -> None:
     """The version in force has risen in this entry. Raises MigrationFailed."""
     declared, put = declared_machine(machine), object.__setattr__
@@ -459,8 +462,7 @@ def run_migrations(machine: StateMachine, context: Context, before: int, after: 
         if not before < version <= after:
             continue
         context.version = version
-        put(declared, "context", context)
-        put(declared, "time_ms", max(declared.time_ms, context.time_ms))
+        _begin_entry(declared, context)
         put(declared, "_position", 0)
         reply = declared._execute(_Handler(Signature(method.__name__), method, True, True), [])
         if isinstance(reply, Error):
@@ -500,6 +502,11 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
     setattr(ask, MARK, mark)
     setattr(ask, EFFECT_METHOD, function)
     return ask
+
+
+def _record_effects(context: Context, command: str, first: int) -> None:
+    effects = sorted(_canonical(effect) for _, effect in context.effects[first:] if effect.durable)
+    context.record_change(EFFECTS_OF + command, effects or None)
 
 
 def _canonical(effect: Effect) -> bytes:

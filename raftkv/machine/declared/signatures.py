@@ -18,6 +18,7 @@ The signature is read once, when the class is created. A call then costs one con
 from __future__ import annotations
 
 import inspect
+import operator
 import types
 import typing
 from collections.abc import Callable, Mapping
@@ -195,12 +196,14 @@ class Signature:
         if self._takes_only_bytes:
             return argv[1:], {}
         positional = self._positional
-        arguments = [convert(arg) for convert, arg in zip(positional, argv[1:], strict=False)]
+        arguments = [*map(operator.call, positional, argv[1:])]
+        if self._rest is None and not self._options:
+            return arguments, {}
         rest = argv[1 + len(positional) :]
         if self._rest is not None:
             arguments += map(self._rest, rest)
             return arguments, {}
-        return arguments, self._convert_options(rest) if self._options else {}
+        return arguments, self._convert_options(rest)
 
     def _convert_options(self, args: list[bytes]) -> dict[str, Any]:
         given: dict[str, Any] = {}

@@ -18,10 +18,11 @@ the order of insertion. So the order does not depend on what was deleted, undone
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, MutableMapping
+from collections.abc import Iterator, MutableMapping
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
+import msgspec
 from sortedcontainers import SortedDict, SortedList
 
 from raftkv.machine.declared.values import checked
@@ -30,8 +31,16 @@ K = TypeVar("K")
 V = TypeVar("V")
 Default = TypeVar("Default")
 
-MISSING: Final = object()
-"""Stands for the value of a key that is not in the Map."""
+Item = tuple[Any, ...]
+"""(field, key) in a Map, and (field,) for a whole field."""
+Undo = tuple[Any, ...]
+"""A function that undoes a change, and its arguments."""
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_COMPARABLE: Final = frozenset({bytes, int, str})
+
+MISSING: Final[object] = msgspec.msgpack.Ext(0, b"")
+"""Stands for the value of a key that is not in the Map. No value has the same encoding."""
 SLICE_ITEMS: Final = 1000
 """How many keys a snapshot looks at for one slice: about a millisecond of work."""
 
@@ -41,61 +50,58 @@ class StateError(Exception):
 
 
 class UndoLog:
-    """The changes of the present command: (function that undoes the change, its arguments).
+    """The changes of the present command.
 
     is_open: whether the state may change now.
-    changes: (field, key, value before, value after). A plain field has the key None, and `Map.clear` has MISSING.
+    net_changes: item -> its new value, if that differs from its value before the command. It does not depend on the
+        steps that the command took, so a refactoring keeps its change digest.
     """
 
     def __init__(self) -> None:
         self.is_open = False
-        self.changes: list[tuple[str, Any, Any, Any]] = []
-        self._undo: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self.net_changes: dict[Item, Any] = {}
+        self._originals: dict[Item, Any] = {}
+        self._undo: list[Undo] = []
+        self._has_cleared = False
 
-    def record(self, undo: Callable[..., None], *arguments: Any) -> None:
-        """Record how to undo a change. Call this before the change. Raises StateError if the state must not change
-        now."""
+    def record(self, item: Item, before: Any, after: Any, undo: Undo) -> None:
+        """Call this before a change. Raises StateError if the state must not change now."""
         if not self.is_open:
             raise StateError(
                 "the state was changed outside of a write: only @write handlers, setup, on_time, handle_system_write"
                 " and migrations may change it"
             )
-        self._undo.append((undo, arguments))
+        self._undo.append(undo)
+        original = self._originals.setdefault(item, before)
+        if original is MISSING or after is MISSING:
+            differs = original is not after
+        elif type(original) is type(after) in _COMPARABLE:
+            differs = original != after
+        else:
+            differs = _encode(original) != _encode(after)  # a Struct's own __eq__ may ignore fields, or raise
+        if differs or self._has_cleared:
+            self.net_changes[item] = after
+        else:
+            self.net_changes.pop(item, None)
+
+    def record_clear(self, field: str, count: int, undo: Undo) -> None:
+        """Like `record`, for all `count` items of a Map. Storing an original value again is a change from now on."""
+        self.record((field,), 0, count, undo)
+        self._has_cleared = self._has_cleared or count > 0
 
     def forget(self) -> None:
         """Accept all changes. They cannot be undone any more."""
-        self._undo.clear()
-        self.changes.clear()
+        if self._undo:
+            self._undo.clear()
+            self._originals.clear()
+            self.net_changes.clear()
+            self._has_cleared = False
 
     def roll_back(self) -> None:
         """Undo all changes, the newest first."""
-        self.changes.clear()
-        while self._undo:
-            undo, arguments = self._undo.pop()
+        for undo, *arguments in reversed(self._undo):
             undo(*arguments)
-
-    def net_changes(self) -> list[tuple[Any, ...]]:
-        """Return what differs from the state before the command, however the command got there: (field, key, value),
-        or (field, key) for a removed item, or (field,) for a cleared Map."""
-        changes = self.changes if len(self.changes) == 1 else self._merged_changes()
-        net: list[tuple[Any, ...]] = []
-        for field, key, before, after in changes:
-            if key is MISSING:
-                net.append((field,))
-            elif before != after:
-                net.append((field, key) if after is MISSING else (field, key, after))
-        return net
-
-    def _merged_changes(self) -> Iterable[tuple[str, Any, Any, Any]]:
-        merged: dict[tuple[str, Any], tuple[str, Any, Any, Any]] = {}
-        for change in self.changes:
-            field, key, _, after = change
-            if key is MISSING:
-                merged = {item: each for item, each in merged.items() if item[0] != field}
-            first = merged.setdefault((field, key), change)
-            if first is not change:
-                merged[field, key] = field, key, first[2], after
-        return merged.values()
+        self.forget()
 
 
 class MapWalk:
@@ -152,6 +158,7 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self.key_type = key_type
         self._undo_log = undo_log
         self._name = name
+        self._key_label, self._value_label = f"a key of {name}", f"a value of {name}"
         self._values: dict[K, V] = {}
         self._keys: Any = SortedList()
         self._changes = 0
@@ -195,32 +202,32 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     # ---- changing
 
     def __setitem__(self, key: K, value: V) -> None:
-        value = checked(value, self.value_type, f"a value of {self._name}")
-        if type(key) is not self.key_type or key not in self._values:
+        value = checked(value, self.value_type, self._value_label)
+        if type(key) is not self.key_type or (before := self._values.get(key, MISSING)) is MISSING:
             key = self._checked_key(key)
-        before = self._values.get(key, MISSING)
-        self._undo_log.record(self._put, key, before)
-        self._undo_log.changes.append((self._name, key, before, value))
-        self._put(key, value)
+            before = self._values.get(key, MISSING)
+        self._undo_log.record((self._name, key), before, value, (self._put, key, before))
+        if before is MISSING or self._walks:
+            self._put(key, value)
+        else:
+            self._values[key] = value
 
     def __delitem__(self, key: K) -> None:
         if type(key) is not self.key_type and key in self._values:
             key = self._checked_key(key)
-        self._undo_log.record(self._put, key, self._values[key])
-        self._undo_log.changes.append((self._name, key, self._values[key], MISSING))
+        before = self._values[key]
+        self._undo_log.record((self._name, key), before, MISSING, (self._put, key, before))
         self._put(key, MISSING)
 
     def clear(self) -> None:
         """Remove all items. This costs as much as one change."""
-        self._undo_log.record(self._hold, self._values, self._keys, self._walks)
-        if self._values:
-            self._undo_log.changes.append((self._name, MISSING, MISSING, MISSING))
+        self._undo_log.record_clear(self._name, len(self), (self._hold, self._values, self._keys, self._walks))
         self._hold({}, SortedList(), [])
 
     def _checked_key(self, key: K) -> K:
         """Return the key as an instance of exactly the declared type. A bool in place of an equal int, or a subclass
         with its own order, would destroy the order of the keys."""
-        return checked(key, self.key_type, f"a key of {self._name}")  # type: ignore[no-any-return]
+        return checked(key, self.key_type, self._key_label)  # type: ignore[no-any-return]
 
     def _put(self, key: K, value: Any) -> None:
         """Set or remove one item. MISSING as the value removes it. All changes of single keys happen here.

@@ -14,6 +14,7 @@ from msgspec.inspect import Field as FieldInfo
 
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.decorators import EffectMark, marked_methods
+from raftkv.machine.declared.state import Item
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.comparison import Comparison, undeclared, warn_unrecorded
 from raftkv.machine.schemas.declarations import check_declarations, removed_names, stored_name
@@ -83,12 +84,13 @@ class StoredForm:
     def stored_plain(self, machine: object) -> dict[str, Any]:
         return self.codec.stored_fields(machine, self._plain)
 
-    def stored_changes(self, changes: list[tuple[Any, ...]]) -> object:
-        """Take the result of `UndoLog.net_changes`, and return it in stored form, sorted by field and key."""
+    def stored_changes(self, changes: dict[Item, Any]) -> object:
+        """Return `UndoLog.net_changes` in stored form, sorted by field and key."""
         if self._has_renames:
-            changes = [(self.names[field], *rest) for field, *rest in changes]
-        changes.sort()
-        return self.codec.stored(changes) if self.codec.converts_writes else changes
+            changes = {(self.names[field], *key): value for (field, *key), value in changes.items()}
+        ordered = [*changes.items()]
+        ordered.sort()
+        return self.codec.stored(ordered) if self.codec.converts_writes else ordered
 
     def loaded_plain(self, stored: dict[str, Any]) -> dict[str, Any]:
         """Return attribute -> its data."""
