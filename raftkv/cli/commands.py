@@ -38,6 +38,9 @@ NOT_GIVEN = {"help": False, "version": False, "install_completion": False, "show
 """The defaults of the options that every command inherits. typer leaves them undefined, and then imports pydantic to
 convert them. That takes as long as everything else that a help page needs."""
 
+GROUPS = {"member": "password", "upgrade": "password", "group": "password", "wal": "help", "kubernetes": "help"}
+"""A command with subcommands -> the command before which it is listed."""
+
 
 class Program(TyperGroup):
     """``raftkv`` with its commands in the order of this file."""
@@ -45,7 +48,7 @@ class Program(TyperGroup):
     def list_commands(self, ctx: Any) -> list[str]:
         """typer would list the commands with subcommands behind all others."""
         names = super().list_commands(ctx)
-        for name, next_name in (("member", "password"), ("group", "password"), ("wal", "help"), ("kubernetes", "help")):
+        for name, next_name in GROUPS.items():
             names.remove(name)
             names.insert(names.index(next_name), name)
         return names
@@ -76,7 +79,7 @@ app = typer.Typer(
     context_settings={
         "help_option_names": ["-h", "--help"],
         "max_content_width": 100,
-        "default_map": {**NOT_GIVEN, **dict.fromkeys(("member", "group", "wal", "kubernetes"), NOT_GIVEN)},
+        "default_map": {**NOT_GIVEN, **dict.fromkeys(GROUPS, NOT_GIVEN)},
     },
     pretty_exceptions_enable=False,  # the pretty traceback shows local variables, and one of them may be the password
 )

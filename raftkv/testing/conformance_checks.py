@@ -34,10 +34,10 @@ from raftkv.testing.conformance_run import (
     apply_entry,
     apply_log,
     apply_log_in_new_process,
+    begin_entry,
     call_system_write,
     call_write,
     check_replies,
-    context_of,
     must_not_raise,
     new_machine,
     outcome_of,
@@ -106,7 +106,7 @@ class ConformanceChecks:
         entry = self.log[index - 1]
         if not entry.commands:
             return apply_entry(machine, entry, index)
-        whole = context_of(entry, index)
+        whole = begin_entry(machine, entry, index)
         cut = [(whole.part(at, at + 1), [argv]) for at, argv in enumerate(entry.commands)]
         replies = list(call_write(machine, *cut[0]))
         with _timers_held(machine):
@@ -117,7 +117,7 @@ class ConformanceChecks:
         machine = new_machine(self.factory)
         for index in self._indices():
             entry = self.log[index - 1]
-            whole = context_of(entry, index)
+            whole = begin_entry(machine, entry, index)
             if entry.members is not None:
                 call_system_write(machine, entry, whole)
             # The passing of time may change the state, and must do so before the comparison.

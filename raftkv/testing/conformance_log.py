@@ -10,6 +10,7 @@ sometimes by minutes.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from itertools import pairwise
 from random import Random
 from typing import Any, Final
 
@@ -41,7 +42,7 @@ _STEPS_MS: Final = (0, 0, 1, 1, 7, 250, 6000, 200_000)
 
 class LoggedCommands(msgspec.Struct, frozen=True, array_like=True):
     """One entry of the log. The first entry has index 1. `members`: the entry is a change of the members, and has no
-    commands. `version`: see `Context.version`."""
+    commands. `version`: see `Context.version`. `version_before`: that of the previous entry, if it may differ."""
 
     time_ms: int
     seed: int
@@ -49,6 +50,7 @@ class LoggedCommands(msgspec.Struct, frozen=True, array_like=True):
     databases: dict[int, int]
     members: list[int] | None = None
     version: int = 1
+    version_before: int = 0
 
 
 def make_log(
@@ -75,7 +77,8 @@ def make_log(
 def _upgrading(log: list[LoggedCommands], newest: int) -> list[LoggedCommands]:
     """Raise the version from 1 to `newest` during the first half of the log, to reach the code of each version."""
     versions = (min(newest, 1 + 2 * position * (newest - 1) // len(log)) for position in range(len(log)))
-    return [msgspec.structs.replace(entry, version=version) for entry, version in zip(log, versions, strict=True)]
+    steps = zip(log, pairwise([1, *versions]), strict=True)
+    return [msgspec.structs.replace(entry, version_before=old, version=new) for entry, (old, new) in steps]
 
 
 def make_reads(machine: StateMachine, random: Random, time_ms: int) -> list[Argv]:

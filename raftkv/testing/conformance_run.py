@@ -57,7 +57,6 @@ def new_machine(factory: MachineFactory) -> StateMachine:
     """Make a machine and initialize it."""
     machine = as_state_machine(factory())
     machine.init()
-    run_migrations(machine, Context(index=0, term=1, time_ms=0, seed=0), 1, machine.version)
     return machine
 
 
@@ -87,6 +86,15 @@ def must_not_raise(rule: str, index: int, what: object) -> Iterator[None]:
         raise ContractBroken(rule, index, f"{error!r} was raised by {what}") from error
 
 
+def begin_entry(machine: StateMachine, entry: LoggedCommands, index: int, *, wants_replies: bool = True) -> Context:
+    """Return the context of an entry, after the migrations that it causes."""
+    context = context_of(entry, index, wants_replies=wants_replies)
+    if 0 < entry.version_before < entry.version:
+        with must_not_raise("migrations succeed", index, f"the upgrade to version {entry.version}"):
+            run_migrations(machine, context, entry.version_before, entry.version)
+    return context
+
+
 def call_write(machine: StateMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
     """Call `handle_write` and check what must hold for every call. Raises ContractBroken."""
     with must_not_raise("every argv is answered", context.index, f"one of {commands}"):
@@ -112,7 +120,7 @@ def apply_entry(
     machine: StateMachine, entry: LoggedCommands, index: int, *, wants_replies: bool = True
 ) -> EntryOutcome:
     """Apply one entry and return its result."""
-    context = context_of(entry, index, wants_replies=wants_replies)
+    context = begin_entry(machine, entry, index, wants_replies=wants_replies)
     replies: list[Reply] = []
     if entry.members is not None:
         call_system_write(machine, entry, context)

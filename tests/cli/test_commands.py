@@ -58,7 +58,7 @@ GROUPS = {
     "group": ["list", "remove"],
 }
 COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "spread", "backup", "restore"]
-COMMANDS += ["history", "recover"]
+COMMANDS += ["check-code", "history", "recover"]
 
 
 @pytest.mark.long
@@ -93,9 +93,9 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
-        *("serve", "dev", "status", "top-keys", "call", "transfer", "move", "spread", "member", "group", "password"),
-        *("backup", "restore", "history", "import", "export", "recover", "secret", "wal", "kubernetes"),
-        *("help", "settings"),
+        *("serve", "dev", "status", "top-keys", "call", "transfer", "move", "spread", "member", "upgrade", "group"),
+        *("password", "backup", "restore", "check-code", "history", "import", "export", "recover", "secret", "wal"),
+        *("kubernetes", "help", "settings"),
     ]
     assert "..." not in output.partition("Commands:")[2]  # a description that is cut off
 

@@ -1,15 +1,15 @@
 """The code in docs/guides/extensions.md does what the page says."""
 
-import re
 from pathlib import Path
 
 import pytest
 
 from raftkv.errors import CommandError
 from raftkv.testing import Harness
+from tests.support.edited_schemas import blocks_of, imported
 
 ROOT = Path(__file__).parents[2]
-BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/extensions.md").read_text(), re.DOTALL)
+BLOCKS = blocks_of("extensions")
 
 
 def test_the_first_block_is_the_example():
@@ -17,7 +17,7 @@ def test_the_first_block_is_the_example():
 
 
 def test_the_guide_to_indexes_shows_its_example():
-    [block] = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/views.md").read_text(), re.DOTALL)
+    [block] = blocks_of("views")
     assert (ROOT / "examples/lookup.py").read_text().endswith(block)
 
 
@@ -32,3 +32,19 @@ def test_the_blocks_run():
     with pytest.raises(CommandError, match="CLOSED"):
         harness.call("POLL.VOTE", "lunch", "ann", "pasta")
     assert harness.call("POLL.TALLY", "lunch", "soup") == 1
+
+
+CHOICES = """
+@poll_3.read
+def choices(db: raftkv.DatabaseHandle, key: bytes, voter: str) -> list[str]:
+    return db.get(key, RankedBallot).votes[voter]
+"""
+
+
+def test_the_migration_in_the_guide_to_changing_code():
+    source = "\n".join([*BLOCKS, *blocks_of("changing-code"), CHOICES])
+    page = imported(source.replace("from stock import stock", ""))
+    old, new = Harness(extensions=[page.poll]), Harness(extensions=[page.poll_3])
+    old.call("POLL.VOTE", "lunch", "ann", "soup")
+    new.call("RESTORE", "lunch", 0, old.call("DUMP", "lunch"))
+    assert new.call("POLL.CHOICES", "lunch", "ann") == [b"soup"]

@@ -19,7 +19,9 @@ from tests.support.edited_schemas import (
     RENAMES,
     TWO_JOBS,
     WALLET,
+    Workload,
     above,
+    blocks_of,
     edited,
     imported,
     second_wallet,
@@ -115,6 +117,7 @@ HARMLESS = {name: (each.workload, each.declared) for name, each in RENAMES.items
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("workload", "source"), HARMLESS.values(), ids=HARMLESS)
 def test_members_stay_equal_during_a_rolling_restart_and_a_rollback(workload, source):
     with running(workload, voters=3) as cluster:
@@ -176,6 +179,11 @@ def test_only_an_empty_map_is_removed_without_a_declaration():
         assert ask(cluster, "SHOW") == [2, 9]
 
 
+def test_a_command_may_be_called_version():
+    with running(TWO_JOBS._replace(source=edited(JOBS, {"def show": "def version"}))) as cluster:
+        assert ask(cluster, "VERSION") == TWO_JOBS.expected
+
+
 # ---- migrations
 
 
@@ -230,6 +238,18 @@ def test_the_versions_of_an_extension_can_be_merged():
         save(cluster)
         restart(cluster, edited(WALLET + NEW_READ, {'"wallet")': '"wallet", version=2)'}))
         assert (ask(cluster, "WALLET.HAS ann"), ask(cluster, "WALLET.ADD ann 1")) == (1, 101)
+
+
+@pytest.mark.long
+def test_the_guide_fixes_a_bug_renames_a_field_and_migrates():
+    first, second, renamed_account, _, _ = blocks_of("changing-code")
+    versions = [first, first + second, first + renamed_account + second.replace(".cents", ".balance")]
+    versions = [each.replace("Bank", "Jobs") for each in versions]
+    with running(Workload(versions[0], {}, ["PAY ann 10"], "", None), voters=3) as cluster:
+        for source, members, balance in ((1, [1, 2], -24), (1, [3], -33), (2, [1], -44), (2, [2, 3], -55)):
+            restart(cluster, versions[source], *members)
+            assert ask(cluster, "PAY ann 10") == balance
+            assert_equal_states(cluster)
 
 
 # ---- the commands of extensions

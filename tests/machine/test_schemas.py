@@ -14,6 +14,7 @@ from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.comparison import Comparison
 from raftkv.machine.schemas.shapes import shape_of
 from raftkv.testing import Harness
+from raftkv.testing.conformance import ConformanceFailed, check
 from tests.support.edited_schemas import JOBS, MIGRATING_JOBS, MIGRATING_WALLET, RENAMES, above, edited, imported
 
 
@@ -108,6 +109,13 @@ def test_data_without_a_schema_gives_a_warning(name, caplog):
 
 def test_the_harness_runs_migrations_as_a_new_cluster_does():
     assert Harness(imported(MIGRATING_JOBS).Jobs).call("SUBMIT", "a") == 101
+
+
+@pytest.mark.long
+def test_the_conformance_check_migrates_the_data_of_the_old_version():
+    failing = imported(edited(MIGRATING_JOBS, {"self.last_id += 100": "assert not self.jobs"}))
+    with pytest.raises(ConformanceFailed, match="migrations succeed"):
+        check(failing.Jobs, entries=40)
 
 
 MISTAKES = {

@@ -1,7 +1,9 @@
 """The source of a machine and of an extension, with edits of their schemas. An edit maps old text to new text."""
 
 import itertools
+import re
 import sys
+from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
@@ -83,6 +85,11 @@ def above(source, cls, decorator):
 def second_wallet(edits):
     """Return version 2 of `WALLET`, to append to it."""
     return edited(WALLET, {'"wallet")': '"wallet", version=2, previous=wallet)', "Account": "Purse"} | edits)
+
+
+def blocks_of(guide):
+    text = (Path(__file__).parents[2] / f"docs/guides/{guide}.md").read_text()
+    return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 
 def imported(source):
