@@ -35,7 +35,6 @@ from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
-from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
 from raftkv.group.request import Request
@@ -357,8 +356,7 @@ class ClientConnection(FastPathClient):
             return None
         if self._slots is not None:
             for position, translate in self._slots.translations.items():
-                if isinstance(translate, AuditedCommand):
-                    translate(errors[position])
+                translate(errors[position])  # it may write to the audit log, or release watches
             self._slots.translations.clear()
         return self.on_encoded([encode(error, self.resp3) for error in errors])
 

@@ -89,6 +89,7 @@ class ReplySlots(list[Reply]):
     """The replies to one pipeline, in order. Those of the machine come later.
 
     translations: position among the machine's replies -> the function that makes the client's reply from that one.
+        It also gets the error if the whole request fails, but its result is then ignored.
     measures: the same position -> who wants to know the client's reply (`parts/usage.py`).
     """
 

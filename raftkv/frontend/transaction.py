@@ -20,7 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
-from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run
+from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run, recognize
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
@@ -235,17 +235,28 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return exec_abort(too_large(frontend.commands.bytes_max))
     if not commands:  # the machine cannot tell it from a release of watches
         frontend.meter.add_calls([argv])
+
+    def release_watches(reply: Reply) -> None:
+        if watched:
+            client.frontend.ended_watches.release(watched if _was_not_executed(reply) else kept)
+
     if transaction.own_commands or is_for_replica:
-        request = TransactionRequest(client, transaction, kept)
+        request = TransactionRequest(client, transaction, release_watches)
         request.may_redirect = not is_for_replica
         return request.submit(kind, argv, len(argv[1]))
     client.end_transaction()
 
     def on_reply(reply: Reply) -> Reply:
-        client.frontend.ended_watches.release(kept)
+        release_watches(reply)
         return _exec_reply(reply)
 
     return ForMachine(kind, argv, on_reply, cost)
+
+
+def _was_not_executed(reply: Reply) -> bool:
+    """Whether an EXEC has certainly not reached the machine, which would have released its watches."""
+    error = error_in(reply)
+    return error is not None and recognize(error.text) is not None and not may_have_run(error)
 
 
 def exec_abort(refusal: Error) -> Error:
@@ -272,15 +283,16 @@ def _own_reply(client: ClientState, spec: Command, argv: list[bytes]) -> Reply:
 
 class TransactionRequest(InternalRequest):
     """An EXEC whose transaction has commands of the connection itself. The client keeps its transaction until the reply
-    is there. kept: the watches to release then."""
+    is there. release_watches: gets the machine's reply, or the failure."""
 
-    def __init__(self, client: ClientState, transaction: Transaction, kept: list[WatchStamp]) -> None:
+    def __init__(self, client: ClientState, transaction: Transaction, release_watches: Callable[[Reply], None]) -> None:
         super().__init__(client, next((argv for spec, argv in transaction.queue if spec.key_specs), [b"exec"]))
         self._transaction = transaction
-        self._kept = kept
+        self._release_watches = release_watches
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         reply = replies[start]
+        self._release_watches(reply)
         if isinstance(reply, list):
             self._answer_together(reply)
         else:
@@ -288,6 +300,7 @@ class TransactionRequest(InternalRequest):
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         [encoded] = replies
+        self._release_watches(Encoded(encoded))
         if encoded.startswith(b"-") or is_null(Encoded(encoded)):
             self._answer_without_array(Encoded(encoded))
         else:
@@ -299,6 +312,7 @@ class TransactionRequest(InternalRequest):
         self._answer(_exec_reply(reply))
 
     def fail(self, error: Error) -> None:
+        self._release_watches(error)
         self.client.end_transaction()
         super().fail(error)
 
@@ -308,7 +322,6 @@ class TransactionRequest(InternalRequest):
     def _end(self, answer: Callable[[], object]) -> None:
         """Answer the client. What it has published to itself follows the reply."""
         self.client.end_transaction()
-        self.client.frontend.ended_watches.release(self._kept)
         held = self.client.take_held()
         answer()
         if held:

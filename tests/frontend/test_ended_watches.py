@@ -102,6 +102,20 @@ def test_a_single_ended_watch_is_released_soon(cluster) -> None:
     assert not any(each.machine.keyspace.watches.count for each in cluster.replicas.values())
 
 
+@pytest.mark.parametrize("queued", [["SET a 1"], ["GET a"], ["SET a 1", "PING"]])
+def test_a_transaction_that_is_not_executed_releases_its_watches(make_cluster, queued) -> None:
+    cluster = make_cluster(voters=3, at=2, newest=True, raft_no_leader_wait_ms="100")
+    client = cluster.connect()
+    pipeline(client, "WATCH a", "MULTI", *queued)
+    cluster.cut_off_only({2})
+    cluster.advance(1000, 50)
+    ask(cluster.connect(), "WATCH b")  # the member is not idle, so the release waits until it has a leader again
+    assert "CLUSTERDOWN" in str(ask(client, "EXEC"))
+    cluster.cut_off_only(set())
+    cluster.advance(1500, 50)
+    assert cluster.replicas[1].machine.keyspace.watches.count == 0
+
+
 def test_unwatch_waits_for_no_commit(make_cluster) -> None:
     cluster = make_cluster(voters=3, newest=True)
     client = cluster.connect()

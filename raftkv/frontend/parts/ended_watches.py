@@ -1,8 +1,8 @@
 """Releases ended watches from the replicated table (`redis/engine/watches.py`), where they would evict live ones.
 
 A transaction that writes releases its watches itself. This part collects the others: after UNWATCH, DISCARD, RESET, a
-disconnect, or a transaction that only reads. It releases them in batches, each an EXEC without commands, for which no
-client waits.
+disconnect, or a transaction that only reads or is refused. It releases them in batches, each an EXEC without commands,
+for which no client waits.
 
 A transaction also leaves its watches to this part if the keys are watched again and again. The next WATCH takes them
 out of the batch, and needs only a new stamp, which the leader gives without a log entry (REWATCH).
