@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import closing, suppress
 from itertools import chain, takewhile
+from typing import Final
 
 from raftkv.archive.recordings import Recording
 from raftkv.archive.replay import apply_archived, empty_state
@@ -20,7 +21,6 @@ from raftkv.group.machine_start import record_of_snapshot, records_of
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import run_migrations
-from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.options import decoded
 from raftkv.machine.schemas.comparison import collecting_warnings
@@ -33,7 +33,7 @@ from raftkv.wording import counted
 MakeMachine = Callable[[dict[str, object]], StateMachine]
 """Takes the recorded options."""
 
-_REFUSALS = (WrongMachine, MachineTooOld, MemberFailed, DeclarationError)
+_REFUSALS: Final = (WrongMachine, MachineTooOld, MemberFailed)
 
 
 class CodeCheck:

@@ -5,7 +5,6 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from raftkv import DeclarationError
 from raftkv.commands.replies import OK
 from raftkv.errors import MigrationFailed, SchemaChanged, WrongMachine
 from raftkv.group.snapshots.slices import all_slices, restore
@@ -173,7 +172,7 @@ def test_only_an_empty_map_is_removed_without_a_declaration():
     source = edited(JOBS, {"jobs": "queue"})
     with running(TWO_JOBS, has_snapshot=True) as cluster:
         restart(cluster, edited(JOBS, {"    spare: raftkv.Map[int, int]\n": ""}))
-        with pytest.raises(DeclarationError, match=re.escape('removed("jobs")')):
+        with pytest.raises(SchemaChanged, match=re.escape('removed("jobs")')):
             restart(cluster, source)
         restart(cluster, above(source, "Jobs", 'removed("jobs")'))
         assert ask(cluster, "SHOW") == [2, 9]

@@ -25,7 +25,7 @@ class LoadedSchemas:
         self._options = options
         schema = CodeSchema()
         if self._declared is not None:
-            schema = replace(self._declared._stored_form.schema(), version=machine.version)
+            schema = self._declared._stored_form.schema(machine.version)
         self._extensions = machine.inspection_part.extensions
         own = [replace(schema, options=tuple(options.to_record(options.in_use))), *self._extensions.schemas]
         self._by_checksum = {each.checksum(): each for each in own if each != CodeSchema()}

@@ -63,13 +63,14 @@ from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.state import Map, StateError, UndoLog
-from raftkv.machine.declared.stored_form import StoredForm
+from raftkv.machine.declared.stored_form import StoredForm, UnreadableState
 from raftkv.machine.declared.values import checked
 from raftkv.machine.digests import EFFECTS_OF, part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
 from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
+from raftkv.machine.schemas.comparison import how_to_declare
 
 _log = logging.getLogger("raftkv.machine")
 
@@ -403,10 +404,9 @@ class Machine(StateMachine):
             if not items or name in form.removed:
                 continue
             if name not in maps:
-                raise DeclarationError(
-                    f"{type(self).__name__} has no Map {name!r}, but the data has one. Declare it again, or its content"
-                    f' would be lost. Or put @raftkv.renamed("{name}", to="NEW_NAME") above the class, or, to drop the'
-                    f' content, @raftkv.removed("{name}")'
+                raise UnreadableState(
+                    f"other code: {type(self).__name__} has no Map {name!r}, but the data has one",
+                    how_to_declare(type(self), name),
                 )
             content, items = maps[name], form.loaded_items(name, items)
             content.load(self._restored(name, items, list[tuple[content.key_type, content.value_type]]))  # type: ignore[name-defined]
@@ -415,9 +415,9 @@ class Machine(StateMachine):
         try:
             return msgspec.convert(value, kind)
         except msgspec.ValidationError as error:
-            raise DeclarationError(
-                f"{type(self).__name__}.{name} had another type when the data was written ({error}). Give it this type"
-                " again, and declare a new field for values of the new type"
+            raise UnreadableState(
+                f"other code: {type(self).__name__}.{name} had another type when the data was written ({error})",
+                "give it this type again, and declare a new field for values of the new type",
             ) from error
 
     def state_hash(self) -> bytes:
@@ -464,9 +464,10 @@ def run_migrations(machine: StateMachine, context: Context, before: int, after: 
         context.version = version
         _begin_entry(declared, context)
         put(declared, "_position", 0)
-        reply = declared._execute(_Handler(Signature(method.__name__), method, True, True), [])
+        label = f"the migration to version {version}"
+        reply = declared._execute(_Handler(Signature(label), method, True, True), [])
         if isinstance(reply, Error):
-            cause = next((error for name, error in context.exceptions if name == method.__name__), None)
+            cause = next((error for name, error in context.exceptions if name == label), None)
             raise MigrationFailed(
                 f"version {before}, and the migration {method.__qualname__} fails on it: {_described(cause or reply)}",
                 "fix the migration, and start all members again",
@@ -478,7 +479,7 @@ def _described(failure: Exception | Error) -> str:
     if isinstance(failure, Error):
         return failure.text
     frames = traceback.extract_tb(failure.__traceback__)
-    frame = frames[:2][-1]  # the first is `_execute`
+    frame = next((each for each in frames if each.filename != __file__), frames[-1])
     return f"{failure!r} at {frame.filename}:{frame.lineno}"
 
 

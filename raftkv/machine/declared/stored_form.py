@@ -12,8 +12,10 @@ from typing import Any
 from msgspec.inspect import AnyType, ListType, TupleType, Type, type_info
 from msgspec.inspect import Field as FieldInfo
 
+from raftkv.errors import SchemaChanged
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.decorators import EffectMark, marked_methods
+from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Item
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.comparison import Comparison, undeclared, warn_unrecorded
@@ -21,6 +23,10 @@ from raftkv.machine.schemas.declarations import check_declarations, removed_name
 from raftkv.machine.schemas.layouts import ClassLayout, classes_in, parts_of
 from raftkv.machine.schemas.schema import CodeSchema, FieldShape
 from raftkv.machine.schemas.shapes import class_shape, shape_of
+
+
+class UnreadableState(SchemaChanged, DeclarationError):
+    """A snapshot does not fit the class. Programs for earlier releases catch it as a DeclarationError."""
 
 
 class StoredForm:
@@ -52,9 +58,9 @@ class StoredForm:
             self._types |= {_argument(self.names[name], at): info for at, info in _class_arguments(method)}
         self.follow(None)
 
-    def schema(self) -> CodeSchema:
+    def schema(self, version: int) -> CodeSchema:
         types = tuple(FieldShape(name, shape_of(info)) for name, info in sorted(self._types.items()))
-        return CodeSchema("", self._cls.version, class_shape(self._plain), types, effects=tuple(self._effects))
+        return CodeSchema("", version, class_shape(self._plain), types, effects=tuple(self._effects))
 
     def follow(self, recorded: CodeSchema | None) -> None:
         """Encode by this schema from now on. Raises SchemaChanged.

@@ -76,11 +76,14 @@ class Comparison:
 
 
 def undeclared(cls: type, what: str, name: str, added: Collection[str] = ()) -> SchemaChanged:
+    return SchemaChanged(f"the {what} {cls.__name__}.{name}, which this code lacks", how_to_declare(cls, name, added))
+
+
+def how_to_declare(cls: type, name: str, added: Collection[str] = ()) -> str:
     new_name = next(iter(added)) if len(added) == 1 else "NEW_NAME"
-    return SchemaChanged(
-        f"the {what} {cls.__name__}.{name}, which this code lacks",
+    return (
         f'put @raftkv.renamed("{name}", to="{new_name}") above the class {cls.__name__}, or, to drop it,'
-        f' @raftkv.removed("{name}")',
+        f' @raftkv.removed("{name}")'
     )
 
 
