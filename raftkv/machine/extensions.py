@@ -44,7 +44,7 @@ _LOAD_IT: Final = "load it with --extension MODULE:NAME (setting redis.extension
 def missing_extension(schema: CodeSchema, to_remove: str) -> WrongMachine:
     return WrongMachine(
         f"version {schema.version} of the extension {schema.extension!r}",
-        f"{_LOAD_IT}. To remove the extension, {to_remove}, and stop each member cleanly",
+        f"{_LOAD_IT}. To remove the extension, {to_remove}, and then send SAVE to each member",
     )
 
 

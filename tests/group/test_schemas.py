@@ -144,7 +144,10 @@ def test_a_new_field_is_recorded_when_a_held_upgrade_is_finalized(workload, sour
             restart(cluster, code)
             cluster.connect(at=1).pipeline(*workload.writes)
             save(cluster)
+        view = cluster.replicas[1].machine_view
+        [pending] = view.pending_versions()
         assert ask(cluster, "RAFT.UPGRADE FINALIZE") == OK
+        assert pending in view.active_versions()
         with pytest.raises(SchemaChanged):
             restart(cluster, workload.source)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftkv.group.system.formats import NEWEST_FORMAT
+from raftkv.group.system.schemas import active_schemas
 from raftkv.group.system.state import SystemState
 from raftkv.machine.extensions import ActiveVersions
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
@@ -53,7 +54,7 @@ def raised_level(system: SystemState, supported: Sequence[Level]) -> Level:
 
 
 def active_versions(system: SystemState) -> list[str]:
-    return version_names(system, active_level(system), system.loaded_extensions.active)
+    return version_names(system, active_level(system), system.loaded_extensions.active) + active_schemas(system.record)
 
 
 def pending_versions(system: SystemState) -> list[str]:

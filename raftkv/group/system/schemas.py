@@ -41,9 +41,8 @@ class LoadedSchemas:
         if record is None or record.format < FORMAT_0_6:
             return []
         own = [each for each in self._by_checksum.values() if _is_in_force(each, record)]
-        changed = [each.extension for each in own if each not in record.all_schemas]
-        names = [f"extension {name} schema" if name else "machine schema" for name in changed]
-        return names + [f"extension {each.extension} removal" for each in self._extensions.missing]
+        removed = [replace(each, is_removed=True) for each in self._extensions.missing]
+        return [_name(each) for each in (*own, *removed) if each not in record.all_schemas]
 
     def follow(self, record: MachineRecord | None) -> None:
         """Raises SchemaChanged. `LoadedExtensions.activate` does the same for extensions."""
@@ -66,6 +65,16 @@ class LoadedSchemas:
             return record.schemas
         revision = record.schemas.revision if record.schemas else 0
         return Schemas(revision + 1, tuple(wanted[key] for key in sorted(wanted)))
+
+
+def active_schemas(record: MachineRecord | None) -> list[str]:
+    """The names are those of `LoadedSchemas.pending`."""
+    return [_name(each) for each in record.all_schemas if _is_in_force(each, record)] if record else []
+
+
+def _name(schema: CodeSchema) -> str:
+    owner = f"extension {schema.extension}" if schema.extension else "machine"
+    return f"{owner} removal" if schema.is_removed else f"{owner} schema {schema.checksum():08x}"
 
 
 def _is_in_force(schema: CodeSchema, record: MachineRecord) -> bool:

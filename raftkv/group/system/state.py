@@ -196,7 +196,7 @@ class SystemState:
             self._use_record(record, keeps_state=True)
         for schema in self.loaded_extensions.missing:
             if schema.extension not in present.extensions:  # a new group must not take keys that it cannot serve
-                raise missing_extension(schema, "first send BGSAVE to each member")
+                raise missing_extension(schema, "first stop using it")
 
     @staticmethod
     def _with_extensions(record: MachineRecord, versions: ActiveVersions, schemas: Schemas | None) -> MachineRecord:
