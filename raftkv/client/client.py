@@ -10,7 +10,7 @@ import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, overload
 
 import trio
 
@@ -24,7 +24,7 @@ from raftkv.client.status import read_status
 from raftkv.client.tls import make_context
 from raftkv.client.trio_thread import current_trio_thread
 from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, ProtocolError, RaftkvError
-from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
+from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.net.dialling import time_limit
 from raftkv.wire.arguments import Argument
 
@@ -151,7 +151,13 @@ class Client:
             raise outcome
         return outcome
 
-    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    @overload
+    async def invoke(self, command: DeclaredSteps[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    @overload
+    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    async def invoke(self, command: Declared[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Call a command of a `Machine` or an extension with types: ``await client.invoke(Counter.incr, "visits")``.
 
         The result has the command's return type, and type checkers verify the arguments. Raises the same as `call`.

@@ -7,12 +7,12 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, overload
 
 from raftkv.client.client import THREAD_NAME, Client, closed_error, connect
 from raftkv.client.protocol import Command
 from raftkv.client.trio_thread import TrioThread, blocking_on
-from raftkv.machine.declared.typed_calls import Declared, P, R
+from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R
 from raftkv.wire.arguments import Argument
 
 
@@ -69,7 +69,13 @@ class SyncClient:
         """
         return self._thread.call(partial(self._client.call, *args))
 
-    def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    @overload
+    def invoke(self, command: DeclaredSteps[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    @overload
+    def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    def invoke(self, command: Declared[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Call a command with types: ``client.invoke(Counter.incr, "visits")``. See `Client.invoke`."""
         return self._thread.call(lambda: self._client.invoke(command, *args, **kwargs))
 

@@ -29,7 +29,7 @@ from raftkv.errors import (
 )
 from raftkv.frontend.calls import Calls, Outcome, Value
 from raftkv.frontend.handlers.raft import status_of
-from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
+from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.net.listeners import Listeners
 from raftkv.raft.state import Role
 from raftkv.server.incarnation import Incarnation
@@ -100,8 +100,14 @@ class EmbeddedServer:
         writes = any(calls.kind_of(argv) is Kind.WRITE for argv in argvs)
         return await calls.execute(Kind.WRITE if writes else Kind.READ, argvs)
 
+    @overload
+    async def invoke(self, command: DeclaredSteps[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    @overload
+    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
     @bridged
-    async def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    async def invoke(self, command: Declared[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Call a command with types: ``await server.invoke(Counter.incr, "visits")``. See `Client.invoke`. The
         command's decorator chooses between `write`, `read` and `read_dirty`."""
         typed = TypedCall(command, args, kwargs)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, overload
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
@@ -13,7 +13,7 @@ from raftkv.errors import RaftkvError
 from raftkv.frontend.calls import decode
 from raftkv.machine.declared.machine import run_migrations
 from raftkv.machine.declared.state import StateError
-from raftkv.machine.declared.typed_calls import Declared, P, R, TypedCall
+from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.meter import Meter
@@ -89,7 +89,13 @@ class Harness:
             raise outcome
         return outcome
 
-    def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    @overload
+    def invoke(self, command: DeclaredSteps[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    @overload
+    def invoke(self, command: Declared[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+
+    def invoke(self, command: Declared[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Call a command with types, as `Client.invoke` does. Raises the same as `call`."""
         typed = TypedCall(command, args, kwargs)
         return typed.result(self.call(*typed.argv))

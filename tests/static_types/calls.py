@@ -19,8 +19,8 @@ async def asynchronous(client: raftkv.Client, server: raftkv.EmbeddedServer) -> 
     assert_type(await server.invoke(reserve, b"shop", b"pen", count=1), int)
     assert_type(await client.invoke(procedure, "a"), list[str])
     assert_type(await server.invoke(procedure, "a"), list[str])
-    await client.invoke(Locks.acquire, "printer", "ann")  # type: ignore[call-arg]
-    await server.invoke(Locks.release, "printer", "1")  # type: ignore[arg-type]
+    await client.invoke(Locks.acquire, "printer", "ann")  # type: ignore[call-overload]
+    await server.invoke(Locks.release, "printer", "1")  # type: ignore[call-overload]
 
 
 def synchronous(client: raftkv.SyncClient, harness: raftkv.testing.Harness) -> None:
@@ -28,5 +28,5 @@ def synchronous(client: raftkv.SyncClient, harness: raftkv.testing.Harness) -> N
     assert_type(harness.invoke(reserve, b"shop", b"pen", 1), int)
     assert_type(client.invoke(procedure, "a"), list[str])
     assert_type(harness.invoke(procedure, "a"), list[str])
-    harness.invoke(reserve, b"shop", b"pen", 1.5)  # type: ignore[arg-type]
+    harness.invoke(reserve, b"shop", b"pen", 1.5)  # type: ignore[call-overload]
     raftkv.testing.Harnes()  # type: ignore[attr-defined]

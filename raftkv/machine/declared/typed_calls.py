@@ -17,9 +17,11 @@ from raftkv.machine.declared.typed_replies import typed_reply
 P = ParamSpec("P")
 R = TypeVar("R")
 
-Declared = Callable[Concatenate[Any, P], Generator[Any, Any, R] | R]
-"""The function of a command. Its first parameter is the machine, or the database of an extension. A procedure may
-be a generator, which returns the result."""
+Declared = Callable[Concatenate[Any, P], R]
+"""The function of a command. Its first parameter is the machine, or the database of an extension."""
+
+DeclaredSteps = Callable[Concatenate[Any, P], Generator[Any, Any, R]]
+"""The function of a procedure that is a generator. Its result is what the generator returns."""
 
 _ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = {
     bytes: ((bytes,), bytes),
@@ -34,7 +36,7 @@ _ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = 
 class TypedCall(Generic[R]):
     """One call. `argv` is its command. Raises TypeError if the arguments do not fit the function."""
 
-    def __init__(self, function: Declared[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
+    def __init__(self, function: Callable[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
         signature = getattr(function, SIGNATURE, None)
         if signature is None or inspect.ismethod(function):
             raise TypeError(
