@@ -84,7 +84,7 @@ class EarlySnapshots:
             self._snapshots.stop_proposing()
 
     async def take_last(self, disconnect: Callable[[], None]) -> None:
-        """Take the snapshot of a member that stops. `disconnect` cuts it off from further entries."""
+        """Take the snapshot of a member that stops. `disconnect` cuts it off from clients and members."""
         if not self._settings.stop_timeout_ms:
             return
         await self._settle()

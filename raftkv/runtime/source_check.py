@@ -1,4 +1,4 @@
-"""Warns before a low-level `StateMachine` replays its log with changed code, because raftkv cannot check the result.
+"""Warns before a low-level `StateMachine` replays its log with changed code, because the result may go unchecked.
 
 The file SOURCE has the hash of the code that executed the entries after the newest snapshot. After a warning, the
 member takes no early snapshots, so the previous code can still bring the data back.

@@ -10,7 +10,8 @@ A supervisor such as systemd should start the process again, except after 0 and 
 
 On SIGTERM, the member accepts no new clients, answers the commands that are in flight if possible, finishes its work
 with the disk, and ends. On SIGHUP it reads its settings again (`settings_reloading.py`). An embedded member starts and
-stops in the same way (`embed.py`). This file contains only what concerns the whole process.
+stops in the same way (`embed.py`). This file contains only what concerns the whole process, such as ending one that
+user code blocks (`forced_stop.py`).
 """
 
 from __future__ import annotations

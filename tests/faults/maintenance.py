@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
-from http.client import HTTPConnection
-
 from raftkv.redis.engine.versions import NEWEST
 from tests.faults.failures import continue_without, offer_leadership
 from tests.faults.testbed import SLOW_S, Testbed
@@ -89,12 +86,4 @@ def _restart(bed: Testbed, member: Member) -> None:
 
 def start_until_ready(bed: Testbed, *members: Member) -> None:
     bed.start(*members)
-    bed.wait("the started members are ready", lambda: all(map(_is_ready, members)), SLOW_S)
-
-
-def _is_ready(member: Member) -> bool:
-    port = int(member.env["RAFTKV_HTTP_PORT"])
-    with suppress(OSError), closing(HTTPConnection("127.0.0.1", port, timeout=SLOW_S)) as connection:
-        connection.request("GET", "/readyz")
-        return connection.getresponse().status == 200
-    return False
+    bed.wait("the started members are ready", lambda: all(map(Member.is_ready, members)), SLOW_S)

@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Sequence
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self
 
@@ -165,6 +166,14 @@ class Member:
         with contextlib.suppress(OSError), self.client():
             return True
         return self.process is None or self.process.poll() is not None
+
+    def is_ready(self) -> bool:
+        """Ask the health check. `env` must have RAFTKV_HTTP_PORT."""
+        connection = HTTPConnection("127.0.0.1", int(self.env["RAFTKV_HTTP_PORT"]), timeout=TIMEOUT_S)
+        with contextlib.suppress(OSError), contextlib.closing(connection):
+            connection.request("GET", "/readyz")
+            return connection.getresponse().status == 200
+        return False
 
     def log_text(self) -> str:
         return self.log.read_text("utf-8", "replace") if self.log.exists() else ""
