@@ -10,8 +10,9 @@ from raftkv.redis.extensions.views.keeper import LINGER_MS
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
 from tests.extensions.test_versions import restart_with
-from tests.frontend.test_groups import ask, kill, pipeline, says, wait
+from tests.frontend.test_groups import ask, pipeline, says, wait
 from tests.frontend.test_lost_groups import interrupt, load, lose, run, stop, table
+from tests.support.cluster import kill
 from tests.support.moving import SPREAD
 from tests.support.views import STEERED, use_shortest_slices, views_at
 

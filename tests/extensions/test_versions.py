@@ -4,7 +4,8 @@ import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.errors import WrongMachine
-from tests.frontend.test_groups import ask, kill, pipeline
+from tests.frontend.test_groups import ask, pipeline
+from tests.support.cluster import kill
 from tests.support.extensions import BLOOM, BLOOM_2, restart_with
 
 TRY_IN_SCRIPT = "EVAL redis.call('rpush','tried',cjson.encode(redis.pcall('bloom.add','k',unpack(ARGV)))) 0"

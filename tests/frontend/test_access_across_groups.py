@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.commands.failures import ACCESS_UNCONFIRMED
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask, kill, revive, says
+from tests.frontend.test_groups import ask, revive, says
 from tests.frontend.test_groups import groups as groups
+from tests.support.cluster import kill
 
 NEW_USER = "ACL SETUSER old on >secret ~* +@all"
 

@@ -24,9 +24,9 @@ from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.entries import Commit
 from raftkv.sharding.transactions.splitting import TOO_LARGE
 from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
-from tests.frontend.test_groups import ask, connect, keys_at, kill, pipeline, revive, says, wait
+from tests.frontend.test_groups import ask, connect, keys_at, pipeline, revive, says, wait
 from tests.group.alone import Catch
-from tests.support.cluster import Client, Cluster
+from tests.support.cluster import Client, Cluster, kill
 from tests.support.unbatched import without_rounds
 
 pytestmark = pytest.mark.slow

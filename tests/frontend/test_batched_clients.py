@@ -5,7 +5,8 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.reading import CONFLICTS_MIN, CONTENDED_MS, Contention
-from tests.frontend.test_groups import ask, connect, kill, pipeline, says, wait
+from tests.frontend.test_groups import ask, connect, pipeline, says, wait
+from tests.support.cluster import kill
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,8 @@ from raftkv.redis.engine import script_store
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts.entries import KeepScripts
 from raftkv.wire.peer import Publications
-from tests.frontend.test_groups import ask, connect, kill, pipeline, revive, says, wait
+from tests.frontend.test_groups import ask, connect, pipeline, revive, says, wait
+from tests.support.cluster import kill
 
 pytestmark = pytest.mark.slow
 

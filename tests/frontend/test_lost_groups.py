@@ -14,9 +14,9 @@ from raftkv.sharding.moves.chunks import MoveChunk, ValuePart
 from raftkv.sharding.recovery.entries import Claim, Refill
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore
-from tests.frontend.test_groups import ask, keys_at, kill, pipeline, revive, says, wait
+from tests.frontend.test_groups import ask, keys_at, pipeline, revive, says, wait
 from tests.frontend.test_moves import TINY, contents, fill, limit
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, kill
 
 pytestmark = pytest.mark.slow
 

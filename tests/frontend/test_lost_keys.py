@@ -22,11 +22,11 @@ from raftkv.group.state import date_of
 from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
-from tests.frontend.test_groups import kill
 from tests.frontend.test_lost_groups import HALF, KEYS, UPPER, interrupt, lose, reassign, run, stop, table
 from tests.frontend.test_lost_groups import cluster as cluster
 from tests.frontend.test_moments import DATE_MS, Recording, entries_with
 from tests.support.archives import values_in
+from tests.support.cluster import kill
 
 pytestmark = pytest.mark.slow
 

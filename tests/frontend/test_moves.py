@@ -18,8 +18,8 @@ from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.sharding.entries import Change
 from raftkv.sharding.moves.entries import Keep
 from raftkv.wire.resp_encode import encode
-from tests.frontend.test_groups import ask, kill, pipeline, revive, says, wait
-from tests.support.cluster import Client, Cluster
+from tests.frontend.test_groups import ask, pipeline, revive, says, wait
+from tests.support.cluster import Client, Cluster, kill
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,8 @@
 import pytest
 
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask, connect, kill, revive, says, wait
+from tests.frontend.test_groups import ask, connect, revive, says, wait
+from tests.support.cluster import kill
 
 pytestmark = pytest.mark.slow
 

@@ -9,12 +9,13 @@ from raftkv.commands.replies import OK
 from raftkv.commands.slots import PREFIXES_MAX
 from raftkv.group.events import MoveChanged
 from raftkv.sharding.sharing import Sharing
-from tests.frontend.test_groups import keys_at, kill, pipeline, says, wait
+from tests.frontend.test_groups import keys_at, pipeline, says, wait
 from tests.frontend.test_lost_groups import HALF, assert_serves, lose, run, table
 from tests.frontend.test_lost_keys import partial_backup, restore, restorer, values_of
 from tests.frontend.test_moments import Recording
 from tests.frontend.test_moves import TINY, begin, limit, step_until
 from tests.support.archives import values_in
+from tests.support.cluster import kill
 from tests.web.test_metrics import samples_of
 
 pytestmark = pytest.mark.slow

@@ -9,8 +9,8 @@ from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.handlers.cluster_scan import tag_of
 from tests.frontend.test_commands_cluster import fields
-from tests.frontend.test_groups import QUEUED, ask, kill, pipeline, says, wait
-from tests.support.cluster import Client, Cluster
+from tests.frontend.test_groups import QUEUED, ask, pipeline, says, wait
+from tests.support.cluster import Client, Cluster, kill
 
 pytestmark = pytest.mark.slow
 

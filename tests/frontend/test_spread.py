@@ -17,9 +17,9 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push
 from raftkv.sharding.moves.entries import Take
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.routing import Routing
-from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, kill, pipeline, says, wait
+from tests.frontend.test_groups import EVERYWHERE, ask, connect, keys_at, pipeline, says, wait
 from tests.redis_machine.test_keys_of_commands import FILLING, random_command
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, kill
 from tests.support.moving import SPREAD, Moving
 
 DEEP = [pytest.mark.long, pytest.mark.deep]

@@ -13,7 +13,8 @@ from raftkv.frontend.handlers.info import fields_of
 from raftkv.frontend.health_watch import LOOKS_MIN, HealthWatch, own_report
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer, HealthReport
-from tests.frontend.test_groups import ask, kill, pipeline
+from tests.frontend.test_groups import ask, pipeline
+from tests.support.cluster import kill
 from tests.support.moving import SPREAD
 
 

@@ -14,7 +14,7 @@ from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.replies import OK
 from raftkv.machine.internal_commands import evict_command
 from raftkv.redis.engine.database import Database
-from tests.frontend.test_groups import kill
+from tests.support.cluster import kill
 from tests.support.moving import Moving
 from tests.support.views import use_shortest_slices
 

@@ -199,6 +199,8 @@ class Cluster:
         for first, second in combinations(self.replicas, 2):
             if returning & {first, second} and not members & {first, second}:
                 self.relink(first, second)
+                if first in self.ports and second in self.ports:
+                    self.link(first, second)
 
     def open(self, member: int) -> ClientPort:
         """Let clients talk to this member, too."""

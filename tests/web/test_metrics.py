@@ -17,9 +17,9 @@ from raftkv.health.problems import KINDS
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer
-from tests.frontend.test_groups import ask, kill, revive
+from tests.frontend.test_groups import ask, revive
 from tests.support.certificates import CertificateAuthority
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, kill
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ALERTS = DEPLOY / "prometheus" / "alerts.yml"
