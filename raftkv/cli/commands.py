@@ -522,7 +522,14 @@ app.add_typer(upgrades, name="upgrade")
 
 
 @upgrades.command("finalize")
-def upgrade_finalize(at: At = HERE, password: Password = "", yes: Yes = False) -> None:
+def upgrade_finalize(
+    at: At = HERE,
+    password: Password = "",
+    force: Annotated[
+        bool, typer.Option("--force", help="Leave out members that are down, such as a lost shard.")
+    ] = False,
+    yes: Yes = False,
+) -> None:
     """Activate the new versions on all shards. This rules out a rollback.
 
     It ends an upgrade that cluster.upgrade = manual has held. All members must be running the same software. The
@@ -534,7 +541,7 @@ def upgrade_finalize(at: At = HERE, password: Password = "", yes: Yes = False) -
     """
     from raftkv.cli import upgrade
 
-    upgrade.finalize(at, password, yes=yes)
+    upgrade.finalize(at, password, yes=yes, force=force)
 
 
 groups_ = typer.Typer(help="List or remove shards (Raft groups).", no_args_is_help=True)

@@ -301,7 +301,7 @@ class LocalCluster:
         if len(running) < len(self._members):
             return True  # a new cluster would wait for the version of the missing member
         return all(
-            each.machine_version_effective == each.machine_version
+            each.machine_version_effective == each.machine_version or each.holds_upgrade
             if isinstance(each, MemberStatus)
             else not is_busy(each)
             for each in self._ask().values()

@@ -15,7 +15,7 @@ from raftkv.health.problems import ClusterHealth
 WARNING: Final = "Afterwards, no member can be rolled back to software without these versions."
 
 
-def finalize(at: str, password: str, *, yes: bool) -> None:
+def finalize(at: str, password: str, *, yes: bool, force: bool) -> None:
     address = full_address(at)
     answers, health = survey([address], password)
     if isinstance(error := answers[address], RaftkvError):
@@ -23,11 +23,11 @@ def finalize(at: str, password: str, *, yes: bool) -> None:
     admin, upgrade = AdminClient(address, password), health.upgrade
     if upgrade.pending:
         _check_releases(health)
-        _check_members(health, upgrade.pending)
+        _check_members(health, upgrade.pending, force=force)
         print_line(f"This activates: {', '.join(upgrade.pending)}.\n{WARNING}")
         ask(yes)
         with spinner("finalizing"):
-            admin.execute(["RAFT.UPGRADE", "FINALIZE"])
+            admin.execute(["RAFT.UPGRADE", "FINALIZE", *(["FORCE"] if force else [])])
     elif not upgrade.activating:
         _check_releases(health)
         print_line("nothing is pending: the cluster is finalized")
@@ -44,11 +44,13 @@ def _check_releases(health: ClusterHealth) -> None:
                 raise NotDone(f"nothing was changed: member {report.id} runs 0.5.0 or earlier. Upgrade it first")
 
 
-def _check_members(health: ClusterHealth, pending: list[str]) -> None:
+def _check_members(health: ClusterHealth, pending: list[str], *, force: bool) -> None:
     """The leader checks again when it gets the command."""
     for group in health.groups.values():
-        if group.down:
-            raise NotDone(f"nothing was changed: member {group.down[0]} does not answer. Start it, or remove it")
+        for member in group.down:
+            if not force:
+                raise NotDone(f"nothing was changed: member {member} does not answer. Start it, or use --force")
+            print_line(f"Member {member} does not answer. It can return only with the new software.", "yellow")
         for report in group.reports:
             if lacking := ", ".join(name for name in pending if name not in report.versions_pending):
                 raise NotDone(f"nothing was changed: member {report.id} has not loaded {lacking}. Upgrade it first")

@@ -301,7 +301,7 @@ MOMENT_MISSED: Final = _define(Reason.CONFLICT, "TRYAGAIN This member has missed
 UPGRADE_PENDING: Final = _define(
     Reason.CONFLICT,
     "TRYAGAIN Several groups need version {version:d} of the machine on every member; nothing was changed. Upgrade all"
-    " members first",
+    " members first, then run `raftkv upgrade finalize`",
 )
 
 # ---- clients do not retry these, but tools act on them

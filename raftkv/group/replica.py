@@ -67,7 +67,7 @@ from raftkv.group.parts.contained_exceptions import ContainedExceptions
 from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
-from raftkv.group.parts.finalization import FINALIZE, Finalization
+from raftkv.group.parts.finalization import Finalization, is_finalize
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
@@ -596,7 +596,7 @@ class Replica:
         if group.pending.admin and self.node.role is Role.LEADER:
             requests, group.pending.admin = group.pending.admin, []
             for request in requests:
-                if request.commands == [FINALIZE]:
+                if is_finalize(request):
                     self._finalization.take(request)
                 else:
                     (self.consistency if is_verify(request) else self.members).take(request)

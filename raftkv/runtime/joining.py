@@ -350,7 +350,10 @@ async def group_begun_at(settings: Settings, address: str, log: Any) -> ClusterO
             return None
     check_machine(settings.machine.class_, status)
     if status.machine_version_effective < GROUPS_SINCE:
-        raise NotDone("several groups need a leader, and a newer version of raftkv on all members of the cluster")
+        raise NotDone(
+            "several groups need a leader, and a newer version of raftkv on all members of the cluster. If the upgrade"
+            " is held, run `raftkv upgrade finalize`"
+        )
     async with connected(settings, address, log) as client:
         _check_fits(settings, read_group_list(await client.call("RAFT.GROUP", "LIST")))
         return await _begin_group(settings, client, _id_of_group(status, FIRST_GROUP))

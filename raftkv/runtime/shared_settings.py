@@ -45,6 +45,7 @@ NO_PASSWORD: Final = "none"
 
 NOT_UPGRADED: Final = (
     f"needs version {REDIS_7_4_SINCE} of the machine 'redis' on every member; nothing was changed. Upgrade all members"
+    " first, then run `raftkv upgrade finalize`"
 )
 PASSWORD: Final = "client.requirepass"
 LOOK_INTERVAL_MS: Final = 1000

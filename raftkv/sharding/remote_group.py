@@ -180,6 +180,7 @@ class RemoteGroup:
         self._retries.retry(again, self.context)
 
     def on_link_down(self, peer: int) -> None:
+        self.forwarder.on_link_down(peer)
         self._told.pop(peer, None)
         if peer == self._syncer:
             self._syncer = None

@@ -20,7 +20,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.part import Part, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
-from raftkv.group.parts.finalization import FINALIZE
+from raftkv.group.parts.finalization import is_finalize
 from raftkv.group.replica import Replica
 from raftkv.group.request import Request, apart, by_age, databases_of
 from raftkv.group.system.machine import PASSWORD
@@ -311,7 +311,7 @@ class Routing(Part):
 
     def _route_to_member(self, request: Request) -> None:
         """A command of an operator goes to the group of the member that it names. Group 1 finalizes upgrades."""
-        if request.commands == [FINALIZE]:
+        if is_finalize(request):
             return self._send(FIRST_GROUP, request)
         name, *args = (word.lower() for word in request.commands[0])
         is_change = name == b"raft.node"

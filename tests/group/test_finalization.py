@@ -4,13 +4,14 @@ import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.errors import WrongMachine
-from raftkv.frontend.health_watch import own_report
+from raftkv.frontend.health_watch import HealthWatch, own_report
 from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.health.problems import assess
 from raftkv.redis.machine import RedisMachine
 from tests.frontend.test_groups import ask, kill, revive
 from tests.support.extensions import BLOOM, BLOOM_2, restart_with
+from tests.web.test_metrics import samples_of
 
 MACHINES = "tests.support.configured_machines"
 OLD, NEW = f"{MACHINES}:RelativeHits", f"{MACHINES}:LaterHits"
@@ -167,3 +168,43 @@ def test_the_format_of_a_later_release_is_refused(make_cluster):
     system = make_cluster(machine_class="register").replicas[1].system_machine
     with pytest.raises(WrongMachine, match="newer release"):
         system.apply_record(MachineRecord(1, 1, format=NEWEST_FORMAT + 1))
+
+
+def test_force_finalizes_without_a_lost_shard(shards):
+    deploy(shards, 1, 2, 3, machine=NEW, upgrade="auto")
+    assert "differ" in call(shards, "RAFT.UPGRADE FINALIZE FORCE").text
+    kill(shards, 4, 5, 6)
+    assert "member 4 is not connected" in finalize(shards).text
+    assert call(shards, "RAFT.UPGRADE FINALIZE NOW").text == "ERR syntax error"
+    assert call(shards, "RAFT.UPGRADE FINALIZE force", at=2) == OK
+    shards.advance(200)
+    assert upgraded(shards) == {1, 2, 3}
+
+
+@pytest.mark.parametrize("line", ["RAFT.UPGRADE FINALIZE", "RAFT.NODE DEMOTE 3"])
+def test_a_change_has_an_unknown_outcome_when_the_link_to_its_shard_breaks(shards, line):
+    client = shards.connect(at=5)
+    shards.cut_off_only({1})
+    client.send(line.encode().split())
+    kill(shards, 1)
+    shards.advance(50)
+    assert not client.is_silent
+    assert client.receive().text.startswith("UNKNOWN")
+
+
+def test_the_metrics_follow_an_upgrade(make_cluster):
+    cluster = make_cluster(newest=True)
+    deploy(cluster, 1, extension=BLOOM)
+    watch = HealthWatch(cluster.open(1)._frontend)
+
+    def metrics():
+        cluster.advance(1000, 100)
+        watch.on_tick()
+        return {
+            name for name, value in samples_of(cluster).items() if name.startswith("raftkv_upgrade") and value == "1"
+        }
+
+    pending = 'raftkv_upgrade_pending{version="extension bloom version 1"}'
+    assert metrics() == {"raftkv_upgrade_held", pending, "raftkv_upgrade_rollback_possible"}
+    assert finalize(cluster) == OK
+    assert metrics() == {"raftkv_upgrade_held"}

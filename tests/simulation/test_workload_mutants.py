@@ -144,9 +144,11 @@ BUGS = {
     ),
     "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
     "the version never rises": Bug(
-        "upgrade", "upgraded", MachineConfig._wanted_level, "if advances:", "if advances and is_new:"
+        "upgrade", "upgraded", MachineConfig._wanted_level, "if deciding:", "if deciding and is_new:"
     ),
-    "the hold is ignored": Bug("upgrade", "held", MachineConfig._may_advance, "(finalizes or", "(True or"),
+    "the hold is ignored": Bug(
+        "upgrade", "held", MachineConfig._deciding_members, "if finalizes or", "if reported == members or"
+    ),
     "shards do not follow a finalization": Bug(
         "upgrade", "upgraded", MachineConfig._wanted_level, "is not None:", "is not None and self._system.version == 1:"
     ),

@@ -142,7 +142,10 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
 
 def _needs(version: int) -> str:
-    return f"needs version {version} of the machine on every member: upgrade all members first"
+    return (
+        f"needs version {version} of the machine on every member: upgrade all members first,"
+        " then run `raftkv upgrade finalize`"
+    )
 
 
 def _is_new(setting: str, value: str) -> bool:

@@ -40,7 +40,9 @@ BAD_SLOTS: Final = Error(
 )
 NOT_UPGRADED: Final = UPGRADE_PENDING.format(version=GROUPS_SINCE)
 NO_OTHER_GROUP: Final = Error("ERR this member knows no other group; nothing was changed")
-TOO_OLD_FOR_LOSS: Final = Error("ERR upgrade all surviving members to 0.5.0 or later first; nothing was changed")
+TOO_OLD_FOR_LOSS: Final = Error(
+    "ERR upgrade all surviving members first, then run `raftkv upgrade finalize --force`; nothing was changed"
+)
 BAD_STEP: Final = Error("ERR this is no step of a refill; nothing was changed. Use `raftkv group remove --lost`")
 
 _decode_step: Final = msgspec.msgpack.Decoder(Refill | Claim).decode

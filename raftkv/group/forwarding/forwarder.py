@@ -57,7 +57,7 @@ from raftkv.wire.resp_encode import encode
 SHORT_WEIGHT_MAX: Final = 64 * 1024
 """A request of more weight goes to the leader in another message than short ones."""
 
-_CHANGES: Final = (b"raft.node", b"raft.transfer_leader")
+_CHANGES: Final = (b"raft.node", b"raft.transfer_leader", b"raft.upgrade")
 """The other commands of kind ADMIN only ask."""
 
 
@@ -304,6 +304,12 @@ class Forwarder:
         """The leader of another group has given up."""
         if self._asked(sender, message.request_id) is not None:
             self.in_flight.pop(message.request_id).end(self._named(TIMED_OUT_UNKNOWN))
+
+    def on_link_down(self, peer: int) -> None:
+        """An operator's change is answered only on its link. `settle` cannot tell that the peer has restarted."""
+        for number, forwarded in list(self.in_flight.items()):
+            if forwarded.is_change and forwarded.leader_id == peer:
+                self.in_flight.pop(number).end(self._named(OUTCOME_UNKNOWN))
 
     def on_leader_linked(self, leader_id: int, now_ms: int) -> None:
         """The time limit of the operators' commands that this leader has begins anew."""

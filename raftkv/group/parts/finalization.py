@@ -18,6 +18,11 @@ from raftkv.group.system.levels import pending_versions
 from raftkv.raft.state import Role
 
 FINALIZE: Final = [b"RAFT.UPGRADE", b"FINALIZE"]
+FINALIZE_BY_FORCE: Final = [*FINALIZE, b"FORCE"]
+
+
+def is_finalize(request: Request) -> bool:
+    return request.commands in ([FINALIZE], [FINALIZE_BY_FORCE])
 
 
 class Finalization(Part):
@@ -37,6 +42,8 @@ class Finalization(Part):
             self.wake()
 
     def poll(self) -> bool:
+        if not self._requests:
+            return False
         reply = self._advance()
         if reply is None:
             return True
@@ -54,7 +61,8 @@ class Finalization(Part):
             return None
         if self._has_proposed and not pending_versions(self.group.state.system_machine):
             return OK
-        if obstacle := self._config.obstacle():
+        is_forced = any(request.commands == [FINALIZE_BY_FORCE] for request in self._requests)
+        if obstacle := self._config.obstacle(is_forced=is_forced):
             return Error(f"ERR the upgrade cannot be finalized: {obstacle}; nothing was changed")
         command = self._config.command(is_new=False, finalizes=True)
         if command is None:

@@ -98,11 +98,14 @@ class MachineConfig(Part):
         offered = self._offers[member].extensions if member in self._offers else {}
         return self._level_of(member), {name: max(versions) for name, versions in offered.items() if versions}
 
-    def obstacle(self) -> str:
-        """Say why the upgrade cannot be finalized. Empty: all members have loaded the same versions."""
+    def obstacle(self, *, is_forced: bool) -> str:
+        """Say why the upgrade cannot be finalized. Empty: all members have loaded the same versions.
+        `is_forced`: leave out the members that are not connected."""
         own_id = self.group.node.id
         for member in self._all_members():
             if not self._has_reported(member):
+                if is_forced:
+                    continue
                 return f"member {member} is not connected to member {own_id}. Start it, or remove it"
             if self._loaded_by(member) != self._loaded_by(own_id):
                 return f"{self._difference(member, own_id)}. Run the same software on all members"
@@ -122,30 +125,32 @@ class MachineConfig(Part):
 
     def command(self, *, is_new: bool, finalizes: bool = False) -> list[bytes] | None:
         """Return what the leader has to log, if anything. `is_new`: the log has no commands yet. `finalizes`: the
-        operator overrides the hold."""
+        operator overrides the hold, and there is no `obstacle`."""
         system = self._system
-        advances = self._may_advance(is_new=is_new, finalizes=finalizes)
-        level = self._wanted_level(is_new=is_new, advances=advances)
+        deciding = self._deciding_members(is_new=is_new, finalizes=finalizes)
+        level = self._wanted_level(deciding, is_new=is_new)
         if level.has_record:
-            record = self._wanted_record(level, is_new=is_new, advances=advances)
+            record = self._wanted_record(level, deciding, is_new=is_new)
             has_new_base = system.needs_record and record.base_version > UNRECORDED_VERSIONS[-1]
             if record.format or record.subclass or record.options or has_new_base:
                 return None if record == system.record else record.command()
         version = min(level.version, UNRECORDED_VERSIONS[-1]) if system.lineage.is_base else level.version
         return [SET_VERSION, b"%d" % version] if version > system.logged_version else None
 
-    def _may_advance(self, *, is_new: bool, finalizes: bool) -> bool:
-        """Whether this leader may activate new versions for the cluster."""
+    def _deciding_members(self, *, is_new: bool, finalizes: bool) -> list[int]:
+        """Return the members whose common versions this leader may activate for the cluster. Empty: it may not."""
         if self.group.settings.group != FIRST_GROUP:
-            return False
-        if is_new:
-            return True
+            return []
         members = self._all_members()
-        return all(map(self._has_reported, members)) and (finalizes or not is_held(members, self._offers))
+        if is_new:
+            return members
+        reported = [member for member in members if self._has_reported(member)]
+        is_automatic = reported == members and not is_held(members, self._offers)
+        return reported if finalizes or is_automatic else []
 
-    def _wanted_level(self, *, is_new: bool, advances: bool) -> Level:
-        if advances:
-            level = raised_level(self._system, self._levels_of(self._all_members()))
+    def _wanted_level(self, deciding: list[int], *, is_new: bool) -> Level:
+        if deciding:
+            level = raised_level(self._system, self._levels_of(deciding))
             return replace(level, is_subclass=self._own.is_subclass) if is_new else level
         if self._first_group_level is not None:
             return raised_level(self._system, [self._first_group_level, *self._levels_of(self.group.node.members)])
@@ -156,14 +161,14 @@ class MachineConfig(Part):
         heard = (member for member in members if member in self._versions.known)
         return [loaded_level(self._system), *map(self._level_of, heard)]
 
-    def _wanted_record(self, level: Level, *, is_new: bool, advances: bool) -> MachineRecord:
+    def _wanted_record(self, level: Level, deciding: list[int], *, is_new: bool) -> MachineRecord:
         system = self._system
         subclass = system.record.subclass if system.record else ""
         if level.is_subclass:
             subclass = subclass or system.lineage.subclass
         extensions = system.active_extensions
-        if advances and system.loaded_extensions.has_pending:
-            extensions = newest_of(extensions, self._versions.activation.wanted(is_new=is_new))
+        if deciding and system.loaded_extensions.has_pending:
+            extensions = newest_of(extensions, self._versions.activation.wanted(deciding, is_new=is_new))
         record = MachineRecord(
             version=level.version,
             base_version=level.base_version,
@@ -174,9 +179,9 @@ class MachineConfig(Part):
             format=level.format,
             schemas=system.schemas,
         )
-        if not advances or record.format < FORMAT_0_6:
+        if not deciding or record.format < FORMAT_0_6:
             return record
-        offers = [self._offers[each] for each in self._all_members() if each in self._offers]
+        offers = [self._offers[each] for each in deciding if each in self._offers]
         return replace(record, schemas=system.loaded_schemas.wanted(record, offers))
 
     def _wanted_options(self) -> Values:

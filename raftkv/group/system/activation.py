@@ -33,9 +33,9 @@ class Activation:
         offer = self._offers.get(member)
         return [] if offer is None else offer.extensions.get(name, [])
 
-    def wanted(self, *, is_new: bool) -> ActiveVersions:
+    def wanted(self, members: list[int], *, is_new: bool) -> ActiveVersions:
         """Return the versions to log. A new cluster does not wait for members that it has not heard."""
-        extensions, members = self._extensions, self.all_members()
+        extensions = self._extensions
         if is_new:
             members = [each for each in members if each in self._offers]
         common = {}

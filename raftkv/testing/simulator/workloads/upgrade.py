@@ -37,9 +37,10 @@ class RollingUpgrade(Workload):
         self.spawn(self._upgrade())
 
     def _upgrade(self) -> Steps[None]:
-        """Half of the load is left for the switch and the time after it."""
+        """Half of the load is left for the switch and the time after it. A hold needs more."""
+        restarts_ms = self.scenario.duration_ms / (8 if self._is_held else 2)
         for member in self.random.sample(self._members, len(self._members)):
-            yield from self.sleep(self.scenario.duration_ms / 2 / len(self._members))
+            yield from self.sleep(restarts_ms / len(self._members))
             _restart(member, None)
         if self._is_held:
             yield from self._roll_back_and_forward(self.random.choice(self._members))
@@ -62,7 +63,7 @@ class RollingUpgrade(Workload):
                 yield from self.wait_for(self._is_decided, self.scenario.replica.raft.election_timeout_ms_max)
             yield from self.sleep_about_a_commit()
             for member in self.members_of(group):
-                if member.replica is not None and member.replica.node.leader_id == member.id and self._outdated():
+                if member.leads and self._outdated():
                     self.checks["leaders crashed during finalization"] += 1
                     _restart(member, None)
 
@@ -71,7 +72,7 @@ class RollingUpgrade(Workload):
 
     def _finalize(self) -> Steps[None]:
         answer = yield from self.call(Kind.ADMIN, "RAFT.UPGRADE FINALIZE")
-        if answer.reply == "OK":
+        if answer.reply == b"OK":
             self._is_held = False
 
     def _is_decided(self) -> bool:
