@@ -1,14 +1,13 @@
 """Sphinx configuration for `make docs`.
 
 The source directory is the repository root, so that relative links work both on the site and in plain Markdown. Pages
-contain no Sphinx markup: the navigation and the generated references are added while a page is read.
+contain no Sphinx markup: the navigation is added while a page is read.
 """
 
 from __future__ import annotations
 
 import re
 import shutil
-import sys
 import tomllib
 from collections.abc import Iterable
 from pathlib import Path
@@ -16,13 +15,11 @@ from pathlib import Path
 from sphinx.application import Sphinx
 
 ROOT = Path(__file__).parents[1]
-sys.path.insert(0, str(ROOT))
 
-from docs.references import REFERENCES, as_rst  # noqa: E402 (needs the path above)
 
 project = "raftkv"
 release = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
-extensions = ["myst_parser", "sphinx.ext.autodoc"]
+extensions = ["myst_parser"]
 root_doc = "README"
 include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "benchmarks/*.md", "docs/**.md"]
 exclude_patterns = [".*", "build", "data", "tests"]
@@ -30,10 +27,6 @@ exclude_patterns = [".*", "build", "data", "tests"]
 myst_heading_anchors = 4
 highlight_language = "text"
 smartquotes = False  # would turn the two hyphens of a flag into a dash
-default_role = "code"
-autodoc_member_order = "bysource"
-autodoc_type_aliases = {"Reply": "Reply"}  # its expansion would fill a screen
-toc_object_entries_show_parents = "hide"
 
 html_theme = "furo"
 html_title = f"raftkv {release}"
@@ -62,34 +55,14 @@ def without_directory_links(text: str, base: Path) -> str:
 
 
 def complete_page(_app: Sphinx, name: str, source: list[str]) -> None:
-    text = re.sub(r"<!-- generated: (\w+) -->", lambda marker: "\n\n".join(REFERENCES[marker[1]]()), source[0])
-    text = without_directory_links(text, (ROOT / name).parent)
+    text = without_directory_links(source[0], (ROOT / name).parent)
     if name == root_doc:
         text += navigation(text)
     elif name == "docs/decisions/README":
         text += toctree(["0*"], ":glob:")
+    elif name == "docs/reference/python-api":
+        text += toctree(["python-api/*"], ":glob:")
     source[0] = text
-
-
-def convert_docstring(_app: Sphinx, _kind: str, _name: str, _value: object, _options: object, lines: list[str]) -> None:
-    lines[:] = "\n\n".join(as_rst("\n".join(lines))).split("\n")
-
-
-def with_reply_alias(annotation: str | None) -> str | None:
-    """Sphinx misprints an alias inside a generic type, and msgspec expands it in the signature of a Struct."""
-    if annotation is None:
-        return None
-    innermost_expansion = re.compile(r"None \| int \| bytes(?:(?!None \| int).)*?\bEncoded\b")
-    while innermost_expansion.search(annotation):
-        annotation = innermost_expansion.sub("Reply", annotation)
-    return annotation.replace("TypeAliasForwardRef('Reply')", "Reply")
-
-
-def shorten_signature(
-    _app: Sphinx, _kind: str, _name: str, _value: object, _options: object, arguments: str | None, result: str | None
-) -> tuple[str | None, str | None] | None:
-    shortened = (with_reply_alias(arguments), with_reply_alias(result))
-    return None if shortened == (arguments, result) else shortened
 
 
 def write_index(app: Sphinx, error: Exception | None) -> None:
@@ -99,6 +72,4 @@ def write_index(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", complete_page)
-    app.connect("autodoc-process-docstring", convert_docstring)
-    app.connect("autodoc-process-signature", shorten_signature)
     app.connect("build-finished", write_index)

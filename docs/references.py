@@ -1,42 +1,39 @@
-"""The references that are generated from the source. `REFERENCES` yields each page's Markdown blocks."""
+"""Writes the reference pages that are generated from the source. `make fix` runs it."""
 
 from __future__ import annotations
 
 import inspect
 import itertools
-import re
-import textwrap
 import typing
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from typer.main import get_command
 
-import raftkv
-import raftkv.testing
+from docs import python_api
+from docs.markdown import escaped, fenced
 from raftkv.cli.commands import app
 from raftkv.commands.documentation import usage
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system import commands as system_commands
 from raftkv.redis.registry import SPECS
 from raftkv.settings import SETTINGS, Setting, Settings
-from tests.support.surface import WHOLE_MODULES
 
-
-def escaped(text: str) -> str:
-    """Plain text as Markdown. Backticks keep their meaning."""
-    return re.sub(r"([*<|])", r"\\\1", text)
-
-
-def fenced(text: str, language: str = "text") -> str:
-    return f"```{language}\n{text}\n```"
+DIRECTORY = Path(__file__).parent / "reference"
+NOTICE = "<!-- `make fix` generates this page. Edit its source instead: see docs/references.py. -->"
 
 
 def settings() -> Iterator[str]:
+    yield "# Settings"
+    yield (
+        "Flags of `raftkv serve` override environment variables, which override the TOML file given with `--config`.\n"
+        "`raftkv settings` prints this reference as [an annotated settings file](../../conf/raftkv.toml)."
+    )
     sections = typing.get_type_hints(Settings)
     for section, members in itertools.groupby(SETTINGS, lambda setting: setting.section):
         yield f"## [{section}]"
-        yield escaped(sections[section].__doc__)
+        yield escaped(inspect.cleandoc(sections[section].__doc__))
         for setting in members:
             yield f"### {setting.name}"
             yield escaped(setting.doc)
@@ -60,7 +57,9 @@ def setting_facts(setting: Setting) -> Iterator[str]:
 
 
 def cli() -> Iterator[str]:
-    return cli_command(get_command(app), "raftkv", None)
+    yield "# Command line"
+    yield "Each command's `--help` prints its part. The flags of `raftkv serve` are under [Settings](settings.md)."
+    yield from cli_command(get_command(app), "raftkv", None)
 
 
 def cli_command(command: Any, name: str, parent: Any) -> Iterator[str]:
@@ -78,6 +77,8 @@ def cli_command(command: Any, name: str, parent: Any) -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
+    yield "# RAFT commands"
+    yield "Any Redis client can send `DIRTYGET` and the `RAFT.*` commands. `COMMAND DOCS` returns this reference."
     specs = {spec.name: spec for spec in (*SPECS, *LOCAL_COMMANDS.values(), *system_commands.SPECS)}
     for name in sorted(specs):
         if not name.startswith(("raft.", "dirtyget")):
@@ -91,54 +92,14 @@ def commands() -> Iterator[str]:
             yield escaped(f"Time complexity: {spec.complexity}.")
 
 
-def python() -> Iterator[str]:
-    yield "## raftkv"
-    for name in raftkv.__all__:  # automodule would miss them, because they are imported lazily
-        if inspect.isclass(getattr(raftkv, name)):
-            yield autodoc(f"autoclass:: raftkv.{name}", ":members:")
-        elif callable(getattr(raftkv, name)):
-            yield autodoc(f"autofunction:: raftkv.{name}")
-        else:
-            yield autodoc(f"py:data:: raftkv.{name}")
-    yield "## raftkv.config"
-    yield autodoc("autofunction:: raftkv.config.load")
-    yield "## raftkv.testing"
-    for name in raftkv.testing.__all__:
-        yield autodoc(f"autoclass:: raftkv.testing.{name}", ":members:")
-    already_shown = [name for name in raftkv.__all__ if name[0].isupper()]
-    excluded = ", ".join([*already_shown, "main"])
-    for module in WHOLE_MODULES:
-        is_old_name = module.startswith("raftkv.machines.")
-        if not is_old_name:
-            yield f"## {module}"
-            yield autodoc(f"automodule:: {module}", ":members:", f":exclude-members: {excluded}")
+def pages() -> dict[Path, str]:
+    blocks = {"settings": settings(), "cli": cli(), "raft-commands": commands(), "python-api": python_api.index()}
+    blocks |= {f"python-api/{page}": python_api.subject(page) for page in python_api.SUBJECTS}
+    return {
+        DIRECTORY / f"{name}.md": "\n\n".join([NOTICE, *filter(None, each)]) + "\n" for name, each in blocks.items()
+    }
 
 
-def autodoc(directive: str, *options: str) -> str:
-    return fenced("\n   ".join([f".. {directive}", *options]), "{eval-rst}")
-
-
-def as_rst(docstring: str) -> Iterator[str]:
-    """Docstrings are plain text with indented examples, but autodoc expects reStructuredText."""
-    for block in re.split(r"\n\n(?=\S)", docstring):
-        paragraph, _, example = block.partition("\n\n")
-        yield paragraph_as_rst(paragraph)
-        if example.strip():
-            yield example if paragraph.endswith("::") else f"::\n\n{example}"
-
-
-def paragraph_as_rst(paragraph: str) -> str:
-    """Turn `name: meaning` lines into a list, and keep other layouts as they are."""
-    field = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): ", re.MULTILINE)
-    if field.match(paragraph):
-        continued = re.sub(r"\n +", " ", paragraph)
-        items = field.sub(r"- ``\1``: ", continued)
-        return re.sub(r"\n(?!- |$)", " ", items)
-    is_rst = re.match(r"[-*] |\d\. |===", paragraph)
-    is_aligned = "\n " in paragraph or "   " in paragraph
-    if is_aligned and not is_rst:
-        return "::\n\n" + textwrap.indent(paragraph, "    ")
-    return paragraph
-
-
-REFERENCES = {"settings": settings, "cli": cli, "commands": commands, "python": python}
+if __name__ == "__main__":
+    for path, text in pages().items():
+        path.write_text(text, "utf-8")

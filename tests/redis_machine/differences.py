@@ -411,7 +411,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EVAL_RO",
-        "the script is not cached for EVALSHA",
+        "the script is cached for EVALSHA only in a cluster with several shards",
         "a read does not change the state",
     ),
     KeyDifference(

@@ -1,0 +1,203 @@
+"""The reference of the Python API, as one Markdown page per subject.
+
+Signatures and docstrings come from the syntax trees, because attributes have no docstrings at run time, and so that all
+Python versions give the same pages.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import inspect
+import itertools
+import re
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from functools import cache
+
+import raftkv
+import raftkv.testing
+from docs.markdown import escaped, fenced
+from tests.support.surface import MADE_BY_RAFTKV, WHOLE_MODULES
+
+SUBJECTS = {
+    "client": ("Client API", ("raftkv.client",)),
+    "embedding": ("Embedding API", ("raftkv.server", "raftkv.config")),
+    "extensions": ("Extension API", ("raftkv.redis",)),
+    "machine": ("Machine API", ("raftkv.machine.declared", "raftkv.machine.schemas")),
+    "state-machine": ("StateMachine API", ("raftkv.machine",)),
+    "commands": ("Commands and replies", ("raftkv.commands",)),
+    "errors": ("Exceptions", ("raftkv.errors",)),
+    "testing": ("Testing API", ("raftkv.testing",)),
+}
+"""Page -> (its title, the packages that define its names). The first match counts."""
+
+SIGNATURE_LENGTH_MAX = 100
+
+
+@dataclass
+class Item:
+    """A module, class, function or attribute. `name`: as in its heading, such as Client.call."""
+
+    name: str
+    signature: str
+    docstring: str
+    members: list[Item] = field(default_factory=list)
+
+    @property
+    def anchor(self) -> str:
+        return self.name.lower().replace(".", "")
+
+
+# ---- reading the source
+
+
+@cache
+def syntax_of(module: str) -> ast.Module:
+    return ast.parse(inspect.getsource(importlib.import_module(module)))
+
+
+def definitions(body: list[ast.stmt], prefix: str = "") -> dict[str, Item]:
+    """Return the public definitions of a module or class. Of overloads, the implementation remains."""
+    found = {}
+    for node, following in itertools.zip_longest(body, body[1:]):
+        match node:
+            case ast.ClassDef(name=name):
+                members = [each for each in definitions(node.body, f"{name}.").values() if each.docstring]
+                found[name] = Item(prefix + name, class_signature(node), ast.get_docstring(node) or "", members)
+            case ast.FunctionDef(name="__init__"):
+                found |= {name: each for name, each in definitions(node.body, prefix).items() if each.docstring}
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                found[name] = Item(prefix + name, signature(node), ast.get_docstring(node) or "")
+            case ast.AnnAssign(target=target) | ast.Assign(targets=[target]):
+                name = ast.unparse(target).removeprefix("self.")
+                docstring = following and ast.get_docstring(ast.Module([following], []))
+                declaration = ast.unparse(node)
+                if isinstance(target, ast.Attribute) or len(declaration) > SIGNATURE_LENGTH_MAX:
+                    declaration = declaration.partition(" = ")[0]
+                found[name] = Item(prefix + name, declaration, docstring or "")
+    return {name: item for name, item in found.items() if not name.startswith("_")}
+
+
+def signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+    keyword = "async def" if isinstance(function, ast.AsyncFunctionDef) else "def"
+    result = f" -> {ast.unparse(function.returns)}" if function.returns else ""
+    parameters = ast.unparse(function.args).replace("=", " = ")
+    if len(f"{keyword} {function.name}({parameters}){result}") > SIGNATURE_LENGTH_MAX:
+        parameters = "".join(f"\n    {each}," for each in re.split(r", (?=[*/]|\w+: )", parameters)) + "\n"
+    decorators = [
+        name for name in map(ast.unparse, function.decorator_list) if re.search("property|method|manager", name)
+    ]
+    return "".join(f"@{name}\n" for name in decorators) + f"{keyword} {function.name}({parameters}){result}"
+
+
+def class_signature(definition: ast.ClassDef) -> str:
+    """The bases, the constructor if users call it, and the fields that have no section of their own."""
+    bases = f"({', '.join(map(ast.unparse, definition.bases))})" if definition.bases else ""
+    lines = [each.signature for each in definitions(definition.body).values() if not each.docstring]
+    lines = [line for line in lines if "def " not in line and "old_names" not in line]
+    for node in definition.body:
+        if isinstance(node, ast.FunctionDef) and node.name == "__init__" and definition.name not in MADE_BY_RAFTKV:
+            lines.append(signature(node))
+    return "\n".join([f"class {definition.name}{bases}", *(textwrap.indent(line, "    ") for line in lines)])
+
+
+def public_items() -> Iterator[tuple[str, Item]]:
+    """Yield each item after the module that defines it."""
+    exports = [("raftkv", module, name) for module, names in raftkv._MODULES.items() for name in names]
+    exports += [("raftkv.testing", getattr(raftkv.testing, name).__module__, name) for name in raftkv.testing.__all__]
+    exports.append(("raftkv.config", "raftkv.config", "load"))
+    for package, module, name in exports:
+        yield module, imported_from(package, definitions(syntax_of(module).body)[name])
+    exported = {(module, name) for _, module, name in exports}
+    for module in WHOLE_MODULES:
+        if module.startswith("raftkv.machines."):  # an old name
+            continue
+        yield module, Item(module, "", ast.get_docstring(syntax_of(module)) or "")
+        for name, item in definitions(syntax_of(module).body).items():
+            if item.docstring and name != "main" and (module, name) not in exported:
+                yield module, imported_from(module, item)
+
+
+def imported_from(module: str, item: Item) -> Item:
+    return replace(item, signature=f"# in {module}\n{item.signature}")
+
+
+@cache
+def items_by_page() -> dict[str, list[Item]]:
+    pages: dict[str, list[Item]] = {page: [] for page in SUBJECTS}
+    for module, item in public_items():
+        page = next(page for page, (_, packages) in SUBJECTS.items() if module.startswith(packages))
+        pages[page].append(item)
+    return pages
+
+
+# ---- writing Markdown
+
+
+@cache
+def link_targets() -> dict[str, str]:
+    return {
+        each.name: f"{page}.md#{each.anchor}"
+        for page, items in items_by_page().items()
+        for item in items
+        for each in (item, *item.members)
+    }
+
+
+def with_links(text: str, item: Item) -> str:
+    """Turn public names and the paths of the manual's pages into links. Members of the item's class take precedence."""
+
+    def link(code: re.Match[str]) -> str:
+        name = code[1]
+        if re.search(rf"\b{re.escape(name)}: ", item.signature):  # a parameter
+            return code[0]
+        candidates = (f"{item.name.partition('.')[0]}.{name}", name, name.removeprefix("raftkv."))
+        target = next((each for each in candidates if each in link_targets()), item.name)
+        return code[0] if target == item.name else f"[{code[0]}]({link_targets()[target]})"
+
+    text = re.sub(r"(?<!`)`([\w.]+)`(?!`)", link, text)
+    return re.sub(r"`?\bdocs/([\w/-]+\.md(?:#[\w-]+)?)`?", r"[\1](../../\1)", text)
+
+
+def paragraph(text: str, item: Item) -> str:
+    """Turn `name: meaning` lines into a list, and keep the layout of aligned text."""
+    labelled = re.compile(r"^(?:([a-z_]+(?:, [a-z_]+)*): |(`\w+`)\n {4})", re.MULTILINE)
+    if labelled.match(text):
+        text = labelled.sub(lambda label: f"- {label[2] or f'``{label[1]}``'}: ", text)
+        text = re.sub(r"\n(?!- ) *", " ", text)
+    elif ("\n " in text or "   " in text) and not re.match(r"[-*] |\d\. ", text):
+        return fenced(text)
+    text = escaped(text).replace(r"\*\*", "**")
+    return with_links(re.sub("::$", ":", text), item)
+
+
+def section(item: Item, level: int) -> Iterator[str]:
+    yield f"{'#' * level} {item.name}"
+    if item.signature:
+        yield fenced(item.signature, "python")
+    for block in re.split(r"\n\n(?=\S)", item.docstring):
+        text, _, example = block.partition("\n\n")
+        yield paragraph(text, item)
+        if example.strip():
+            yield fenced(textwrap.dedent(example))
+    for member in item.members:
+        yield from section(member, level + 1)
+
+
+def subject(page: str) -> Iterator[str]:
+    yield f"# {SUBJECTS[page][0]}"
+    for item in items_by_page()[page]:
+        yield from section(item, 2)
+
+
+def index() -> Iterator[str]:
+    yield "# Python API"
+    yield "These pages have the docstrings of [the public names](releases.md#what-is-public), as `help()` shows them."
+    rows = ["| Subject | Main names |", "|---|---|"]
+    for page, items in items_by_page().items():
+        main = [item for item in items if item.name in (*raftkv.__all__, *raftkv.testing.__all__, "raftkv.errors")]
+        links = ", ".join(f"[`{item.name}`](python-api/{link_targets()[item.name]})" for item in main)
+        rows.append(f"| [{SUBJECTS[page][0]}](python-api/{page}.md) | {links} |")
+    yield "\n".join(rows)
