@@ -188,8 +188,8 @@ fix: env ## correct what a tool can correct, and write the generated files
 	@"$(VENV)/bin/ruff" check --fix .
 	@"$(VENV)/bin/python" -m raftkv settings > conf/raftkv.toml
 	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/reference/redis-compatibility.md
+	@"$(VENV)/bin/python" -m docs.references
 
-# Sphinx does not know which source files the generated references depend on, so it reads all pages every time.
 docs: override VENV := $(VENV)-docs
 docs: ## build the manual as a searchable site; fails on dead links
 	@.ci/make-env "$(PYTHON)" "$(VENV)" docs

@@ -10,6 +10,7 @@ import pytest
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
+from docs import references
 from raftkv.wire.peer import PeerMessage
 from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
@@ -98,6 +99,12 @@ def test_tables_and_charts_match_the_published_benchmark() -> None:
     for path, chart in benchmark.charts(result).items():
         assert path.name in text
         assert fingerprint(chart) in (ROOT / path).read_text("utf-8")
+
+
+@pytest.mark.long
+def test_the_generated_references_are_current() -> None:
+    outdated = [path.name for path, text in references.pages().items() if path.read_text("utf-8") != text]
+    assert outdated == [], "run `make fix`"
 
 
 def test_the_index_has_all_decisions() -> None:
