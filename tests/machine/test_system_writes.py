@@ -12,13 +12,14 @@ from tests.integration.cluster import Cluster, wait_until
 
 
 class Census(raftkv.Machine):
+    TERM_RECORDED_MAX = 100
     sizes: tuple[int, ...] = ()
 
     def handle_system_write(self, kind, content, context):
         self._last_kind = kind
         self.sizes += (len(content),)
         self.announce(context.term)
-        self.record(self.context.term)
+        self.record(min(self.context.term, self.TERM_RECORDED_MAX))
 
     @raftkv.dirty
     def history(self) -> tuple[int, ...]:
@@ -87,7 +88,7 @@ def test_an_edit_is_noticed_at_a_restart(start, monkeypatch):
     cluster = start(Census)
     elect(cluster, 2)
     cluster.advance(1000)
-    monkeypatch.setattr(Census, "record", lambda *_: None)
+    monkeypatch.setattr(Census, "TERM_RECORDED_MAX", 1)
     cluster.restart(3)
     with pytest.raises(ReplayDiffers, match="handle_system_write"):
         cluster.advance(500)
