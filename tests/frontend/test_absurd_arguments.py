@@ -150,6 +150,7 @@ def test_exceptions_that_must_stop_a_member_still_stop_it(cluster: Cluster, monk
 
 
 @pytest.mark.parametrize("lines", [["get a"], ["get a", "ping"], ["dirtyget a"]])
+@pytest.mark.internal_errors("is not a reply value")
 def test_a_reply_that_cannot_be_encoded_costs_one_client(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, lines: list[str]
 ) -> None:

@@ -101,6 +101,7 @@ def test_a_threshold_cannot_be_changed_inside_a_transaction(client: Client) -> N
     }
 
 
+@pytest.mark.internal_errors("a bug")
 def test_if_one_part_of_a_member_cannot_follow_a_setting_the_others_do(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

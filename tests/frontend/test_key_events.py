@@ -71,6 +71,7 @@ def test_reads_of_missing_keys_cause_events(members: Cluster) -> None:
     assert messages(listener, len(names)) == [(b"__keyspace@0__:%b" % name, b"keymiss") for name in names]
 
 
+@pytest.mark.internal_errors("a bug")
 def test_an_exception_in_a_notification_changes_nothing(members: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only members with subscribers make notifications. A script could store the error that only they would get."""
     client, listener = members.connect(), members.connect()

@@ -45,6 +45,7 @@ def test_an_extension_survives_a_failover_and_a_full_restart():
         cluster.start(1)
 
 
+@pytest.mark.internal_errors("MemoryError")
 def test_a_failed_member_fails_the_test():
     with (
         pytest.raises(MemberFailed),
