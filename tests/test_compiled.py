@@ -102,6 +102,7 @@ PIECES = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(PIECES, max_size=8).map(b"".join), st.data())
 @example(b"*1023\r\n" + b"$0\r\n\r\n" * 1023, None)
 @example(b"*1\r\n$4096\r\n", None)
@@ -304,6 +305,7 @@ def test_commands(entries: list[tuple[bool, list[list[bytes]], dict[int, int]]])
 ADDED = st.sampled_from([b"", b"f", b"1", b"2", b"-3", b"01", b"ab", b"abc", bytes(255), bytes(256)])
 
 
+@pytest.mark.long
 @given(
     st.sampled_from([("hset", b"HSET"), ("sadd", b"SADD"), ("rpush", b"RPUSH")]),
     st.lists(ADDED, min_size=2, max_size=12)
@@ -396,6 +398,7 @@ def test_common_subsequences(first: bytes, second: bytes) -> None:
     check("common_places", first, second)
 
 
+@pytest.mark.long
 @given(
     st.dictionaries(st.integers(0, hll.REGISTERS - 1), st.integers(1, 32), max_size=60),
     st.integers(0, hll.REGISTERS - 1),

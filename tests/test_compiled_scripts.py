@@ -85,6 +85,7 @@ SCALARS = st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floa
 VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(max_size=2), inner))
 
 
+@pytest.mark.long
 @given(VALUES.map(msgspec.msgpack.encode) | st.binary())
 @example(b"\x82\xa1a\x01\xa1a\xc0")
 @example(b"\x83\xa1a\xc0\xa1b\x01\xa1a\x02")

@@ -111,6 +111,7 @@ def test_a_mark_does_not_stand_for_files_that_are_gone(tmp_path, groups):
         keys(tmp_path, f"@{BEGIN_S + 10}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", ["FLUSHALL", "g1:5", "g2:4"])
 def test_each_group_is_cut_before_its_part_of_flushall(tmp_path, groups, before):
     first, second = groups

@@ -135,7 +135,7 @@ def test_what_came_damaged_is_not_kept(tmp_path: Path, content: bytes) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["member"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("why", ["ends early", "not listed", "refused", "gone", "failed"])
 def test_a_copy_that_cannot_be_completed_leaves_nothing(tmp_path: Path, content: bytes, why: str) -> None:
     snapshot = holding(content, len(content) + 1)
@@ -201,7 +201,7 @@ def test_restoring_says_how_to_start(tmp_path: Path, content: bytes) -> None:
     assert alone.endswith("--port 7111 --peer-port 8111 --members 1=127.0.0.1:8111\n")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "wrong",
     [

@@ -119,6 +119,7 @@ def cluster(monkeypatch):
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 def test_a_database_is_spread_shown_and_made_whole(cluster):
     said = "database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2\n"
     assert [cluster.run("spread --db 0 --groups 1,2") for _ in range(2)] == [said, f"nothing to move: {said}"]
@@ -162,6 +163,7 @@ def test_a_prefix_that_is_not_recorded_gets_a_warning(cluster):
     assert "so it will move with them" in cluster.run("move --db 0 --prefix queue: --to 1")
 
 
+@pytest.mark.long
 def test_clients_are_watched_for_each_new_prefix(cluster):
     lines = (f"move --db 0 --yes --prefix {each}" for each in ("a --to 2", "b --to 2", "b --to 3"))
     assert ["watching" in cluster.run(line, watch_s=60) for line in lines] == [True, True, False]

@@ -209,6 +209,7 @@ async def test_reads_go_without_a_session(one: FakeCluster) -> None:
     assert one.members[0].asked == [[b"GET", b"a"]]
 
 
+@pytest.mark.long
 async def test_numbers_in_use_stay_within_what_members_remember(one: FakeCluster) -> None:
     def numbers() -> set[int]:
         return {int(argv[2]) for argv in one.members[0].asked if argv[0] == b"RAFT.ONCE"}

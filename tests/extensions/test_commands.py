@@ -180,6 +180,7 @@ def test_replies_are_plain_values(client, write, read, expected):
     assert literal_eval(client.pipeline(write, f"PROBE.WRITE k {read}")[1].decode()) == expected
 
 
+@pytest.mark.long
 def test_a_command_stays_within_its_declaration(client):
     for line, error in {
         "PROBE.WRITE k SET other 1": "undeclared key 'other'",
@@ -199,6 +200,7 @@ def test_a_command_stays_within_its_declaration(client):
     assert client.ask("DBSIZE") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["bug", "recursion", "memory", "exit", "field", "reply"])
 @pytest.mark.internal_errors("write probe.fail", "asked='read'")
 def test_an_exception_stops_no_member(client, how):

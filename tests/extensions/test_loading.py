@@ -74,7 +74,7 @@ def test_strict_mode_watches_extensions(make_cluster):
         client.ask("CLOCK.NOW k")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_help_lists_the_commands():
     assert "STOCK.RESERVE key item count" in run_raftkv("help", "--extension", STOCK)[1]
 

@@ -54,6 +54,7 @@ def test_each_entry_is_executed_by_the_version_of_its_time(make_cluster):
     assert_same_state(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("from_snapshot", [False, True])
 @pytest.mark.parametrize(
     ("active", "loaded", "advice"),
@@ -82,6 +83,7 @@ def test_a_member_that_is_down_delays_the_activation(make_cluster):
     assert versions(cluster) == {0}
 
 
+@pytest.mark.long
 def test_activation_waits_for_all_shards(make_cluster):
     cluster = make_cluster(voters=3, newest=True)
     cluster.add_group(2, [4, 5, 6])

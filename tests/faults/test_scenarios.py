@@ -34,6 +34,7 @@ def deep(test):
 # ---- one shard
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("workload", "counted"),
     [(Queues, "jobs delivered"), (EventLog, "events handled"), (ChangeStream, "changes recorded")],

@@ -403,7 +403,7 @@ def connect_again(cluster: Cluster, member: int) -> None:
             cluster.replicas[one].on_link_up(other, cluster.replicas[other].machine.version)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["set a 2", "get a", "eval return(redis.call('set','a',2)) 0"])
 def test_a_member_that_was_away_does_not_let_old_rights_count(make_cluster: MakeCluster, line: str) -> None:
     """Its clients send their commands after the change was confirmed, and before the member knows of it."""
@@ -439,7 +439,7 @@ def test_old_rights_do_not_count_if_a_snapshot_brings_the_new_ones(make_cluster:
     assert admin.ask("get a") == b"1"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("rules", ["~* &* +@all", "~a ~b +@all"], ids=["everything", "some keys"])
 @pytest.mark.parametrize("line", ["eval {} 0", "raft.once SESSION 1 eval {} 0", "multi|eval {} 0|exec"])
 def test_a_member_that_was_away_does_not_run_scripts_with_old_rights(

@@ -159,6 +159,7 @@ def test_a_script_in_a_transaction_locks_its_slot(three, gate) -> None:
     assert [[wait(client) for _ in range(4)][-1], wait(reader)] == [[1, 1], b"1"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("protocol")
 def test_a_full_group_refuses_the_whole(three) -> None:
     client = connect(three, 2, 0)
@@ -250,6 +251,7 @@ def test_nobody_sees_half_of_a_write(three, gate, at) -> None:
     assert [wait(each) for each in (client, *others)] == [OK, *lines.values()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2, 5])
 def test_clients_of_one_pass_wait_for_each_other_only_briefly(three, gate, at) -> None:
     clients = [connect(three, at, 0) for _ in range(4)]
@@ -321,6 +323,7 @@ def test_a_lock_in_flight_counts_also_behind_an_entry_of_deletions(three, monkey
     assert locking.is_locked(used)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("commits", [True, False])
 def test_a_watched_key_does_not_expire_while_it_is_locked(three, gate, commits) -> None:
     client = connect(three, 3, 0)
@@ -448,6 +451,7 @@ def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
     assert replies[14:] == [OK, 1, 1, 2, 2, 3, 3, OK, 8, 7, 9, 8, 10, 9]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("protocol")
 def test_a_pipeline_that_is_refused_as_a_whole_goes_one_by_one(three) -> None:
     three.replicas[7].admission.memory_is_full = True

@@ -201,7 +201,7 @@ def test_a_waiting_client_that_stops_sending_is_closed(cluster: Cluster, before:
     assert client.is_closed
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("blocking", "push", "look", "left"),
     [
@@ -339,6 +339,7 @@ def lose(cluster: Cluster, client: Client) -> None:
     cluster.run()
 
 
+@pytest.mark.long
 def test_clients_with_very_many_keys_take_turns(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """No turn of the leader takes in or serves all of them, and it does not look at a client once for each key."""
     leader, asked = cluster.replicas[1], []

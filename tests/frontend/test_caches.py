@@ -231,6 +231,7 @@ def test_the_checker_finds_commands_that_only_could_block(monkeypatch: pytest.Mo
     assert any(stale_values(seed) for seed in range(SEEDS))
 
 
+@pytest.mark.long
 def test_the_checker_finds_blocked_reads_whose_keys_have_left_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tracking, "on_blocked", lambda self, *_: self.on_answered())
     assert any(stale_values(seed) for seed in range(SEEDS))

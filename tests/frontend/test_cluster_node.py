@@ -57,12 +57,14 @@ def test_a_master_without_slots_flushes_no_other_shard(cluster, nodes):
     assert stored(cluster) == [[], [b"a", b"b"]]
 
 
+@pytest.mark.long
 def test_a_cross_shard_transaction_cannot_flush(cluster, nodes):
     assert says(call_all(nodes[3], "MULTI", "MSET d 1 c 1", "FLUSHDB", "EXEC")[-1], "EXECABORT")
     assert stored(cluster) == [[b"b"], [b"a"]]
     assert call_all(nodes[3], "MULTI", "MSET d 1 c 1", "EVAL 'return 1' 0", "EXEC")[-1] == [OK, 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["CLIENT SETNAME raftkv", "SELECT 1"])
 def test_clients_that_know_no_slots_flush_the_cluster(cluster, nodes, first):
     assert call_all(nodes[4], first, "FLUSHALL") == [OK, OK]
@@ -72,6 +74,7 @@ def test_clients_that_know_no_slots_flush_the_cluster(cluster, nodes, first):
 # ---- functions
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("padding", [0, 2000])
 def test_all_masters_change_a_library_at_the_same_time(cluster, nodes, padding):
     text = LIBRARY.encode() + b" " * padding

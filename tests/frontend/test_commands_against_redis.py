@@ -358,7 +358,7 @@ LOGIN_LINES = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("lines", LOGIN_LINES, ids=lambda lines: ";".join(lines))
 def test_the_same_login(lines: list[str], make_cluster: Callable[..., Cluster]) -> None:
     ours = make_cluster(client_requirepass="pw").connect()

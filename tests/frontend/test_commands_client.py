@@ -167,7 +167,7 @@ def test_help_names_every_subcommand(client: Client) -> None:
         assert name.decode().partition("|")[2].upper() in text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("filters", "names"),
     [

@@ -154,7 +154,7 @@ def test_human_readable_sizes(size: int, text: str) -> None:
     assert human(size) == text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_resident_memory_grows_with_the_data() -> None:
     before = resident_bytes()
     held = bytearray(os.urandom(64 << 20))  # so large that it cannot come from memory that earlier tests have freed

@@ -72,7 +72,7 @@ def pair(
         yield theirs, make_cluster(voters=2).connect(resp3)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
 def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
@@ -92,7 +92,7 @@ def shape(value: Any) -> Any:
     return "a number" if value.isdigit() else "an identity" if len(value) == 40 else value.partition(b":")[0]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize(
     "line", ["masters", "master", "replicas", "slaves", "sentinels", "get-master-addr-by-name", "myid"]
@@ -211,7 +211,7 @@ def replies_to(redis: RespConnection, args: list[bytes]) -> list[Any]:
     return replies
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("lines", SUBSCRIBE_LINES, ids=lambda lines: ";".join(lines))
 def test_subscribing_gets_the_same_replies(redis_port: int, resp3: bool, cluster: Cluster, lines: list[str]) -> None:

@@ -129,6 +129,7 @@ def test_past_the_limit_nothing_is_done(large) -> None:
         assert pipeline(large, "DBSIZE", "LLEN {a}list") == [8, 200]
 
 
+@pytest.mark.long
 def test_a_large_command_fails_alone(spread, large) -> None:
     clients = [connect(spread, 2, 0) for _ in range(3)]
     lines = ("RPOPLPUSH {a}list b", "RENAME {a}list c", "RPOPLPUSH {a}list b")
@@ -190,6 +191,7 @@ def blocked(cluster: Cluster, line: str, *, resp3: bool = False):
     return client
 
 
+@pytest.mark.long
 def test_blocked_clients_are_served_oldest_first_and_do_not_poll(spread) -> None:
     clients, writer = [blocked(spread, "BLMOVE a b LEFT RIGHT 0") for _ in range(3)], connect(spread, 4, 0)
     spread.advance(3000)
@@ -203,6 +205,7 @@ def test_blocked_clients_are_served_oldest_first_and_do_not_poll(spread) -> None
     assert pipeline(writer, "LRANGE a 0 -1", "LRANGE b 0 -1") == [[b"4"], [b"1", b"2", b"3"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("resp3", [False, True])
 @pytest.mark.parametrize(
     ("line", "write"),

@@ -117,6 +117,7 @@ def test_a_search_is_logged_in_place_of_its_slow_internal_read(members):
     assert members.clients_of_slow(b"QUERYVIEW") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("setup", "line"),
     [

@@ -67,6 +67,7 @@ def says(reply, *texts: str) -> bool:
 # ---- commands
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_every_member_serves_every_database(groups, at) -> None:
     for db in (0, 1):
@@ -95,6 +96,7 @@ def test_a_pipeline_keeps_its_order(groups) -> None:
     assert [wait(client) for _ in range(5)] == [OK, OK, 1, OK, 1]
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_transactions(groups, at) -> None:
     client, other = connect(groups, at), connect(groups, 3)
@@ -103,6 +105,7 @@ def test_transactions(groups, at) -> None:
     assert pipeline(client, "MULTI", "INCR k", "EXEC")[-1] == NULL_ARRAY
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "lines",
     [
@@ -132,6 +135,7 @@ def test_two_databases_of_one_group_work_together(groups) -> None:
     assert keys_at(groups, 1, 4) == [b"k"]
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_flushall_reaches_all_groups(groups, at) -> None:
     client = connect(groups, at)
@@ -140,6 +144,7 @@ def test_flushall_reaches_all_groups(groups, at) -> None:
     assert says(ask(client, "FLUSHALL wrong"), "syntax")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_flushall_reaches_all_groups_from_a_member_that_has_not_heard_of_them(groups, at) -> None:
     """After a restart, a member of group 1 knows of no other group until it has applied enough of its log."""
@@ -150,6 +155,7 @@ def test_flushall_reaches_all_groups_from_a_member_that_has_not_heard_of_them(gr
     assert (ends, keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([None], [], [])
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
     client = connect(groups, at, db=0)
@@ -170,6 +176,7 @@ def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
     assert pipeline(client, line, "SELECT 0", line) == [[1], OK, [1]]
 
 
+@pytest.mark.long
 def test_long_reads_are_spread_over_rounds(groups) -> None:
     client = connect(groups, 1)
     assert ask(client, "SETRANGE big 3000000 x") == 3_000_001
@@ -179,6 +186,7 @@ def test_long_reads_are_spread_over_rounds(groups) -> None:
 # ---- what all groups share
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_settings_and_users_are_set_once(groups, at) -> None:
     client, others = connect(groups, at), [connect(groups, member) for member in (3, 6)]
@@ -192,6 +200,7 @@ def test_settings_and_users_are_set_once(groups, at) -> None:
         assert says(ask(other, "EVAL redis.call('SET','b',1) 0"), "can't access")
 
 
+@pytest.mark.long
 def test_a_group_with_old_users_gets_nothing_through(groups) -> None:
     admin, ann = connect(groups, 1), connect(groups, 4, db=0)
     assert [ask(admin, "ACL SETUSER ann on >secret ~* +@all"), ask(ann, "AUTH ann secret")] == [OK, OK]
@@ -217,6 +226,7 @@ def test_a_new_group_gets_what_was_shared_before(make_cluster) -> None:
 # ---- waiting, messages and caches
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_a_waiting_client_is_served(groups, at) -> None:
     client = connect(groups, at)
@@ -229,6 +239,7 @@ def test_a_waiting_client_is_served(groups, at) -> None:
     assert says(pipeline(client, "SET q 1", "BLPOP q 0")[1], "WRONGTYPE")
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_a_waiting_read_gets_only_new_entries(groups, at) -> None:
     client, writer = connect(groups, at), connect(groups, 3)
@@ -240,6 +251,7 @@ def test_a_waiting_read_gets_only_new_entries(groups, at) -> None:
     assert ask(client, "XREAD BLOCK 50 STREAMS s $") == NULL_ARRAY
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_messages_and_notifications_arrive_once(groups, at) -> None:
     client, listener = connect(groups, 3), connect(groups, at)
@@ -276,6 +288,7 @@ def test_each_group_has_a_stream_of_its_changes(groups) -> None:
 # ---- sessions
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_a_session_works_in_all_groups(groups, at) -> None:
     client = connect(groups, at)
@@ -302,6 +315,7 @@ def test_a_numbered_command_waits_in_another_group(groups) -> None:
 # ---- failures
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("steps", range(8))
 def test_a_failover_neither_loses_nor_repeats(groups, steps) -> None:
     waiter, client = connect(groups, 1), connect(groups, 2)
@@ -314,6 +328,7 @@ def test_a_failover_neither_loses_nor_repeats(groups, steps) -> None:
     assert pipeline(client, "GET n", "LLEN q") == [b"1", 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("down", "db", "at"), [((4, 5), 1, 1), ((5, 6), 1, 4), ((1, 2), 0, 5), ((1, 2), 0, 3)])
 def test_a_group_without_a_majority_harms_only_its_keys(groups, down, db, at) -> None:
     harmed, other = connect(groups, at, db), connect(groups, at, 1 - db)
@@ -342,6 +357,7 @@ def test_a_snapshot_has_the_groups(groups) -> None:
 # ---- moves
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_a_group_is_removed_when_its_databases_have_moved(groups, at) -> None:
     client = connect(groups, at)
@@ -354,6 +370,7 @@ def test_a_group_is_removed_when_its_databases_have_moved(groups, at) -> None:
     assert says(ask(groups.connect(), "RAFT.GROUP ADD 2 other 9 127.0.0.1:1"), "never used again")
 
 
+@pytest.mark.long
 @EVERYWHERE
 def test_clients_follow_a_move(groups, at) -> None:
     popper, reader, watcher, client = (connect(groups, at) for _ in range(4))
@@ -368,6 +385,7 @@ def test_clients_follow_a_move(groups, at) -> None:
     assert ask(client, f"RAFT.ONCE {session} 1 LPOP l") == b"x"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "text"),
     [

@@ -167,6 +167,7 @@ def test_wrong_commands_change_nothing(cluster):
 # ---- during a move
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("source", "slots", "is_taken"), [(1, "", False), (3, HALF, False), (3, "", True)])
 def test_the_source_takes_back_what_it_gave_to_a_lost_target(cluster, source, slots, is_taken):
     interrupt(cluster, source, 2, slots, is_taken)
@@ -175,6 +176,7 @@ def test_the_source_takes_back_what_it_gave_to_a_lost_target(cluster, source, sl
     assert not cluster.replicas[source].groups.missed_move
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("target", "is_taken"), [(1, False), (3, True)])
 def test_the_target_keeps_what_it_took_from_a_lost_source(cluster, target, is_taken):
     interrupt(cluster, 2, target, HALF, is_taken)
@@ -191,6 +193,7 @@ def test_both_groups_of_a_move_are_lost(cluster):
     assert_serves(cluster, [], 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("target", "is_taken"), [(1, False), (3, False), (3, True)])
 def test_a_move_stops_while_its_source_is_down(cluster, target, is_taken):
     interrupt(cluster, 2, target, HALF, is_taken)
@@ -214,6 +217,7 @@ def set_back(cluster, member, index):
     revive(cluster, member)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("source", "target"), [(2, 1), (1, 2), (2, 3)])
 def test_a_recovered_source_drops_the_keys_that_it_gave(cluster, source, target):
     assert run(cluster, f"RAFT.GROUP MOVE 0 {source}") == OK
@@ -227,6 +231,7 @@ def test_a_recovered_source_drops_the_keys_that_it_gave(cluster, source, target)
     assert_serves(cluster, sorted(LOWER + UPPER[1:]), 1, 2, 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", [1, 3])
 def test_a_recovered_target_says_that_it_lacks_keys(cluster, target):
     assert run(cluster, "RAFT.GROUP MOVE 0 2") == OK

@@ -74,6 +74,7 @@ def partial_backup(recording, survivors, restore=None):
     return path
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("lost", "key"), [(1, b"b"), (2, b"c")])
 def test_a_transaction_that_is_open_at_the_end_of_the_archive_is_completed(cluster, recording, prepared, lost, key):
     archive_up_to(recording, lost, prepared[lost])
@@ -86,6 +87,7 @@ def test_a_transaction_that_is_open_at_the_end_of_the_archive_is_completed(clust
         assert [sent.argv[1:] for sent in keys.torn] == [[b"a", b"2"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("witness", [None, 1, 2])
 def test_a_transaction_counts_if_any_group_has_committed_it(cluster, recording, prepared, witness):
     for group, index in prepared.items():

@@ -121,6 +121,7 @@ def test_no_cut_has_a_later_part_of_a_pipeline_without_the_earlier_ones(make_clu
     assert found == {(number + more, number) for number in range(11) for more in (0, 1)} - {(11, 10)}
 
 
+@pytest.mark.long
 @SKEWS
 def test_a_restore_before_flushall_has_all_keys(make_cluster, tmp_path, behind):
     cluster = skewed(make_cluster, behind)
@@ -141,6 +142,7 @@ def moments_of(cluster: Cluster, member: int) -> dict[int, int]:
     return {entry.index: batch.moment_us for entry in entries if (batch := commands_of(entry))}
 
 
+@pytest.mark.long
 @SKEWS
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_a_snapshot_has_exactly_the_entries_up_to_its_moment(make_cluster, behind, is_busy):
@@ -254,6 +256,7 @@ def numbers(replay) -> dict[bytes, int]:
     return dict(zip(db.values, map(int, replay.machine.handle_read(ReadContext(0), argvs)), strict=True))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("behind", [pytest.param(1, marks=DEEP), 2])
 @pytest.mark.parametrize("slots", ["", pytest.param(" SLOTS 4000 16383", marks=DEEP)])
 def test_each_moment_of_a_move_has_each_key_once(make_cluster, tmp_path, behind, slots):
@@ -274,6 +277,7 @@ def entries_with(cluster: Cluster, member: int, kind) -> list[int]:
     return [index for index, batch in batches.items() if any(is_change(argv, kind) for argv in batch.commands)]
 
 
+@pytest.mark.long
 def test_a_portion_on_its_way_belongs_to_one_group(make_cluster, tmp_path, capsys):
     cluster, recording, client = moving(make_cluster, tmp_path)
     assert ask(client, HALF) == OK
@@ -291,6 +295,7 @@ def test_a_portion_on_its_way_belongs_to_one_group(make_cluster, tmp_path, capsy
     assert "on their way" in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("short", [2, 5])
 def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp_path, short):
     _, recording, client = moving(make_cluster, tmp_path)
@@ -305,6 +310,7 @@ def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp
         assert numbers(state(tmp_path)).keys() == KEYS
 
 
+@pytest.mark.long
 def test_history_follows_a_key_across_moves(make_cluster, tmp_path, capsys):
     _, recording, client = moving(make_cluster, tmp_path)
     for number, group in enumerate((2, 1, 2)):
@@ -316,6 +322,7 @@ def test_history_follows_a_key_across_moves(make_cluster, tmp_path, capsys):
         assert [re.search(r"entry g(\d).* SET k0 (\d)", line).groups() for line in lines] == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_moving", [False, True])
 def test_a_restore_before_flushdb_has_all_keys_of_a_spread_database(make_cluster, tmp_path, is_moving):
     _, recording, client = moving(make_cluster, tmp_path)

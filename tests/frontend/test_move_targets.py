@@ -58,6 +58,7 @@ def test_a_move_that_does_not_fit_copies_nothing(groups, target) -> None:
     assert len(keys_at(groups, 4, 1)) == KEYS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
 def test_an_underestimated_move_stops_before_the_target_is_full(groups, target, monkeypatch, policy) -> None:
     monkeypatch.setattr(room, "SAMPLES", 1)
@@ -67,6 +68,7 @@ def test_an_underestimated_move_stops_before_the_target_is_full(groups, target, 
     assert len(keys_at(groups, 4, 1)) == len(keys_at(groups, 1, 2)) == KEYS
 
 
+@pytest.mark.long
 def test_a_forced_move_may_evict(groups, target) -> None:
     assert ask(groups.connect(), "RAFT.GROUP MOVE 2 2 FORCE") == OK
     groups.advance(1000)

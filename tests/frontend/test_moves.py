@@ -149,6 +149,7 @@ def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     assert not groups.replicas[5].groups.table.owner_of(0).is_spread
 
 
+@pytest.mark.long
 def test_a_log_entry_moves_at_least_800_small_keys(make_cluster) -> None:
     cluster = make_cluster(newest=True)
     cluster.add_group(2, [2])
@@ -303,6 +304,7 @@ def test_a_slot_with_very_many_keys_needs_force(groups) -> None:
     assert len(contents(groups, [5])) == 21
 
 
+@pytest.mark.long
 def test_each_number_of_a_session_travels_once(groups) -> None:
     client = groups.connect()
     fill(client)

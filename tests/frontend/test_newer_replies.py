@@ -194,6 +194,7 @@ def test_info_shows_the_availability_zone(client: Client) -> None:
     assert info(client)["availability_zone"] == "a1"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", [b"changes orders:*,users:*", b"changes a, b", b"changes, a", b"changes a:*;b:*"])
 def test_only_spaces_separate_the_patterns_of_the_stream(three: Cluster, text: bytes) -> None:
     client = three.connect()

@@ -85,6 +85,7 @@ def find_way(cluster: Cluster, rounds: int, seed: int, rules: str = "~a* &a* +@a
     return None
 
 
+@pytest.mark.long
 def test_there_is_no_way_around_users(make_cluster: Callable[..., Cluster]) -> None:
     assert find_way(make_cluster(newest=True), rounds=500, seed=1) is None
 

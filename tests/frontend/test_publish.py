@@ -271,7 +271,7 @@ def test_limits(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     assert client.connection.subscriptions is None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_long_list_of_names_is_executed_in_parts(cluster: Cluster) -> None:
     """Other clients are served in between. The client's next command waits for the whole list."""
     client, other = cluster.connect(resp3=True), cluster.connect()

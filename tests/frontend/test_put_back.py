@@ -27,6 +27,7 @@ def put_back_after(cluster, lines, blocking="BLPOP q 0"):
     return client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "left"),
     [

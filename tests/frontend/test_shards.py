@@ -161,6 +161,7 @@ def test_messages_of_a_shard_reach_every_member(groups) -> None:
     assert wait(subscriber) == [b"smessage", b"a", b"news"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_commands_wait_for_the_next_leader_of_another_group(groups, at) -> None:
     kill(groups, 4)
@@ -170,6 +171,7 @@ def test_commands_wait_for_the_next_leader_of_another_group(groups, at) -> None:
     assert says(client.ask("GET a"), "MOVED")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["SELECT 1", " ".join(hello(None))])
 def test_clients_that_know_no_slots_are_not_sent_to_other_groups(groups, first) -> None:
     assert ask(groups.connect(), "RAFT.GROUP MOVE 1 2") == OK

@@ -44,6 +44,7 @@ def test_a_command_in_a_transaction_is_logged_and_counted_once(groups, client) -
     assert [groups.replicas[member].meter.calls_of(["eval"]) for member in (4, 5, 6)] == [1, 0, 0]
 
 
+@pytest.mark.long
 def test_a_part_of_a_cross_shard_transaction_is_logged_by_its_leader(groups, client) -> None:
     assert ask(client, "RAFT.GROUP MOVE 1 1 SLOTS 8192 16383") == OK
     assert pipeline(client, "MULTI", SCRIPT, "INCR a", "EXEC")[-1] == [1, 1]

@@ -378,6 +378,7 @@ def test_random_commands_get_the_replies_of_a_whole_database(spread, seed) -> No
         assert halves == [[key for key in keys_at(spread, 1, 1) if hash_slot(key) // 8192 == half] for half in (0, 1)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", ["UNKNOWN", "TRYAGAIN", "CLUSTERDOWN"])
 def test_the_error_of_a_script_does_not_end_its_pipeline(spread, code: str) -> None:
     script = f"return redis.error_reply('{code} user')".encode()

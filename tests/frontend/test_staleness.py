@@ -155,7 +155,7 @@ def test_a_follower_that_is_behind_is_stale_although_it_hears_the_leader(
     assert ask(client, "dirtyget n1 maxlag 100") == b"x"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_nothing_is_known_without_a_leader(three: Cluster) -> None:
     three.cut_off = {1, 2, 3}
     client = three.connect()

@@ -77,6 +77,7 @@ def test_one_member_holds_all_shards_even_while_it_is_down(shards):
     assert upgraded(shards) == {*shards.replicas}
 
 
+@pytest.mark.long
 def test_a_member_that_has_stopped_may_return_with_the_old_version(shards):
     deploy(shards, *shards.replicas, machine=NEW)
     kill(shards, 5)

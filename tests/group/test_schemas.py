@@ -87,6 +87,7 @@ def assert_equal_states(cluster):
     )
 
 
+@pytest.mark.long
 @with_and_without_snapshot
 @pytest.mark.parametrize("rename", RENAMES.values(), ids=RENAMES)
 def test_a_rename_is_refused_until_it_is_declared(rename, has_snapshot):
@@ -133,6 +134,7 @@ def test_members_stay_equal_during_a_rolling_restart_and_a_rollback(workload, so
         assert_equal_states(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("workload", "source"),
     [(TWO_JOBS, MORE_JOB_FIELDS), (ONE_ACCOUNT, MORE_WALLET_FIELDS)],
@@ -218,6 +220,7 @@ def test_a_failed_migration_runs_again_after_its_fix():
         assert ask(cluster, "SUBMIT c") == 103
 
 
+@pytest.mark.long
 def test_an_extension_converts_each_value_once_even_without_its_old_version():
     alone = edited(MIGRATING_WALLET, {", previous=wallet": ""})
     with running(ONE_ACCOUNT) as cluster:

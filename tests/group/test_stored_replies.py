@@ -64,7 +64,7 @@ def test_a_value_that_is_not_a_reply_is_refused() -> None:
         pack({1, 2})  # type: ignore[arg-type]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(_REPLIES, st.integers(0, 100))
 def test_is_longer_never_overstates_the_packed_length(reply: Reply, bytes_max: int) -> None:
     assert not is_longer(reply, bytes_max) or len(pack(reply)) > bytes_max

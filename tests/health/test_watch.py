@@ -45,6 +45,7 @@ def watched(make_cluster) -> Watched:
     return Watched(make_cluster(newest=True))
 
 
+@pytest.mark.long
 def test_a_full_group_is_named_at_a_member_of_another_group(watched) -> None:
     watched.pass_seconds()
     assert "In this cluster" not in str(watched.client.ask("MEMORY DOCTOR"))
@@ -90,6 +91,7 @@ def test_a_silent_member_is_down_unless_its_release_sends_no_reports(watched) ->
     assert [peer for peer, message in sent if isinstance(message, HealthReport)] == [4, 5]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "loads"),
     [

@@ -125,6 +125,7 @@ def test_django_cache(cache: Any) -> None:
     assert cache.keys("*") == []
 
 
+@pytest.mark.long
 def test_django_counts_only_what_exists(cache: Any) -> None:
     with pytest.raises(ValueError, match="not found"):
         cache.incr("missing")
@@ -307,6 +308,7 @@ def test_rq_scheduler(connection: redis.Redis) -> None:
     assert other.acquire_locks() == {"mail"}
 
 
+@pytest.mark.long
 def test_rq_worker(connection: redis.Redis) -> None:
     """Jobs whose result nobody keeps (results are streams)."""
     queues = [Queue(name, connection=connection) for name in ("high", "low")]

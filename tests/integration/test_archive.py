@@ -87,6 +87,7 @@ def test_before_a_command_means_just_before_it(accident, tmp_path):
         assert new("GET", "orders:\x1b[2J") == b"last"  # in the same pipeline as FLUSHALL
 
 
+@pytest.mark.long
 def test_history_leads_to_the_moment(accident, tmp_path):
     lines = raftkv("history", accident.archive).splitlines()
     assert len(lines) == 4
@@ -130,6 +131,7 @@ def test_some_keys_go_back_into_the_running_cluster(accident):
         assert client("TTL", "orders:2") > 99_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "said"),
     [

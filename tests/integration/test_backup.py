@@ -177,6 +177,7 @@ def test_restored_as_three_members(tmp_path: Path, backed_up: BackedUp) -> None:
             assert_same(client, expected)
 
 
+@pytest.mark.long
 def test_a_member_of_the_old_cluster_is_no_member_of_the_new(tmp_path: Path, backed_up: BackedUp) -> None:
     """A member with a restored directory stops if it is given the member list of the old cluster."""
     member = alone(tmp_path / "one", 1, "--members", "1=127.0.0.1:9,2=127.0.0.1:10", "--peer-advertise", "127.0.0.1:9")

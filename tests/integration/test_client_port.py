@@ -175,6 +175,7 @@ def open_files() -> Iterator[int]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.long
 def test_many_connections_at_once(tmp_path: Path, open_files: int) -> None:
     """All connections stay open and are served. Each one is forgotten when it closes."""
     count = min(CONNECTIONS, open_files - 500)

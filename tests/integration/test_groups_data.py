@@ -199,6 +199,7 @@ def test_an_import_that_is_interrupted_again_and_again_executes_each_command_onc
     assert [ask(cluster.client, database, "GET", "n") for database in DATABASES] == [b"2"] * 4
 
 
+@pytest.mark.long
 def test_commands_of_the_source_for_two_groups_are_not_lost_silently(cluster):
     report = trio.run(follow, cluster.at, "SET a 1", "SET b 1", "MOVE a 1", "MOVE b 3")
     assert (report.is_complete, [*report.samples.values()]) == (False, [[b"a"]])
@@ -263,6 +264,7 @@ def test_a_command_that_copies_too_much_stops_the_import_until_the_database_is_w
     assert keys(cluster.client) == [[], [], [], [b"b", b"n"]]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("spread")
 def test_a_database_with_prefixes_takes_what_a_redis_sends(cluster):
     """The two keys that remain have one slot, but two groups, and one is too large to copy."""

@@ -163,6 +163,7 @@ def test_redis_py_finds_hot_keys(redis_py: Any) -> None:
     assert redis_py.hotkeys_reset()
 
 
+@pytest.mark.long
 def test_valkey_py_finds_one_shard(redirecting: Cluster) -> None:
     with valkey.ValkeyCluster("127.0.0.1", redirecting.wait_leader().port) as client:
         assert len(set(client.cluster_myshardid(target_nodes=client.ALL_NODES).values())) == 1

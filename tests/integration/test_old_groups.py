@@ -81,6 +81,7 @@ def test_the_snapshots_have_unfinished_work(version: str, tmp_path: Path) -> Non
         assert_is_unfinished(version, *map(newest_snapshot, members))
 
 
+@pytest.mark.long
 def test_the_logs_have_unfinished_work(version: str, tmp_path: Path) -> None:
     shutil.unpack_archive(DATA / version / "groups-log.zip", tmp_path)
     with two_groups(tmp_path) as members:
@@ -105,6 +106,7 @@ def test_the_move_and_the_transactions_are_completed(version: str, place: str, t
                 assert_has_everything(client)
 
 
+@pytest.mark.long
 def test_the_archive_is_restored(version: str, tmp_path: Path) -> None:
     shutil.unpack_archive(DATA / version / "groups-log.zip", tmp_path)
     with restored(tmp_path / "new", tmp_path / "archive") as client:

@@ -107,6 +107,7 @@ def test_a_former_stream_of_changes_comes_back_only_if_it_is_gone(running, clien
     assert client("XLEN", "changes") == 1
 
 
+@pytest.mark.long
 def test_the_import_of_an_export_adds_to_the_stream_of_changes(running, client, tmp_path):
     client("SET", "o:1", 1)
     raftkv("export", tmp_path / "old.rdb", "--at", running.at)
@@ -117,6 +118,7 @@ def test_the_import_of_an_export_adds_to_the_stream_of_changes(running, client, 
     assert (unread(client), client("XLEN", "changes")) == (["set o:1"], 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("user", ["", "plain"])
 def test_append_only_files_cannot_change_the_stream(running, client, tmp_path, user):
     lines = ["SET changes 1", "MSET o:1 1 o:2 2", "DEL changes o:1", "SWAPDB 0 1", "FLUSHALL", "SET raftkv:import x"]
@@ -174,6 +176,7 @@ def test_far_deadlines_survive_each_way(running, client, tmp_path):
         assert deadlines() == (of_keys, of_fields)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("user", ["app", "reader"])
 def test_a_user_learns_which_key_an_import_needs(running, client, tmp_path, user):
     file = store(tmp_path, rdb(10, key(b"app:1", WORD)))
@@ -181,6 +184,7 @@ def test_a_user_learns_which_key_an_import_needs(running, client, tmp_path, user
     assert client("EXISTS", "app:1") == 0
 
 
+@pytest.mark.long
 def test_replace_says_how_many_keys_it_deletes(running, client, tmp_path):
     client("MSET", "x", 1, "y", 2)
     base = write_set(tmp_path / "appendonlydir", base=copy(b"aof-base")) / "x.2.base.rdb"
@@ -194,6 +198,7 @@ def test_a_line_break_in_a_name_is_shown(running, client, tmp_path):
     assert r"'a\nb'" in raftkv("import", store(tmp_path, rdb(10, key(b"a\nb", WORD))), "--at", running.at)
 
 
+@pytest.mark.long
 def test_one_key_and_one_field(running, client, tmp_path):
     client("DEL", "changes")
     client("HSETEX", "h", "EX", 1000, "FIELDS", 1, "f", "v")

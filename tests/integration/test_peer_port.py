@@ -138,6 +138,7 @@ def test_garbage(cluster: Cluster, undisturbed: None) -> None:
 # ---- wrong members
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("caller_id", "changes", "reason"),
     [
@@ -244,6 +245,7 @@ def asked(request: pytest.FixtureRequest, without_first: Cluster) -> Member:
     return leader if request.param == "leader" else next(member for member in others if member is not leader)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "reason"),
     [

@@ -57,6 +57,7 @@ def test_a_damaged_member_is_rebuilt_from_the_others(tmp_path: Path) -> None:
         cluster.wait_equal()
 
 
+@pytest.mark.long
 def test_a_disk_that_has_lost_the_end_of_the_log_is_noticed(tmp_path: Path) -> None:
     """This looks like a write that was not finished. Once, the member started without hundreds of acknowledged writes,
     and said nothing."""
@@ -103,6 +104,7 @@ def test_a_rebuild_that_was_interrupted_goes_on_at_the_next_start(tmp_path: Path
         wait_until("it has finished", lambda: not (third.data / JOINING).exists())
 
 
+@pytest.mark.long
 def test_a_join_that_was_interrupted_goes_on_at_the_next_start(tmp_path: Path) -> None:
     """Once, the member began a cluster of its own if the next start was without --join."""
     with Cluster(tmp_path, 1) as cluster:

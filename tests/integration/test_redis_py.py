@@ -90,6 +90,7 @@ def test_pipelines(connect: Connect) -> None:
     assert replies[2::3] == list(range(1, 3001))
 
 
+@pytest.mark.long
 def test_errors_within_a_pipeline_stay_in_their_place(connect: Connect) -> None:
     client = connect()
     with client.pipeline(transaction=False) as pipeline:

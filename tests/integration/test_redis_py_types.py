@@ -138,6 +138,7 @@ def test_keys_of_every_type(client: Any) -> None:
         client.hgetall("l")
 
 
+@pytest.mark.long
 def test_iterators(client: Any) -> None:
     """The iterators need several calls, and return every element."""
     words = [f"word {number}" for number in range(MANY)]
@@ -193,6 +194,7 @@ def test_the_transaction_helper_tries_until_nobody_interferes(member: Member, pr
         assert client.get("n") == b"%d" % (turns * len(threads))
 
 
+@pytest.mark.long
 def test_asyncio_with_every_type(member: Member, protocol: int) -> None:
     async def main() -> None:
         async with redis.asyncio.Redis(port=member.port, protocol=protocol, decode_responses=True) as client:

@@ -107,6 +107,7 @@ def test_memkeys(filled: Member) -> None:
     assert "Biggest string" in cli(filled, "--memkeys-samples", "3")
 
 
+@pytest.mark.long
 def test_forms_of_output(filled: Member) -> None:
     assert cli(filled, "--csv", "lrange", "list", "0", "1") == '"1","2"\n'
     assert cli(filled, "-d", "|", "lrange", "list", "0", "2") == "1|2|3\n"

@@ -144,6 +144,7 @@ def cluster_client(cluster: Cluster, **more: Any) -> RedisCluster:
     return RedisCluster(startup_nodes=nodes, socket_timeout=5, **more)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py_cluster(redirecting: Cluster, protocol: int) -> None:
     leader = redirecting.wait_leader()
@@ -248,6 +249,7 @@ def test_redis_py_sentinel_rides_through_failovers(cluster: Cluster) -> None:
     ride_through_failovers(cluster, make)
 
 
+@pytest.mark.long
 def test_a_subscriber_hears_of_the_new_leader(cluster: Cluster, leader: Member) -> None:
     asked = next(member for member in cluster if member is not leader)
     with redis.Redis(port=asked.port) as client, client.pubsub(ignore_subscribe_messages=True) as events:

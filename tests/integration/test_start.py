@@ -137,6 +137,7 @@ def test_a_directory_that_is_in_use(tmp_path: Path) -> None:
             assert client("SET", "a", "1") == b"OK"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("argv", "said"),
     [
@@ -196,6 +197,7 @@ def _segments(member: Member) -> list[Path]:
     return sorted(path for path in member.data.iterdir() if path.name not in ("LOCK", "IDENTITY"))
 
 
+@pytest.mark.long
 def test_damage_in_the_middle_of_the_log(tmp_path: Path) -> None:
     """The member does not guess which data to drop. It names the file, the position and the remedy, and does not
     start."""
@@ -221,6 +223,7 @@ def test_damage_in_the_middle_of_the_log(tmp_path: Path) -> None:
             assert client("DBSIZE") == 30
 
 
+@pytest.mark.long
 def test_a_missing_segment(tmp_path: Path) -> None:
     with lone(tmp_path, "--storage-segment-bytes", str(64 * 1024)) as cluster:
         member = cluster.wait_leader()
@@ -232,6 +235,7 @@ def test_a_missing_segment(tmp_path: Path) -> None:
         assert "segment is missing" in member.log_text()
 
 
+@pytest.mark.long
 def test_a_full_disk(tmp_path: Path) -> None:
     """A limit on file sizes simulates a full disk. The member stops at once and says why. The others continue. When
     there is room again, the member returns with all data."""
@@ -426,6 +430,7 @@ def _dev_again(command: list[str], log: Path) -> tuple[int, str]:
         process.wait()
 
 
+@pytest.mark.long
 def test_dev_says_which_ports_are_taken(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         number = taken.getsockname()[1]

@@ -163,7 +163,7 @@ def test_each_run_takes_the_same_steps() -> None:
     assert taken == [4725, 4725]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_forgotten_coroutine_does_not_change_the_next_script() -> None:
     engine = Engine({}, Runtime())
     text = SHORT + "local c c = new(function() Y() return c end) R(c)"

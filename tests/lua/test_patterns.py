@@ -115,6 +115,7 @@ def test_patterns(own_search: bool, redis_eval: Callable[..., Any], monkeypatch:
         assert ours == theirs, case
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "pattern"),
     [

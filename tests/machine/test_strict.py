@@ -165,7 +165,7 @@ def test_exceptions_and_an_outer_profiler_are_left_as_they_are() -> None:
         sys.setprofile(None)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_the_collector_is_watched_with_is_not_the_machines_doing() -> None:
     timed = []
 

@@ -91,6 +91,7 @@ async def test_writes_behind_the_copy_come_into_the_right_database(tmp_path: Pat
     assert [databases_of(carrier, name) for name in names] == [[5], [5], [5], [6], [6], [7]]
 
 
+@pytest.mark.long
 async def test_keys_are_copied_again_if_a_command_was_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """At the end, the cluster has them as the source does."""
     carrier = MachineCarrier()

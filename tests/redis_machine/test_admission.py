@@ -85,6 +85,7 @@ HIDDEN_COSTS = {
 """What precedes the transaction, how it begins, and the command that it repeats."""
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("low_limits")
 @pytest.mark.parametrize("name", HIDDEN_COSTS)
 def test_all_or_nothing_if_present_sizes_do_not_show_the_cost(name):

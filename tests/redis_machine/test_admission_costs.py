@@ -74,6 +74,7 @@ def test_a_dry_run_on_large_values_during_a_snapshot_costs_what_the_real_run_doe
     assert check_dry_run(client, calls_of(client, lines)) == sum(run(client, *line) for line in lines)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("item", ["1", "[]", "[[[[]]]]", '{"":{}}', "1e300", "1" * 21, '"\\u0001"', '"[[[["', "false"])
 def test_no_json_command_exceeds_its_bound(item):
     text = f"[{','.join([item] * 200)}]"

@@ -311,6 +311,7 @@ def test_each_type_has_an_example():
     assert {each.data_type for each in EXAMPLES.values()} == {*REGISTRY.types, REGISTRY.type_named("module")}
 
 
+@pytest.mark.long
 def test_a_snapshot_has_the_value_as_it_was_at_the_start(example, filled):
     before, digest = example.observe(filled), sum(filled.machine.digests())
     slices = filled.machine.snapshot()
@@ -385,7 +386,7 @@ def test_commands_are_documented(example, cluster):
         assert docs[b"summary"].decode() == example.data_type.docs.blocks[spec.name][1][0]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_values_move_to_another_shard_and_its_backup_merges(example, sharded, tmp_path):
     client, source, target = sharded.connect(), sharded.replicas[1].state, sharded.replicas[2].state
     client.ask("RPUSH neighbor 1 2 3")  # a snapshot has it between the records of the large value
@@ -401,7 +402,7 @@ def test_values_move_to_another_shard_and_its_backup_merges(example, sharded, tm
     assert ask(reader_of(merged.state), "LRANGE neighbor 0 -1") == [b"1", b"2", b"3"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_commands_go_to_the_shard_of_their_key(example, sharded):
     client = sharded.connect()
     assert client.ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK

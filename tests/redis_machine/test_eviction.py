@@ -269,7 +269,7 @@ def zipf(keys: int, length: int) -> list[bytes]:
     return Random(1).choices([b"key:%d" % number for number in range(keys)], cum_weights=weights, k=length)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("policy", "least_share"), [("allkeys-lru", 0.97), ("allkeys-lfu", 0.97), ("allkeys-random", 0.9)]
 )

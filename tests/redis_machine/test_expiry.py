@@ -307,7 +307,7 @@ def test_every_command_treats_an_expired_key_as_missing(first: Argv, sequence: l
     assert unswept.machine.state_hash() == clean.machine.state_hash()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_old_deadlines_do_not_pile_up() -> None:
     client = MachineClient()
     for number in range(20_000):

@@ -89,7 +89,7 @@ registers = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(registers, registers, st.sampled_from([60, 3000]))
 def test_a_merge_gives_the_same_bytes_as_raising_each_register(
     mine: list[tuple[int, int]], theirs: list[tuple[int, int]], sparse_bytes_max: int

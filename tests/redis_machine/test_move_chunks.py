@@ -88,6 +88,7 @@ def test_old_members_get_the_pieces_of_a_snapshot_and_their_entries_replay(sourc
     assert hidden.values[b"k"] == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "lines",
     [

@@ -127,7 +127,7 @@ def test_the_shortest_text_is_that_of_redis(text: str) -> None:
     assert shortest_text(float(text)) == text.encode()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["XNACK s g FAIL IDS {count} {ids}", "XCLAIM s g c 0 {ids} JUSTID"])
 def test_the_limit_of_ids_is_named(line: str) -> None:
     most, more = (

@@ -162,7 +162,7 @@ def test_memory_usage_agrees_with_the_growth_of_the_process(line: str) -> None:
     assert 0.8 < float(done.stdout) < 1.25
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_memory_usage_of_a_large_value_is_estimated_from_a_sample() -> None:
     client = MachineClient()
     for first in range(0, 100_000, 1000):

@@ -95,7 +95,7 @@ def test_without_changes_each_key_is_returned_once() -> None:
     assert sorted(scan_all(filled(1000))) == sorted(b"key:%d" % number for number in range(1000))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_permanent_keys_are_returned_whatever_else_changes(seed: int) -> None:
     client, chance = filled(500), random.Random(seed)

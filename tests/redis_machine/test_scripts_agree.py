@@ -252,7 +252,7 @@ def test_the_limit_is_refused_until_all_members_know_scripts() -> None:
     assert isinstance(reply, Error)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_commands_of_an_older_script_have_a_limit_of_their_own(client: Client) -> None:
     client.call(b"SADD", b"s", *(b"%d" % number for number in range(20_000)))
     text = b"for i = 1, 1000 do redis.call('sunionstore', 'd', 's', 's' .. i) end"
@@ -503,7 +503,7 @@ def test_function_restore_refuses_a_payload_of_dump(client: Client) -> None:
     assert client.call(b"FCALL", b"count", b"0") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("length", [20_000, 300_000])
 @pytest.mark.parametrize(
     "line",

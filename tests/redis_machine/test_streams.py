@@ -250,7 +250,7 @@ def test_reading_a_stream_many_times_in_one_command_counts_as_work(options: str)
 # Details that the comparison with redis-server does not cover
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=30, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_a_table_of_pending_entries_behaves_like_a_sorted_dict(seed: int) -> None:

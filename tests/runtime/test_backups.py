@@ -83,6 +83,7 @@ async def test_a_disk_that_hangs_stops_neither_clients_nor_the_end_of_the_member
         assert await server.write("INCR", "n") == 2
 
 
+@pytest.mark.long
 async def test_a_store_that_is_always_slow_does_not_make_its_writer_give_up_again(tmp_path, disk, monkeypatch):
     listing = threading.Semaphore(0)
     monkeypatch.setattr(backups, "PATIENCE_FACTOR", 1000)
@@ -106,6 +107,7 @@ async def test_a_store_that_is_always_slow_does_not_make_its_writer_give_up_agai
         listing.release(1000)
 
 
+@pytest.mark.long
 async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch):
     copying, add_backup = threading.Event(), Archive.add_backup
     try:
@@ -120,6 +122,7 @@ async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch
         copying.set()
 
 
+@pytest.mark.long
 @pytest.mark.internal_errors("ZeroDivisionError")
 async def test_an_unexpected_exception_of_the_archive_does_not_stop_the_member(tmp_path, disk, monkeypatch):
     async with member(tmp_path) as server:
@@ -133,6 +136,7 @@ async def test_an_unexpected_exception_of_the_archive_does_not_stop_the_member(t
         assert server._supervisor.member is incarnation
 
 
+@pytest.mark.long
 async def test_failed_backups_back_off_while_the_entries_go_on(tmp_path, disk, monkeypatch):
     attempts_ms = []
 
@@ -154,6 +158,7 @@ async def test_failed_backups_back_off_while_the_entries_go_on(tmp_path, disk, m
         assert later - earlier >= 50 * 2**number
 
 
+@pytest.mark.long
 async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_path, disk):
     async with member(tmp_path) as server:
         await archived(server)
@@ -169,6 +174,7 @@ async def test_a_busy_member_replaces_a_backup_that_somebody_has_removed(tmp_pat
     assert value_at(tmp_path) == b"2"
 
 
+@pytest.mark.long
 async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tmp_path, disk):
     async with member(tmp_path, **{"snapshot.log_bytes_max": 1 << 20}) as server:
         await archived(server)
@@ -184,7 +190,7 @@ async def test_an_entry_that_is_skipped_after_it_was_archived_is_not_restored(tm
     assert value_at(tmp_path) == b"2"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("is_too_long", [False, True])
 async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk, monkeypatch, is_too_long):
     if is_too_long:
@@ -211,6 +217,7 @@ async def test_a_full_disk_leaves_a_gap_only_if_it_lasts_too_long(tmp_path, disk
         assert value_at(tmp_path, str(second)) == b"2"
 
 
+@pytest.mark.long
 async def test_an_encrypted_archive_gets_plaintext_only_on_request(tmp_path, disk):
     async with member(tmp_path, **{"backup.encrypt_to": new_key(tmp_path / "key")}) as server:
         await archived(server)

@@ -113,7 +113,7 @@ async def test_a_member_without_a_cluster_answers_some_commands(open_member: Ope
             assert (server.role, server.leader(), server.members) == ("follower", None, {})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_that_needs_no_data_is_answered_by_a_waiting_member(make_cluster: Callable[..., Cluster]) -> None:
     """None of it may want a leader for ever, or anything else that is not there."""
     cluster = make_cluster(cluster_id="")

@@ -143,7 +143,7 @@ async def test_a_member_without_the_password_is_told_where_to_put_it(members):
             await joining.status_of(members.settings(2), f"127.0.0.1:{first.port}", library_log(2))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_member_that_does_not_fit_neither_begins_nor_joins_a_group(members):
     async with first_group(members):
         assert "member 1 is in group 1" in await members.refusal(2, node_id=1)

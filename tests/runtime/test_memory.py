@@ -94,7 +94,7 @@ def test_deleting_a_few_large_values_among_many_small_ones_makes_room() -> None:
     assert printed.stdout.split() == ["True", "False"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_freed_memory_does_not_count_with_another_allocator() -> None:
     """Python then counts no blocks. The estimate of all data tells how much was freed."""
     code = IN_A_NEW_PROCESS.replace("MemoryGauge()", "MemoryGauge(data_bytes=lambda: sum(map(len, held)))")

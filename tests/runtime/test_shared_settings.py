@@ -120,7 +120,7 @@ def test_the_log_never_holds_the_password(client: Client, cluster: Cluster) -> N
     assert client.call(b"AUTH", shown) == WRONG, "the hash is no password"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_ten_thousand_clients_that_reconnect_cost_one_slow_check(cluster: Cluster, slow_checks: list[bytes]) -> None:
     first = cluster.connect()
     first.ask("config set requirepass secret")

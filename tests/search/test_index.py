@@ -147,7 +147,7 @@ def test_an_index_has_no_reference_cycles():
         gc.enable()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_the_engine_imports_its_libraries_and_starts_no_threads():
     program = """if True:
         import os, sys

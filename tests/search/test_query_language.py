@@ -195,7 +195,7 @@ def fuzz(count, seed):
     return accepted
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_any_input_gets_a_result_or_a_refusal():
     assert 300 < fuzz(3000, seed=1) < 2700
 

@@ -48,6 +48,7 @@ async def test_an_endless_read_is_interrupted_and_the_rest_of_its_pipeline_is_an
     assert re.search(r"read_interrupted.*buggy_code.py.*in endless_read", caplog.text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command", [("BUGGY.ENDLESS", "key"), ("EVAL_RO", "return redis.call('buggy.endless', KEYS[1])", 1, "key")]
 )

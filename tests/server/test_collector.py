@@ -117,6 +117,7 @@ def test_survivors_are_frozen_and_garbage_is_not(monkeypatch: pytest.MonkeyPatch
         trio.run(main)
 
 
+@pytest.mark.long
 def test_the_cycles_of_an_incarnation_end_before_the_next_one() -> None:
     collecting = Collector(freezes=True)
     machine = collecting.begin(RedisMachine())

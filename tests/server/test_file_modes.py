@@ -40,7 +40,7 @@ async def test_exposed_files_are_a_warning(tmp_path: Path, caplog: pytest.LogCap
     assert "file_exposed" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_exposed_settings_file_is_a_warning(tmp_path: Path) -> None:
     file = tmp_path / "raftkv.toml"
     file.touch()

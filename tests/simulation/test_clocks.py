@@ -134,6 +134,7 @@ def hand_over(simulation: Simulation, successor: SimulatedMember) -> None:
     simulation.run_for(50)
 
 
+@pytest.mark.long
 def test_a_follower_is_paused_after_reading_its_clock_and_then_leads() -> None:
     simulation = directed(3, IMPATIENT)
     follower = simulation.members[leader_of(simulation).id % 3 + 1]

@@ -29,7 +29,7 @@ def wait(simulation: Simulation, *operations: Operation, within_ms: int = 10_000
     simulation.run_until(lambda: all(op.outcome is not None for op in operations), within_ms, "an answer")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_halves_of_four_members_commit_nothing() -> None:
     simulation = directed(4, IMPATIENT)
     leader = leader_of(simulation)
@@ -232,7 +232,7 @@ def busy_leader(everybody: bool) -> tuple[Simulation, SimulatedMember]:
     return simulation, leader
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("everybody", [False, True])
 def test_a_busy_leader_stays_leader_and_answers_all_clients(everybody: bool) -> None:
     simulation, leader = busy_leader(everybody)
@@ -266,7 +266,7 @@ def test_a_busy_follower_counts_for_check_quorum() -> None:
     assert len(simulation.observed.leaders) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
     """A long script does this. Each pause is longer than `request_timeout_ms`."""
     simulation, leader = busy_leader(everybody=False)

@@ -6,6 +6,8 @@ Members 1 to 3 are group 1, which has databases 0 and 2. Members 4 to 6 are grou
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import EARLIER_FAILED, NO_LEADER, USERS_OUTDATED
 from raftkv.commands.slots import ALL_SLOTS
@@ -294,6 +296,7 @@ def test_a_session_that_has_ended_at_the_target_stays_closed() -> None:
     assert not is_applied_again(simulation, 1, line)
 
 
+@pytest.mark.long
 def test_a_session_that_a_group_opens_late() -> None:
     simulation = grouped()
     simulation.network.delay(2, 4, 1_500_000)

@@ -18,6 +18,7 @@ def reroute(simulation) -> None:
     simulation.network.heal_all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cuts", [[(1, 4)], [(4, 1)], [(1, 4), (4, 1)]])
 def test_writes_and_a_move_go_on_over_the_new_link(cuts) -> None:
     simulation = grouped()

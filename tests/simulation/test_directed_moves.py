@@ -78,6 +78,7 @@ def finish(simulation: Simulation) -> str:
 # ---- what arrives
 
 
+@pytest.mark.long
 def test_keys_of_all_types_keep_their_values_and_times() -> None:
     simulation = grouped(moves=TINY_MOVES, ahead_ms=HOUR_MS)
     words = " ".join(map(str, range(20)))
@@ -111,6 +112,7 @@ def test_keys_change_at_each_step() -> None:
         assert not finish(simulation)
 
 
+@pytest.mark.long
 def test_a_flush_or_a_swap_begins_the_copy_anew() -> None:
     for line in ("FLUSHDB", "SWAPDB 0 2"):
         simulation = grouped(moves=TINY_MOVES)
@@ -122,6 +124,7 @@ def test_a_flush_or_a_swap_begins_the_copy_anew() -> None:
         assert ask(simulation, 1, 2, "KEYS *") == [b"new"]
 
 
+@pytest.mark.long
 def test_keys_that_have_expired_but_are_not_removed_yet_stay_gone() -> None:
     """Their copies live longer, because the chunk is late."""
     with patch.object(database, "SWEEP_KEYS_MAX", 1):
@@ -141,6 +144,7 @@ def test_scripts_go_along() -> None:
     assert ask(simulation, 1, 1, [b"EVALSHA", sha, b"0"]) == 7
 
 
+@pytest.mark.long
 def test_numbers_that_are_applied_at_each_step_go_along() -> None:
     simulation = grouped()
     session, lines = ask(simulation, 1, 0, "RAFT.SESSION OPEN"), []
@@ -208,6 +212,7 @@ def test_a_new_leader_finds_the_portion_taken() -> None:
     assert ask(simulation, 1, 1, "GET k0") == b"new"
 
 
+@pytest.mark.long
 def test_a_step_that_comes_late_is_refused() -> None:
     """All steps of earlier moves and attempts are sent again and again."""
     simulation = grouped(moves=MoveLimits(portion_keys=2))
@@ -246,6 +251,7 @@ def test_a_step_that_comes_late_is_refused() -> None:
     assert [change for error, change in answers if error is None] == []
 
 
+@pytest.mark.long
 def test_a_copy_of_what_all_share_brings_no_portion() -> None:
     simulation = grouped(moves=TINY_MOVES)
     begin_move(simulation, 2, 2)
@@ -289,6 +295,7 @@ def test_a_full_target_takes_a_portion_that_was_given_up() -> None:
     assert not finish(simulation)
 
 
+@pytest.mark.long
 def test_a_target_that_is_gone_stops_the_move_only_before_give() -> None:
     for is_given in (False, True):
         with patch.object(moves, "PATIENCE_MS", 100):
@@ -330,10 +337,12 @@ def test_a_large_key_that_changes_all_the_time_needs_force() -> None:
     needs_force(limits, LOW, lambda n: [f"SET b {n:0500}"], "the key 'b'")
 
 
+@pytest.mark.long
 def test_keys_that_change_too_fast_need_force() -> None:
     needs_force(MoveLimits(last_round_keys_max=1), LOW, lambda _: ["INCR {b}1", "INCR {b}2"], "faster than")
 
 
+@pytest.mark.long
 def test_a_slot_with_many_keys_needs_force() -> None:
     needs_force(MoveLimits(slot_keys_max=1), LOW, lambda _: ["INCR {b}1", "INCR {b}2"], "has 2 keys")
 
@@ -347,6 +356,7 @@ def test_a_group_with_a_slot_is_not_removed() -> None:
 # ---- spread databases
 
 
+@pytest.mark.long
 def test_a_member_that_has_not_heard_of_a_portion() -> None:
     simulation = grouped()
     move(simulation, 1, 1, ((0, 0),))
@@ -372,6 +382,7 @@ def test_a_transaction_goes_to_the_group_of_its_slot() -> None:
         assert ask(simulation, 1, 2, exec_command([[b"INCR", b"a"]], {0: 2}, watched)) == [number]
 
 
+@pytest.mark.long
 def test_commands_about_all_keys_see_each_key_once() -> None:
     simulation = grouped(moves=MoveLimits(portion_keys=2))
     fill(simulation, 2, 30)

@@ -89,6 +89,7 @@ def test_repeating_such_a_write_is_found(monkeypatch: pytest.MonkeyPatch) -> Non
         test_a_write_that_a_received_snapshot_may_contain_has_an_unknown_outcome()
 
 
+@pytest.mark.long
 def test_a_read_does_not_wait_for_entries_that_only_a_snapshot_has() -> None:
     """The read is sent to a follower that lacks entries. No log has these entries any more."""
     simulation = directed(3, WITHOUT_MEMORY, snapshots=SLOWLY)
@@ -133,7 +134,7 @@ def test_removing_these_entries_is_found(monkeypatch: pytest.MonkeyPatch) -> Non
         test_the_log_keeps_the_entries_after_a_snapshot_that_is_being_sent()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_log_keeps_these_entries_until_the_receiver_has_them(monkeypatch: pytest.MonkeyPatch) -> None:
     """The receiver needs longer for the entries than the leader needs for the next look at its log. Once, it got one
     snapshot after the other."""
@@ -180,7 +181,7 @@ def test_the_next_leader_sends_its_own_snapshot() -> None:
     simulation.run_until(lambda: replica.applied == len(next_.log), 20_000, "catching up")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "the disk is full"), StorageCorrupt("it is damaged")])
 def test_after_a_disk_error_the_receiver_gets_the_whole_snapshot_again(error: OSError | StorageCorrupt) -> None:
     simulation = directed(3, WITHOUT_MEMORY, snapshots=SnapshotSettings(log_entries_max=2, send_chunk_bytes=20))

@@ -83,6 +83,7 @@ def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind:
     assert min(each.returned_us - each.invoked_us for each in operations) >= 1000 * least_ms
 
 
+@pytest.mark.long
 def test_spare_cpu_time_shortens_writes_across_zones() -> None:
     def latency_ms(*, has_spare: bool, **settings: int) -> float:
         simulation = far_apart(trip_ms=1, **settings)
@@ -180,6 +181,7 @@ def expiring(monkeypatch: pytest.MonkeyPatch) -> Simulation:
     return simulation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [LEADER, FOLLOWER])
 def test_reads_do_not_wait_for_the_removal_of_other_keys(at: int, monkeypatch: pytest.MonkeyPatch) -> None:
     simulation = expiring(monkeypatch)
@@ -197,6 +199,7 @@ def test_without_reads_one_removal_follows_the_other(monkeypatch: pytest.MonkeyP
     assert len(simulation.observed.committed) - before >= 10
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [LEADER, FOLLOWER])
 @pytest.mark.parametrize("read", [[b"EXISTS", b"t1"], [b"KEYS", b"t*"]])
 def test_no_read_shows_a_key_that_has_expired(at: int, read: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,6 +216,7 @@ def test_no_read_shows_a_key_that_has_expired(at: int, read: list[bytes], monkey
         assert operation.replies in ([0], [[]])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("mutant", "at", "read"),
     [
@@ -230,6 +234,7 @@ def test_expired_keys_are_found(
         test_no_read_shows_a_key_that_has_expired(at, read, monkeypatch)
 
 
+@pytest.mark.long
 def test_sessions_that_cannot_give_way_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     mutants.opens_sessions_beside_other_entries(monkeypatch)
     with pytest.raises(AssertionError):

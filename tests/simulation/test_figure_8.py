@@ -67,6 +67,7 @@ def act() -> Simulation:
     return simulation
 
 
+@pytest.mark.long
 def test_the_old_entry_is_overwritten_and_was_never_committed() -> None:
     simulation = act()
     assert not any(b"<second>" in entry.data for entry in simulation.observed.committed)

@@ -126,7 +126,7 @@ def test_each_byte_that_changes_while_the_log_is_open_is_noticed_or_harmless(tmp
     assert refused > sum(len(found.data) for found in good[1])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_changed_bytes_in_an_older_segment_are_noticed_or_harmless(tmp_path: Path) -> None:
     _, states = build(tmp_path, [[one(index, 1, b"x" * 700)] for index in range(1, 12)])
     paths = [Path(path) for path in segments(tmp_path)]
@@ -167,7 +167,7 @@ LAST_BATCHES = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("data", LAST_BATCHES.values(), ids=LAST_BATCHES.keys())
 @pytest.mark.parametrize("lead", [0, 37, 400, 470])
 def test_every_subset_of_sectors_of_the_last_batch(tmp_path: Path, data: bytes, lead: int) -> None:
@@ -298,7 +298,7 @@ def test_unknown_versions_are_refused(tmp_path: Path) -> None:
         open_wal(tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_each_changed_byte_of_the_identity_is_noticed_or_harmless(tmp_path: Path) -> None:
     _, states = build(tmp_path, SMALL)
     path = tmp_path / "IDENTITY"

@@ -132,7 +132,7 @@ def test_only_the_leader_is_ready_if_all_disks_are_full(three: Cluster) -> None:
     assert [problem(three, member) for member in (1, 2)] == ["", "the disk of this member is full"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_member_lives_while_it_loads_the_snapshot_of_the_leader(tmp_path: Path) -> None:
     port, first, second = free_ports(3)
     answers = []

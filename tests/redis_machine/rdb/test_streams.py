@@ -223,7 +223,7 @@ def test_entries_without_fields() -> None:
         assert each.call(*b"XRANGE s - +".split()) == [[b"6-0", []], [b"7-0", [b"f", b"v"]]]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("type_number", [15, 19, 21])
 def test_incomplete_streams_do_no_harm(type_number: int) -> None:
     """Some are accepted, as in Redis, which reads on into the version and the checksum."""

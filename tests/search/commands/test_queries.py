@@ -146,6 +146,7 @@ def test_searches(reader, index):
         assert (result.total, "".join(each.id[2:] for each in result.docs)) == (total, keys), query.get_args()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("index", "hj")
 def test_aggregations(reader, index):
     for request, expected in AGGREGATIONS:
