@@ -51,14 +51,9 @@ def count_missing(
 
 def counting(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also counts its keys, unless `count_missing` does that."""
-    return handler if spec.name in FREQUENT else counting_each(spec, handler)
-
-
-def counting_each(spec: Command, handler: Handler) -> Handler:
-    """Like `counting`, but also for a frequent read."""
     if spec.name == "object":
         return _counting_at(slice(2, 3), handler)  # all its subcommands have the key there, and HELP has none
-    if spec.kind is not Kind.READ or spec.group == "scripting":
+    if spec.kind is not Kind.READ or spec.name in FREQUENT or spec.group == "scripting":
         return handler
     if not spec.key_specs:
         return handler
