@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.machine import internal_commands
+
 ROOT = Path(__file__).parent.parent
 PRODUCT = sorted((ROOT / "raftkv").rglob("*.py"))
 EVERYTHING = sorted(path for top in ("raftkv", "tests", "benchmarks") for path in (ROOT / top).rglob("*.py"))
@@ -352,6 +354,44 @@ def no_test_tools(path: str, tree: ast.Module) -> Iterator[Finding]:
             yield line, name
 
 
+WRAPPER_NAMES = {*internal_commands.WRAPPERS, internal_commands.EFFECTS}
+WRAPPER_CONSTANTS = {"WRAPPERS", "EXEC", "decode_transaction"} | {
+    name for name, value in vars(internal_commands).items() if isinstance(value, bytes) and value in WRAPPER_NAMES
+}
+KNOW_WRAPPERS = (
+    "raftkv/machine/envelope.py",
+    "raftkv/machine/internal_commands.py",
+    *("raftkv/redis/machine.py", "raftkv/redis/transactions.py"),  # their handlers
+    "raftkv/testing/simulator/",  # its checks must not rely on the code that they check
+)
+KNOW_ONCE = (
+    "raftkv/group/system/commands.py",  # its handler
+    "raftkv/acl/rights.py",  # it checks commands as clients send them, and cannot import machine/
+    "raftkv/client/",
+)
+
+
+def one_envelope(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """Only machine/envelope.py makes and opens the commands that contain others. Code that unwraps a command by itself
+    forgets some wrapper, and then fails silently."""
+    if path.startswith(KNOW_WRAPPERS):
+        return
+    attributes = [
+        (node.lineno, ast.unparse(node))
+        for node in nodes(tree)
+        if isinstance(node, ast.Attribute) and node.attr in WRAPPER_CONSTANTS
+    ]
+    for line, name in (*imports(tree), *attributes):
+        module, _, last = name.rpartition(".")
+        if module.endswith(("internal_commands", "envelope")) and last in WRAPPER_CONSTANTS:
+            yield line, name
+    for node in nodes(tree):
+        if isinstance(node, ast.Constant) and isinstance(node.value, bytes | str):
+            is_once = node.value.lower() in ("raft.once", b"raft.once")
+            if node.value in WRAPPER_NAMES or (is_once and not path.startswith(KNOW_ONCE)):
+                yield node.lineno, repr(node.value)
+
+
 def finished(path: str, tree: ast.Module) -> Iterator[Finding]:
     """What is merged is finished: no stub, and no test that is skipped or expected to fail."""
     for node in nodes(tree):
@@ -371,6 +411,7 @@ PRODUCT_RULES: list[Rule] = [
     layers,
     extensions_apart,
     one_interface,
+    one_envelope,
     group_for_any_machine,
     one_commit_interface,
     no_machine_in_front,
@@ -387,6 +428,10 @@ PRODUCT_RULES: list[Rule] = [
 ]
 BREAKING = [
     (one_commit_interface, "raftkv/archive/x.py", "from raftkv.sharding.transactions.unbatched import entries"),
+    (one_envelope, "raftkv/sharding/x.py", "from raftkv.machine.internal_commands import ON_BEHALF"),
+    (one_envelope, "raftkv/sharding/x.py", "argv[0] == internal_commands.EXEC"),
+    (one_envelope, "raftkv/redis/x.py", "argv[0] == b'LIMITED'"),
+    (one_envelope, "raftkv/frontend/x.py", "spec.name == 'raft.once'"),
     (extensions_apart, "raftkv/extensions/json/x.py", "from raftkv.commands.replies import OK"),
     (extensions_apart, "raftkv/extensions/search/x.py", "from raftkv.extensions.json import text"),
     (extensions_apart, "raftkv/redis/x.py", "from raftkv.extensions import json"),
