@@ -7,9 +7,13 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+import trio
 import watchfiles
 
 from raftkv.errors import YourFault
+
+WAIT_MS = 200
+"""How long the watcher's thread may delay a cancellation."""
 
 
 def source_directories(names: Iterable[str]) -> list[Path]:
@@ -28,13 +32,19 @@ def source_directories(names: Iterable[str]) -> list[Path]:
 
 async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], None]) -> None:
     """Call `on_saved` with the name of a Python file whenever some have changed. Raises YourFault."""
-    python_files = watchfiles.PythonFilter()
+    # `watchfiles.awatch` uses anyio, which does not work with all versions of trio that raftkv supports.
+    python_files = watchfiles.PythonFilter()  # as `watch_filter`, it would keep the thread while other files change
+    saves = watchfiles.watch(
+        *directories, watch_filter=None, rust_timeout=WAIT_MS, yield_on_timeout=True, ignore_permission_denied=True
+    )
     try:
-        async for changes in watchfiles.awatch(*directories, watch_filter=python_files, ignore_permission_denied=True):
-            paths = sorted(path for _, path in changes)
+        while True:
+            changes = await trio.to_thread.run_sync(saves.__next__)
+            paths = sorted(path for change, path in changes if python_files(change, path))
             for path in paths:
                 _drop_bytecode(path)
-            on_saved(Path(paths[0]).name)
+            if paths:
+                on_saved(Path(paths[0]).name)
     except OSError as error:
         raise YourFault(f"--reload cannot watch the files: {error}. Start it in a smaller directory") from error
 

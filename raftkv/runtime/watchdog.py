@@ -120,7 +120,7 @@ def stuck_entry(frame: FrameType, data_dir: str, state: ReplicatedState | None =
         "index": entry.index,
         "commands": describe_entry(entry, applying.f_locals["self"].machine),
         "to_do": f"If it never ends, stop all members. Start them with corrected code, or first skip the entry with"
-        f" `{command}`, and likewise in the data directory of each other member",
+        f" `{command}`, and likewise in the data directory of each other member of this shard",
     }
 
 
