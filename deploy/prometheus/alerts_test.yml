@@ -371,33 +371,33 @@ tests:
   - name: problems of user code
     interval: 1m
     input_series:
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="code_differs"}', values: "1x20"}
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="timer_stuck"}', values: "1x20"}
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="effect_stuck"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="code_differs", severity="warning"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="timer_stuck", severity="warning"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="effect_stuck", severity="warning"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 14m, alertname: RaftkvCodeDiffers}
       - eval_time: 16m
         alertname: RaftkvCodeDiffers
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The cluster runs different code under one version"
+              summary: "Group 2 runs different code under one version"
               description: "raftkv status names the members. Deploy the same code on all of them."
       - {eval_time: 0m, alertname: RaftkvTimerStuck}
       - eval_time: 2m
         alertname: RaftkvTimerStuck
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The cluster has a failing timer, so later timers do not fire"
+              summary: "Group 2 has a failing timer, so later timers do not fire"
               description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms."
       - {eval_time: 4m, alertname: RaftkvEffectStuck}
       - eval_time: 6m
         alertname: RaftkvEffectStuck
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The cluster has a durable effect that keeps failing"
+              summary: "Group 2 has a durable effect that keeps failing"
               description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
   - name: all members die, and then their targets disappear

@@ -47,6 +47,7 @@ def run(*words):
     ("writer", "reader"),
     [("Hits", "Hits"), ("RelativeHits", "RelativeHits"), ("RelativeHits", "LaterHits"), ("FixedHits", "FixedHits")],
 )
+@pytest.mark.internal_errors("raftkv 0.3.0 ran no scripts")
 def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, release, version, writer, reader):
     shutil.unpack_archive(DATA / release / "subclasses.zip", tmp_path)
     entries, advance = [], Keyspace.advance
