@@ -144,8 +144,10 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "commandstats, latencystats, keyspace_hits in INFO; SLOWLOG",
-        "commands are counted on the client's member, except calls inside scripts. A script or WATCH that needs no "
-        "log entry is counted on the leader. Short commands share their log "
+        "a command is counted on one member, usually its client's. A script or WATCH that needs no log entry, and a "
+        "command for another shard, are counted on that leader. WATCH and SCRIPT LOAD count once per shard. An EVALSHA "
+        "that has to carry its script to another shard counts as EVAL. Calls inside scripts are counted, but not timed "
+        "or logged. Writes add no hits or misses. Short commands share their log "
         "entry's execution time. A command that the cluster could not execute counts only as an error. XREAD with "
         "BLOCK is counted when it blocks, as is a blocking command that loses an element to another client",
         "timing each command would cost as much as a GET",
