@@ -286,6 +286,7 @@ class ChainReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=71)
     """In ascending order. The sender's last applied entry takes the place of later ones."""
 
     samples: list[ChainSample]
+    is_outvoted: bool = False
 
 
 class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):

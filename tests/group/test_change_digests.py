@@ -8,9 +8,9 @@ from raftkv.group.events import StateDifference
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.health.problems import assess
 from raftkv.health.report import KnownGroup, MemberReport, _resources, read_info
-from raftkv.storage.digest_log import DigestLog
+from raftkv.storage.digest_log import DigestLog, DigestRecord
 from raftkv.web.http_port import problem_of
-from raftkv.wire.peer import ChainQuery
+from raftkv.wire.peer import ChainQuery, ChainReply, ChainSample
 from tests.support.cluster import Cluster
 
 
@@ -156,6 +156,15 @@ def test_no_snapshot_is_taken_before_the_replay_has_passed(start):
     assert cluster.replicas[1].snapshots.begin_at_once() == 0
 
 
+def test_digests_of_an_entry_that_did_not_reach_the_disk_are_discarded(start):
+    cluster = start("Shop")
+    cluster.digests[1].append(DigestRecord(cluster.replicas[1].applied + 1, 1, {"pay": 1}, 0, 0, 0))
+    cluster.restart(1)
+    assert cluster.replicas[1].node.log.commit == cluster.replicas[1].node.log.last_index
+    cluster.settle()
+    assert cluster.ask(1, "PAY ann bob 10") == OK
+
+
 def test_lost_digests_cause_no_alarm(start):
     cluster = start("Shop", 3)
     cluster.ask(3, "PAY ann bob 10")
@@ -284,6 +293,24 @@ def test_without_a_majority_all_serve_the_data_of_the_leader(start, voters):
     cluster.settle()
     assert cluster.unready() == []
     assert cluster.problems() == [problem]
+
+
+def test_votes_are_counted_again_if_a_voter_has_changed_sides(start):
+    cluster = start("Shop", 3)
+    catch_up_with(cluster, "HigherFee")
+    cluster.settle()
+    cluster.cut_off_only({3})
+    chains = {member: replica.state.changes for member, replica in cluster.replicas.items()}
+    chains[2].value = chains[3].value  # as by a snapshot
+    cluster.digests[2].clear()
+    replica = cluster.replicas[1]
+    for member in (2, 3):
+        replica.on_message(member, ChainReply([ChainSample(replica.applied, chains[3].value, {})]))
+    assert cluster.unready() == [1, 3]
+    chains[2].value += 1  # before member 3 has seen that they were equal
+    cluster.cut_off_only(set())
+    cluster.settle()
+    assert len(cluster.unready()) <= 1
 
 
 def test_each_shard_checks_its_part_of_a_transaction(start):

@@ -14,13 +14,13 @@ from raftkv.errors import ReplayDiffers
 from raftkv.group.changes.chain import ChangeChain
 from raftkv.group.changes.comparison import ChainComparison
 from raftkv.group.changes.recorder import ChangeRecorder
-from raftkv.group.events import Divergence
+from raftkv.group.events import Divergence, KeysChanged
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.declared.machine import _record_effects
 from raftkv.machine.declared.stored_form import StoredForm
 from raftkv.sharding.replica import ShardedReplica
-from raftkv.storage.digest_log import DigestLog
 from raftkv.testing.failure import RuleBroken, SimulationFailed
+from raftkv.testing.simulator.clients import _ClientRequest
 from raftkv.testing.simulator.invariants.state_machine_safety import StateMachineSafety
 from raftkv.testing.simulator.member import Observer
 from raftkv.testing.simulator.scenario import draw_scenario
@@ -163,6 +163,7 @@ class MixedCode(Observer):
         scenario = replace(drawn, members=3 + seed % 3, spares=0, faults=faults, replica=settings)
         self.random = Random(seed)
         self.code = {}
+        self.has_replaced_state = False
         self.simulation = Simulation(scenario)
         observers = self.simulation.groups[1].observers
         observers[:] = [*(each for each in observers if not isinstance(each, StateMachineSafety)), self]
@@ -176,10 +177,16 @@ class MixedCode(Observer):
             self.code[member.id] = self.random.choice((Original, Refactored, HigherFee, Mailing))
         return self.code[member.id]()
 
-    def after_step(self, member):
+    def on_event(self, member, event):
+        self.has_replaced_state |= isinstance(event, KeysChanged)  # by a snapshot, perhaps from the other side
+
+    def has_quorum(self):
         outvoted = [each for each in self.members if each.replica and each.replica.group.is_outvoted]
-        assert 2 * len(outvoted) < len(self.members), "no quorum remains"
-        if member in outvoted:
+        return 2 * len(outvoted) < len(self.members)
+
+    def after_step(self, member):
+        assert self.has_quorum() or self.has_replaced_state, "no quorum remains"
+        if member.replica.group.is_outvoted:
             assert not member.replica.snapshots.is_taking, "a snapshot of wrong data"
 
     def knows_its_state(self, member):
@@ -200,6 +207,15 @@ class MixedCode(Observer):
         simulation.faults.end_all()
         simulation._run_while_recovering(simulation.has_recovered, "the recovery")
         simulation.run_until(lambda: all(map(self.knows_its_state, self.members)), 5000, "reporting the divergence")
+        simulation.run_until(self.has_quorum, 1000, "counting the votes again")
+
+
+@pytest.fixture(autouse=True)
+def outvoted_members_may_not_know_outcomes(monkeypatch):
+    usual = _ClientRequest._without_excuse
+    monkeypatch.setattr(
+        _ClientRequest, "_without_excuse", lambda self: [] if self._member.replica.group.is_outvoted else usual(self)
+    )
 
 
 @pytest.mark.parametrize("world", [Restarts, MixedCode])
@@ -225,7 +241,6 @@ MUTANTS = {
     "effects are not recorded": (Restarts, _record_effects, "if effect.durable", "if False"),
     "the order of changes counts": (Restarts, StoredForm.stored_changes, "ordered.sort()", "pass"),
     "snapshots lack the chain": (Restarts, ReplicatedState.meta, "self.changes.value", "0"),
-    "records outlive their entries": (Restarts, DigestLog.recover, "not is_in_log(", "False and is_in_log("),
     "an old chain is taken for the present one": (Restarts, ChangeRecorder.chain_at, ">= self._chain.since", ">= 0"),
     "a minority outvotes": (MixedCode, ChainComparison._opposing_majority, "self._is_quorum(agreeing)", "True"),
     "nobody is outvoted": (MixedCode, ChainComparison._judge, "self._opposing_majority()", "set()"),

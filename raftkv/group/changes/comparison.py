@@ -8,7 +8,8 @@ Each member asks all others for their chains after some entries that it has appl
                               snapshots. It keeps voting and storing entries.
 
 A majority is a quorum with the same chain at one entry. Chains that differ never meet again, so an outvoted member
-belongs to no later majority, and a quorum always remains. Without a majority, nobody is outvoted.
+belongs to no later majority, and a quorum remains. Only a member whose state is replaced can change sides. If its old
+votes then leave no quorum, the votes are counted again. Without a majority, nobody is outvoted.
 """
 
 from __future__ import annotations
@@ -67,6 +68,7 @@ class _Peer:
 
     chains: dict[int, int] = field(default_factory=dict)
     difference: _Difference | None = None
+    is_outvoted: bool = False
 
 
 class ChainComparison(Part):
@@ -152,7 +154,7 @@ class ChainComparison(Part):
         recorder, applied = self._recorder, self.group.state.applied
         indexes = sorted({min(index, applied) for index in query.indexes})
         samples = [ChainSample(index, recorder.chain_at(index), recorder.digests_at(index)) for index in indexes]
-        self.group.links.send(sender, ChainReply(samples))
+        self.group.links.send(sender, ChainReply(samples, self.group.is_outvoted))
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
         self._peers.pop(peer, None)  # it may come back with other code or data
@@ -166,6 +168,7 @@ class ChainComparison(Part):
     def _on_reply(self, sender: int, reply: ChainReply) -> None:
         peer = self._peers.setdefault(sender, _Peer())
         peer.chains = {each.index: each.chain for each in reply.samples if each.chain is not None}
+        peer.is_outvoted = reply.is_outvoted
         has_progressed = False
         for sample in reply.samples:
             has_progressed |= self._compare(sender, sample)
@@ -211,7 +214,7 @@ class ChainComparison(Part):
     # ---- the verdict
 
     def _judge(self) -> None:
-        if not self._is_quorum(self._majority):
+        if not self._is_quorum(self._majority) or not self._leaves_quorum():
             self._majority = self._opposing_majority()
         if self._caught_up is not None and self._is_decided(*self._caught_up):
             self.is_starting, self._caught_up = False, None
@@ -223,6 +226,12 @@ class ChainComparison(Part):
     def _is_quorum(self, members: Iterable[int]) -> bool:
         node, counted = self.group.node, {*members}
         return bool(counted) and are_enough(node.voter_sets, counted, with_self=node.id in counted)
+
+    def _leaves_quorum(self) -> bool:
+        """Whether a quorum remains if this member is outvoted."""
+        node = self.group.node
+        outvoted = {member for member, peer in self._peers.items() if peer.is_outvoted}
+        return self._is_quorum(node.members - outvoted - {node.id})
 
     def _opposing_majority(self) -> set[int]:
         for member in self._differences():
