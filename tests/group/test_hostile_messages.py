@@ -105,6 +105,10 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     peer.ForwardRefused: st.builds(peer.ForwardRefused, u63, st.none() | u63),
     peer.ForwardUnknown: st.builds(peer.ForwardUnknown, u63, st.text(max_size=3)),
     peer.StateDigest: st.builds(peer.StateDigest, number, number, st.binary(max_size=3)),
+    peer.ChainQuery: st.builds(peer.ChainQuery, st.lists(number, max_size=3)),
+    peer.ChainReply: st.builds(
+        peer.ChainReply, st.lists(st.builds(peer.ChainSample, number, st.none() | u63, st.just({})), max_size=3)
+    ),
     peer.MemoryExcess: st.builds(peer.MemoryExcess, st.integers(0, 2**63 - 1), st.integers(0, 2**53)),
     peer.KeysRead: st.builds(peer.KeysRead, st.lists(st.integers(0, 2**32 - 1), max_size=3)),
     peer.UsersKnown: st.builds(peer.UsersKnown, st.integers(0, 2**63 - 1)),

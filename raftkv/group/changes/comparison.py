@@ -166,6 +166,8 @@ class ChainComparison(Part):
     # ---- comparing with one peer
 
     def _on_reply(self, sender: int, reply: ChainReply) -> None:
+        if not self._asked or any(each.index > self.group.state.applied for each in reply.samples):
+            return  # this incarnation has not asked for it
         peer = self._peers.setdefault(sender, _Peer())
         peer.chains = {each.index: each.chain for each in reply.samples if each.chain is not None}
         peer.is_outvoted = reply.is_outvoted
