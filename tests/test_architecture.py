@@ -55,7 +55,7 @@ LAYERS = {
     "cli": 10,
     "testing": 10,
 }
-INTERFACE = "replica request status events views"
+INTERFACE = "replica request read_index status events views"
 GROUP_MODULES = {
     "frontend": INTERFACE,
     "web": "",
