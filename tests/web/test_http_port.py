@@ -159,6 +159,7 @@ async def test_the_page_gets_the_verdict_and_the_keys_that_its_user_may_read(tmp
             return health["verdict"] == "critical" and health["problems"][0]["kind"] == "memory_full"
 
         await let_run_until("the page names the full memory", is_full)
+        assert (await ask("/api/state", **token)).json["upgrade"]["summary"] == []
 
 
 async def test_users_may_do_there_what_they_may_do_elsewhere(tmp_path: Path) -> None:
