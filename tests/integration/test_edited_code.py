@@ -14,8 +14,10 @@ import pytest
 
 import raftkv
 from tests.integration.cluster import Cluster, free_ports, wait_until
+from tests.integration.groups import GroupedCluster
 from tests.integration.test_archive import flags as archive_flags
 from tests.integration.test_archive import wait_written
+from tests.support.archives import restored, wait_archived
 from tests.support.code_as_text import edited
 from tests.support.edited_programs import BANK, BANK_VERSION_2, EDITS, HIGHER_FEE
 from tests.support.forked import run_raftkv
@@ -134,6 +136,25 @@ def test_a_restore_needs_the_previous_code(history_of, edit):
         code, output = history.restore(history.old)
     assert code == 0, output
     history.assert_acknowledged(history.new)
+
+
+def test_a_restore_checks_the_entries_of_every_shard(tmp_path):
+    old, new = (("--extension", f"tests.support.edited_code:{name}") for name in ("till", "till_with_higher_fee"))
+    archive = tmp_path / "archive"
+    with GroupedCluster(tmp_path, (1, 1), *old, *archive_flags(archive)) as cluster:
+        cluster.move_slots(2, 8192, 16383)
+        for member in cluster:
+            wait_archived(member)
+        with cluster.members[1].client() as client:
+            client("TILL.ADD", 10, "{a}in shard 2")
+            client("DEL", "{a}none", "{b}none")  # a restore ends at the last moment that both archives reach
+        for member in cluster:
+            wait_archived(member)
+    code, output = run_raftkv("restore", archive, "--data", tmp_path / "refused", *new)
+    assert code != 0
+    assert "till.add" in output
+    with restored(tmp_path / "restored", archive, *old, serve=new) as client:
+        assert client("GET", "{a}in shard 2") == b"9"
 
 
 # ---- three members under load
