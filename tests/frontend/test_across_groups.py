@@ -470,3 +470,15 @@ def test_a_transaction_outlasts_a_move(three, gate, stop, move) -> None:
     gate.open()
     assert [[wait(client) for _ in range(4)][-1], wait(mover), ask(client, "MGET a b")] == [[1, 1], OK, [b"1"] * 2]
     assert_all_over(three)
+
+
+def test_a_watch_that_fails_in_one_shard_is_released_in_the_other(make_cluster) -> None:
+    cluster = make_cluster(newest=True, raft_request_timeout_ms="200", raft_no_leader_wait_ms="200")
+    cluster.add_group(2, [2])
+    client, watches = cluster.connect(), cluster.replicas[1].machine.keyspace.watches
+    assert ask(client, "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    cluster.cut_off.add(2)
+    client.send(b"WATCH a b".split())
+    assert watches.count == 1
+    assert wait(client) != OK
+    assert watches.count == 0

@@ -13,8 +13,9 @@ from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import GROUP_SILENT, OUTDATED, REPLY_TOO_LARGE, Certainty, Failure
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.group.deferral import give_replies
-from raftkv.group.request import Request, names_of
+from raftkv.group.request import INTERNAL, NOBODY, Request, names_of
 from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.partition import split
@@ -215,17 +216,29 @@ def _without_effect(failure: Failure) -> Failure:
 def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
     argv = unwrap(request.commands[0])
-    owner = routing.placement.spread[request.databases.get(0, 0)]
-    groups = [*map(owner.group_of, argv[1:])]
-    steps = {
-        number: replace(step_of(request, Step()), commands=[piece]) for number, piece in split(argv, 1, groups).items()
-    }
-    stamps: dict[int, Iterator[Reply]] = {}
+    database = request.databases.get(0, 0)
+    groups = [*map(routing.placement.spread[database].group_of, argv[1:])]
+    pieces = split(argv, 1, groups)
+    steps = {number: replace(step_of(request, Step()), commands=[piece]) for number, piece in pieces.items()}
+    stamps: dict[int, Iterator[int]] = {}
+    errors: list[Reply] = []
     for number, [reply] in (yield steps).items():
-        if (failure := unavailability_in(reply)) is not None:
-            return request.responder.on_not_done(_without_effect(failure))
         if error_in(reply) is not None:
-            return give_replies(request.responder, [reply])
-        stamp = value_of(reply)  # a list, if these keys have moved apart
-        stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
-    return give_replies(request.responder, [[next(stamps[number]) for number in groups]])
+            errors.append(reply)
+        else:
+            stamp = value_of(reply)  # a list, if these keys have moved apart
+            stamps[number] = iter(stamp) if isinstance(stamp, list) else repeat(stamp)
+    if not errors:
+        give_replies(request.responder, [[next(stamps[number]) for number in groups]])
+        return
+    if (failure := unavailability_in(errors[0])) is not None:
+        request.responder.on_not_done(_without_effect(failure))
+    else:
+        give_replies(request.responder, errors[:1])
+    if stamps:  # the client gets none of them, so it cannot release these watches
+        yield {number: _release_step(database, pieces[number][1:], each) for number, each in stamps.items()}
+
+
+def _release_step(database: int, keys: list[bytes], stamps: Iterator[int]) -> Request:
+    argv = exec_command([], {}, [(database, key, next(stamps)) for key in keys])
+    return step_of(Request(WRITE, [argv], IN_DATABASE_0, len(argv[1]), NOBODY, INTERNAL), Step())
