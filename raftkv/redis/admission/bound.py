@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import Command, fits
 from raftkv.errors import ONE_MEMBER_ALONE
-from raftkv.redis.admission.calls import QueuedCall
+from raftkv.redis.admission.calls import QueuedCall, has_metered_option
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT
 from raftkv.redis.types.module.value import processed_bytes
@@ -33,13 +32,37 @@ def _declared_bound(bound_of: Callable[[list[bytes], int], object], argv: list[b
     return units if isinstance(units, int) and units >= 0 else None
 
 
+def _edit_bound(creation_units: int, argv: list[bytes]) -> int:
+    """An edit, such as SETBIT, costs the most if it has to create its string."""
+    return creation_units + len(argv) * EDIT_BYTES_MAX // NEW_BYTES_PER_UNIT
+
+
+def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | None:
+    """A shortcut for `Forecast` that looks at no key. None: there is a script, a wrapper or other metered work. Hot."""
+    specs = keyspace.registry.commands
+    empty = Database(keyspace, 0)
+    units = 0
+    for argv in commands:
+        spec = specs.get(argv[0]) if argv else None
+        if spec is None or spec.group == "scripting":
+            return None
+        if spec.cost is None:
+            if has_metered_option(spec, argv):
+                return None
+        elif spec.cost_use == "spent by handler" and fits(spec.arity, len(argv)):
+            units += _edit_bound(spec.cost(empty, argv).units, argv)
+        else:
+            return None
+    return units
+
+
 class Forecast:
     """What the commands so far may have done to their keys."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._databases = keyspace.databases
         self._empty = Database(keyspace, 0)
-        self._added_bytes = Counter[bytes]()
+        self._added_bytes = dict[bytes, int]()
         """Key -> the size of the arguments of its writes."""
 
         self._unknown: set[bytes] = set()
@@ -58,11 +81,11 @@ class Forecast:
         db = self._databases[call.database]
         if spec.cost is None:
             return None
-        if spec.cost_use == "spent by handler":  # an edit costs the most if it has to create its string
-            return int(spec.cost(self._empty, call.argv).units + len(call.argv) * EDIT_BYTES_MAX // NEW_BYTES_PER_UNIT)
+        if spec.cost_use == "spent by handler":
+            return _edit_bound(spec.cost(self._empty, call.argv).units, call.argv)
         if call.keys is None or self._are_all_unknown or not self._unknown.isdisjoint(call.keys):
             return None
-        added_bytes = sum([self._added_bytes[key] for key in call.keys])
+        added_bytes = sum([self._added_bytes.get(key, 0) for key in call.keys])
         if spec.cost_bound is not None:
             return _declared_bound(spec.cost_bound, call.argv, processed_bytes(db.values, call.keys) + added_bytes)
         if added_bytes or spec.cost_use == "upper limit" or spec.name in _COST_DEPENDS_ON_CONTENT:
@@ -75,6 +98,7 @@ class Forecast:
         elif call.spec.name in _NEVER_GROWING:
             return
         elif is_bounded and len(call.keys) == 1 and call.spec.name != "move":
-            self._added_bytes[call.keys[0]] += sum(map(len, call.argv))
+            [key] = call.keys
+            self._added_bytes[key] = self._added_bytes.get(key, 0) + sum(map(len, call.argv))
         else:
             self._unknown.update(call.keys)

@@ -6,6 +6,7 @@ A *metered* command can be much more work than its arguments are long, so it tak
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import product
 from typing import Final
 
 import msgspec
@@ -14,9 +15,15 @@ from raftkv.commands.command import WRITE, Command
 from raftkv.machine.envelope import decode_envelope, name_in_effects, unwrap
 from raftkv.redis.engine.database import Keyspace
 
-_METERED_BY_OPTION: Final = frozenset({"set", "delex", "xadd", "xtrim", "xdelex", "xackdel"})
-_METERED_OPTIONS: Final = frozenset({b"IFDEQ", b"IFDNE", b"ACKED", b"DELREF"})
-_OPTION_BYTES_MAX: Final = max(map(len, _METERED_OPTIONS))
+_FIRST_OPTION: Final = {"set": 3, "delex": 2, "xadd": 2, "xtrim": 2, "xdelex": 2, "xackdel": 2}
+"""The commands that an option can make metered -> where their options begin."""
+
+_METERED_OPTIONS: Final = frozenset(
+    bytes(spelling)
+    for option in (b"IFDEQ", b"IFDNE", b"ACKED", b"DELREF")
+    for spelling in product(*zip(option, option.lower(), strict=True))
+)
+"""In every mix of upper and lower case, so that no argument has to be converted."""
 
 
 class QueuedCall(msgspec.Struct, gc=False):
@@ -37,15 +44,13 @@ def count_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -
     count = 0
     for argv in commands:
         spec = specs.get(argv[0]) if argv else None
-        if spec is None or spec.cost is not None or (len(argv) > 3 and _has_metered_option(spec, argv)):
+        if spec is None or spec.cost is not None or (len(argv) > 3 and has_metered_option(spec, argv)):
             count += 1
     return count
 
 
-def _has_metered_option(spec: Command, argv: list[bytes]) -> bool:
-    if spec.name not in _METERED_BY_OPTION:
-        return False
-    return not _METERED_OPTIONS.isdisjoint([arg.upper() for arg in argv[2:] if len(arg) <= _OPTION_BYTES_MAX])
+def has_metered_option(spec: Command, argv: list[bytes]) -> bool:
+    return spec.name in _FIRST_OPTION and not _METERED_OPTIONS.isdisjoint(argv[_FIRST_OPTION[spec.name] :])
 
 
 def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
@@ -58,7 +63,11 @@ def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
 
 def scripts_in(keyspace: Keyspace, commands: list[list[bytes]]) -> Iterator[list[bytes]]:
     """Yield the commands that run or manage scripts and functions."""
-    for argv in map(unwrap, commands):
+    specs = keyspace.registry.commands
+    for command in commands:
+        if command and command[0] in specs and specs[command[0]].group != "scripting":
+            continue
+        argv = unwrap(command)
         spec = _spec_of(keyspace, argv)
         if spec is not None and spec.group == "scripting":
             yield argv
@@ -66,18 +75,22 @@ def scripts_in(keyspace: Keyspace, commands: list[list[bytes]]) -> Iterator[list
 
 def calls_in(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> Iterator[QueuedCall]:
     """Yield the valid commands that this group executes, except scripts, which have their own limit."""
-    for position, command in enumerate(commands):
+    specs = keyspace.registry.commands
+    for position, argv in enumerate(commands):
         database = databases.get(position, 0)
-        envelope = decode_envelope(command)
-        if not command or envelope.needs is not None or not 0 <= database < len(keyspace.databases):
+        if not argv or not 0 <= database < len(keyspace.databases):
             continue
-        argv = envelope.argv
+        if argv[0] not in specs:
+            envelope = decode_envelope(argv)
+            if envelope.needs is not None:
+                continue
+            argv = envelope.argv
         spec = _spec_of(keyspace, argv)
-        if name_in_effects(argv) is not None:
-            yield QueuedCall(argv, database, spec=None, keys=None, writes=True, is_metered=False)
-        elif spec is not None and spec.group != "scripting":
-            is_metered = spec.cost is not None or _has_metered_option(spec, argv)
+        if spec is not None and spec.group != "scripting":
+            is_metered = spec.cost is not None or has_metered_option(spec, argv)
             yield QueuedCall(argv, database, spec, _keys_of(keyspace, spec, argv), spec.kind is WRITE, is_metered)
+        elif name_in_effects(argv) is not None:
+            yield QueuedCall(argv, database, spec=None, keys=None, writes=True, is_metered=False)
 
 
 def _keys_of(keyspace: Keyspace, spec: Command, argv: list[bytes]) -> list[bytes] | None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftkv.commands.command import Command
 from raftkv.redis.admission import dry_run
-from raftkv.redis.admission.bound import Forecast
+from raftkv.redis.admission.bound import Forecast, bound_of_edits
 from raftkv.redis.admission.calls import QueuedCall, calls_in, count_metered, scripts_in
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ADMITTED_COST_MAX
@@ -25,6 +25,9 @@ def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]])
 
 def is_bounded(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
     """Whether a transaction fits whatever happens. A dry run cannot foresee scripts, chance or time."""
+    units = bound_of_edits(keyspace, commands)
+    if units is not None and units <= ADMITTED_COST_MAX:
+        return True
     if any(scripts_in(keyspace, commands)):
         return False
     return _is_within_bound(keyspace, list(calls_in(keyspace, commands, databases)), ADMITTED_COST_MAX)
