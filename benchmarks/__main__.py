@@ -22,14 +22,14 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from benchmarks import pages
-from benchmarks.conditions import conditions, is_in_memory
+from benchmarks.conditions import conditions, is_in_memory, python_build
 from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
 from benchmarks.peers import DEFAULT_PEERS, PEERS
 from benchmarks.peers.raftkv import of_checkout
 from benchmarks.report import print_report
 from benchmarks.runner import Runner, Visit, chosen_peers, schedule
-from benchmarks.samples import Result
+from benchmarks.samples import Result, summarize
 from benchmarks.targets import judge
 
 RESULTS = Path(__file__).with_name("results")
@@ -51,7 +51,7 @@ def main(
     """Measure raftkv and similar systems on this machine, and write one result file."""
     # A run that is terminated must stop its servers, like an interrupted run.
     signal.signal(signal.SIGTERM, _interrupt)
-    console = Console(width=None if sys.stdout.isatty() else 190)
+    console = Console(width=None if sys.stdout.isatty() else 230)
     plan = QUICK if quick else Plan()
     plan = replace(
         plan,
@@ -70,6 +70,11 @@ def main(
         if not (old / "raftkv" / "__main__.py").exists():
             raise typer.BadParameter(f"{old} is not a checkout of raftkv")
         systems.insert(0, of_checkout(old.resolve()))
+    if update_docs:
+        try:
+            pages.check_method(python_build(), plan.load_s, wanted)
+        except pages.Unpublishable as problem:
+            raise typer.BadParameter(str(problem), param_hint="--update-docs") from None
     file = out / time.strftime("benchmark-%Y%m%d-%H%M%S.json")
     if exit_code := _run(console, plan, wanted, schedule(systems, wanted, plan), file):
         raise typer.Exit(exit_code)
@@ -103,6 +108,8 @@ def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], fi
     begun = time.monotonic()
     interrupted, runner = _measure(console, generator, plan, wanted, visits, out)
     about["took"] = f"{time.monotonic() - begun:.0f} s{', INTERRUPTED' if interrupted else ''}"
+    if steal := summarize(each.values["steal_share"] for each in runner.samples.all if "steal_share" in each.values):
+        about["Steal time"] = f"median {steal.median:.0%}, at most {steal.high:.0%}"
     _show(console, runner, about, file)
     return 130 if interrupted else int(bool(runner.failures))
 

@@ -1,13 +1,14 @@
 """Workloads that imitate applications. One operation is a sequence of round trips, such as a job from start to end.
 
 The load generator replaces `__client__` with the number of the connection, and `__random__` with a number that it draws
-for each operation. A nil reply fails the operation, so a refused lock or an aborted transaction does not count.
+for each operation. `__number__` is the number of a key.
+A nil reply fails the operation, so a refused lock or an aborted transaction does not count.
 """
 
 from __future__ import annotations
 
-from benchmarks.loadgen import Step, Workload
-from benchmarks.loads import SCRIPT, evalsha
+from benchmarks.loadgen import Generator, Step, Workload
+from benchmarks.loads import CLIENTS, SCRIPT, evalsha
 from benchmarks.resp import ask
 
 ADD_JOB = """
@@ -40,6 +41,15 @@ return redis.call('DEL', KEYS[1])
 """
 JOB_DATA = "x" * 200
 
+
+def _watch_loop(key: str) -> list[Step]:
+    return [
+        Step([f"WATCH {key}"], writes=False),
+        Step([f"HGETALL {key}"], writes=False),
+        Step(["MULTI", f"HSET {key} balance __random__", "EXEC"]),
+    ]
+
+
 STEPS = {
     "queue": [
         Step([f"{evalsha(ADD_JOB)} 3 jobs:id jobs:waiting jobs:events {JOB_DATA}"]),
@@ -51,13 +61,25 @@ STEPS = {
         Step(["SET lock:__client__ __random__ NX PX 30000"]),
         Step([f"{evalsha(UNLOCK)} 1 lock:__client__ __random__"]),
     ],
-    "watch": [
-        Step(["WATCH account:__client__"], writes=False),
-        Step(["HGETALL account:__client__"], writes=False),
-        Step(["MULTI", "HSET account:__client__ balance __random__", "EXEC"]),
-    ],
+    "transaction": [Step(["MULTI", "INCR visits:__client__", "EXPIRE visits:__client__ 60", "EXEC"])],
+    "watch": _watch_loop("account:__client__"),
+    "watch-new": _watch_loop("order:__client__:__number__"),
 }
+
+CACHE_KEYS = 10_000
+CACHE_USER = "app on >secret ~cache:* +@read +@write +@connection -@dangerous"
+_CACHE_GET = Step(["GET cache:__number__"], writes=False)
+_CACHE_SET = Step([f"SET cache:__number__ {'x' * 1024} EX 3600"])
+
 APPLICATIONS = {kind: Workload(steps=steps) for kind, steps in STEPS.items()}
+APPLICATIONS["mix"] = Workload(steps=[_CACHE_GET] * 9 + [_CACHE_SET], is_mix=True, login="AUTH app secret")
+
+
+def prepare_mix(generator: Generator, port: int, keys: int = CACHE_KEYS) -> None:
+    """Create the user and the keys of the production mix."""
+    ask(port, "ACL", "SETUSER", *CACHE_USER.split(), timeout_s=60)
+    fill = Workload(steps=[_CACHE_SET])
+    generator.run(port, fill, clients=CLIENTS, pipeline=1, seconds=60, keyspace=keys, requests=keys, sequential=True)
 
 
 def load_scripts(port: int) -> None:

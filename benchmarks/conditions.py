@@ -10,8 +10,10 @@ import re
 import shutil
 import statistics
 import subprocess
+import sysconfig
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 from benchmarks.loads import CLIENTS, KEYSPACE, PIPELINE
 from benchmarks.peers.base import CHECKOUT
@@ -22,6 +24,7 @@ DISK_PROBES = 200
 DISK_PROBE_BYTES = 4096
 PACKAGES = ("trio", "hiredis", "msgspec", "pysyncobj")
 MEMORY_FILE_SYSTEMS = ("tmpfs", "ramfs")
+OPTIMIZED = "optimized"
 
 
 def conditions(directory: Path) -> dict[str, str]:
@@ -31,6 +34,7 @@ def conditions(directory: Path) -> dict[str, str]:
         "load average": " ".join(f"{number:.2f}" for number in os.getloadavg()),
         "Kernel": f"{platform.system()} {version_in(platform.release())}",
         "Python": f"{platform.python_implementation()} {platform.python_version()}",
+        "Python build": python_build(),
         "packages": ", ".join(f"{name} {package_version(name)}" for name in PACKAGES),
         "raftkv": f"{package_version('raftkv')} (compiled code: {compiled.STATUS})",
         "Redis": version_in(first_line("redis-server", "--version")),
@@ -43,6 +47,28 @@ def conditions(directory: Path) -> dict[str, str]:
         "git commit": git_commit(),
         "time": time.strftime("%Y-%m-%d %H:%M:%S %z"),
     }
+
+
+def python_build() -> str:
+    """Return OPTIMIZED for CPython with profile-guided optimization, which pyenv leaves out by default."""
+    flags = " ".join(map(str, sysconfig.get_config_vars("CONFIG_ARGS", "PY_CORE_CFLAGS")))
+    has_profile = re.search(r"--enable-optimizations(?!=no)|-fprofile-(instr-)?use", flags)
+    return OPTIMIZED if has_profile and not sysconfig.get_config_var("Py_DEBUG") else "not known to be optimized"
+
+
+class CpuTicks(NamedTuple):
+    """The time of all cores since boot. stolen: the part that the hypervisor gave to other virtual machines."""
+
+    stolen: int
+    total: int
+
+    @classmethod
+    def read(cls, stat: Path = Path("/proc/stat")) -> CpuTicks:
+        ticks = [int(field) for field in stat.read_text().split()[1:9]]
+        return cls(ticks[-1], sum(ticks))
+
+    def steal_share_since(self, before: CpuTicks) -> float:
+        return (self.stolen - before.stolen) / max(1, self.total - before.total)
 
 
 def cpu_model() -> str:

@@ -25,7 +25,10 @@
  *
  * With --step, which may be repeated, an operation takes several round trips. A step is a number, followed by so many
  * RESP commands. In them, __client__ becomes a number of the connection, and __random__ a number drawn for the
- * operation. An error or a nil fails the operation. Its latency covers all steps.
+ * operation. An error or a nil fails the operation. Its latency covers all steps. __number__ becomes the number of a
+ * key. With --mix 1, an operation is only one of the steps, drawn at random.
+ *
+ * --login is a RESP command that each connection sends before the run. Built with -DWITH_TLS, all connections use TLS.
  *
  * With --parse, the program reads a server's bytes from standard input, in pieces of --chunk bytes, and prints what it
  * has understood. The tests use this to check the parsers.
@@ -46,6 +49,9 @@
 #include <sys/timerfd.h>
 #include <time.h>
 #include <unistd.h>
+#ifdef WITH_TLS
+#include <openssl/ssl.h>
+#endif
 
 enum { KEY_DIGITS = 12, BIT_DIGITS = 9, BIT_MIN = 100000000, WORDS_MAX = 16, PIPELINE_MAX = 1024, FRAME_HEADER = 9 };
 enum { SCORE_DIGITS = 9, SERVERS_MAX = 256, STEPS_MAX = 16 };
@@ -62,6 +68,7 @@ typedef struct {
 
 typedef struct {
     int fd;
+    struct ssl_st *tls;
     buffer in, out;
     size_t in_at, out_at;
     int writable_wanted, greeted;
@@ -69,7 +76,7 @@ typedef struct {
     int failed;                         /* operations of the batch that were answered with an error */
     uint64_t sent_ns, due_ns;           /* due_ns: the end of its pause */
     int step;                           /* --step: the current one */
-    uint64_t random;                    /* --step: the operation's __random__ */
+    uint64_t random, number;            /* --step: the operation's __random__ and __number__ */
     long elements_missing;              /* resp: elements that the current reply still lacks */
     char reply_type;
     long long reply_integer;
@@ -80,8 +87,8 @@ typedef struct {
 
 static struct {
     int ports[SERVERS_MAX], port_count;
-    int grpc, with_bits, clients, pipeline, sequential, suffix_words, request_words, chunk;
-    const char *parse, *method, *value, *request[WORDS_MAX], *suffix[WORDS_MAX];
+    int grpc, with_bits, clients, pipeline, sequential, mix, suffix_words, request_words, chunk;
+    const char *parse, *login, *method, *value, *request[WORDS_MAX], *suffix[WORDS_MAX];
     long long requests;                 /* 0: no limit but the time */
     double seconds, warmup_seconds, pause_seconds, rate;
     uint64_t keyspace, seed;
@@ -138,6 +145,45 @@ static void append(buffer *b, const void *bytes, size_t n) {
     memcpy(b->bytes + b->length, bytes, n);
     b->length += n;
 }
+
+/* ---- transport: both functions return what send and recv return ---- */
+
+#ifdef WITH_TLS
+/* The certificate is not verified: the benchmark has just created it, for a server on this machine. */
+static void shake_hands(connection *c) {
+    static SSL_CTX *context;
+    if (!context && !(context = SSL_CTX_new(TLS_client_method()))) die("TLS context");
+    if (!(c->tls = SSL_new(context)) || !SSL_set_fd(c->tls, c->fd) || SSL_connect(c->tls) != 1) die("TLS handshake");
+    SSL_set_mode(c->tls, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+}
+
+static ssize_t tls_result(connection *c, int n) {
+    if (n > 0) return n;
+    int error = SSL_get_error(c->tls, n);
+    errno = error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE ? EAGAIN : EPROTO;
+    return -1;
+}
+
+static ssize_t send_bytes(connection *c, const char *bytes, size_t n) {
+    return tls_result(c, SSL_write(c->tls, bytes, (int)n));
+}
+
+static ssize_t receive_bytes(connection *c, char *bytes, size_t n) {
+    return tls_result(c, SSL_read(c->tls, bytes, (int)n));
+}
+#else
+static void shake_hands(connection *c) {
+    (void)c;
+}
+
+static ssize_t send_bytes(connection *c, const char *bytes, size_t n) {
+    return send(c->fd, bytes, n, MSG_NOSIGNAL);
+}
+
+static ssize_t receive_bytes(connection *c, char *bytes, size_t n) {
+    return recv(c->fd, bytes, n, 0);
+}
+#endif
 
 /* ---- requests ---- */
 
@@ -254,7 +300,7 @@ static void put_stream(char *at, uint32_t stream) {
 
 static void flush_out(connection *c, int epoll) {
     while (c->out_at < c->out.length) {
-        ssize_t n = send(c->fd, c->out.bytes + c->out_at, c->out.length - c->out_at, MSG_NOSIGNAL);
+        ssize_t n = send_bytes(c, c->out.bytes + c->out_at, c->out.length - c->out_at);
         if (n < 0 && errno == EAGAIN) break;
         if (n < 0) die("send");
         c->out_at += (size_t)n;
@@ -277,10 +323,16 @@ static void fill_in(buffer *b, const char *placeholder, uint64_t number) {
 static void queue_step(connection *c, int step) {
     c->step = step;
     c->replies = 0;
-    if (step == 0) c->random = next_random();
     append(&c->out, steps.bytes[step], strlen(steps.bytes[step]));
     fill_in(&c->out, "__client__", run.client_base + (uint64_t)c->fd);
     fill_in(&c->out, "__random__", c->random);
+    fill_in(&c->out, "__number__", c->number);
+}
+
+static void queue_first_step(connection *c) {
+    c->random = next_random();
+    c->number = next_key();
+    queue_step(c, options.mix ? (int)(next_random() % (uint64_t)steps.count) : 0);
 }
 
 static void queue_batch(connection *c) {
@@ -296,7 +348,7 @@ static void queue_batch(connection *c) {
     c->greeted = 1;
     size_t base = c->out.length;
     buffer *batch = file_batches.count ? &file_batches.each[next_random() % file_batches.count] : &t->bytes;
-    if (steps.count) queue_step(c, 0);
+    if (steps.count) queue_first_step(c);
     else append(&c->out, batch->bytes, batch->length);
     c->stream_first = c->stream_next;
     for (int i = 0; i < options.pipeline; i++) {
@@ -393,7 +445,7 @@ static void on_step_reply(connection *c, const char *text, size_t n) {
     c->failed |= bad;
     c->replies++;
     if (c->replies < steps.commands[c->step]) return;
-    if (c->step + 1 < steps.count) queue_step(c, c->step + 1);
+    if (!options.mix && c->step + 1 < steps.count) queue_step(c, c->step + 1);
     else if (!c->failed) count_operation(c, 1);
 }
 
@@ -473,7 +525,7 @@ static void consume(connection *c) {
 
 static void on_readable(connection *c, int epoll) {
     static char bytes[1 << 16];
-    ssize_t n = recv(c->fd, bytes, sizeof bytes, 0);
+    ssize_t n = receive_bytes(c, bytes, sizeof bytes);
     if (n < 0 && errno == EAGAIN) return;
     if (n <= 0) die("the server closed a connection");
     run.now_ns = clock_ns();
@@ -486,6 +538,12 @@ static void on_readable(connection *c, int epoll) {
 
 /* ---- one run ---- */
 
+static void log_in(connection *c) {
+    char reply[5];
+    if (send_bytes(c, options.login, strlen(options.login)) < 0) die("send");
+    if (receive_bytes(c, reply, sizeof reply) != sizeof reply || reply[0] != '+') die("the login was refused");
+}
+
 static void connect_all(connection *all, int epoll) {
     struct sockaddr_in address = {.sin_family = AF_INET};
     int on = 1;
@@ -497,6 +555,8 @@ static void connect_all(connection *all, int epoll) {
         address.sin_port = htons((uint16_t)options.ports[i % options.port_count]);
         if (all[i].fd < 0 || connect(all[i].fd, (struct sockaddr *)&address, sizeof address)) die("connect");
         setsockopt(all[i].fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+        shake_hands(&all[i]);
+        if (options.login) log_in(&all[i]);
         fcntl(all[i].fd, F_SETFL, O_NONBLOCK);
         if (epoll_ctl(epoll, EPOLL_CTL_ADD, all[i].fd, &event)) die("epoll_ctl");
     }
@@ -616,6 +676,8 @@ static void set_option(const char *name, char *value) {
     else if (!strcmp(name, "--watch")) watch(atoi(value));
     else if (!strcmp(name, "--batches")) read_batches(value);
     else if (!strcmp(name, "--step")) add_step(value);
+    else if (!strcmp(name, "--mix")) options.mix = atoi(value);
+    else if (!strcmp(name, "--login")) options.login = value;
     else if (!strcmp(name, "--clients")) options.clients = atoi(value);
     else if (!strcmp(name, "--pipeline")) options.pipeline = atoi(value);
     else if (!strcmp(name, "--requests")) options.requests = atoll(value);

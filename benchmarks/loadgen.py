@@ -1,7 +1,7 @@
 """Builds ``loadgen.c``, runs it, and reads its results. It does the same with redis-benchmark.
 
 The program's file name has a hash of its source, so a changed source is built again. A C compiler (``cc`` or ``gcc`` on
-PATH) is needed.
+PATH) is needed, and for loads with TLS the headers of OpenSSL.
 """
 
 from __future__ import annotations
@@ -42,15 +42,23 @@ class Step:
 class Workload:
     """One operation, in the protocol of the peer: a RESP command, or a method of etcd. ``suffix`` is a command that
     ends each batch of RESP operations. ``batches`` is a file of whole batches, which replaces ``request``. So do
-    ``steps``, where the suffix follows each step that writes."""
+    ``steps``, where the suffix follows each step that writes. With ``is_mix``, an operation is one random step.
+    ``login`` is the AUTH command of each connection."""
 
     request: str = ""
     suffix: str = ""
     grpc_method: str = ""
     batches: Path | None = None
     steps: Sequence[Step] = ()
+    is_mix: bool = False
+    login: str = ""
 
     def arguments(self) -> list[str]:
+        mix = ["--mix", "1"] if self.is_mix else []
+        login = ["--login", pack(*self.login.split()).decode()] if self.login else []
+        return [*self._operation(), *mix, *login]
+
+    def _operation(self) -> list[str]:
         if self.steps:
             return [word for step in self.steps for word in ("--step", step.argument(self.suffix))]
         if self.batches:
@@ -84,9 +92,10 @@ def find_compiler() -> str | None:
     return shutil.which(os.environ.get("CC", "cc")) or shutil.which("gcc")
 
 
-def build(cache: Path, source: Path = SOURCE) -> Path:
+def build(cache: Path, source: Path = SOURCE, *, with_tls: bool = False) -> Path:
     """Return the program's path. Build it when this source was not built before. Raises GeneratorFailed."""
-    binary = cache / f"{source.stem}-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
+    name = f"{source.stem}-tls" if with_tls else source.stem
+    binary = cache / f"{name}-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
     if binary.exists():
         return binary
     compiler = find_compiler()
@@ -96,6 +105,8 @@ def build(cache: Path, source: Path = SOURCE) -> Path:
     # Build under another name, then rename. Otherwise a second run could start a program that is not complete yet.
     aside = binary.with_suffix(f".{os.getpid()}")
     command = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(aside), str(source), "-lm"]
+    if with_tls:
+        command += ["-DWITH_TLS", "-lssl", "-lcrypto"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise GeneratorFailed(f"{' '.join(command)}: {done.stderr[-500:]}")
@@ -108,6 +119,9 @@ class Generator:
     """The built generator."""
 
     binary: Path
+
+    def with_tls(self) -> Generator:
+        return Generator(build(self.binary.parent, with_tls=True))
 
     def run(
         self,

@@ -17,7 +17,8 @@ PIPELINE = 16
 SCRIPT = "local old = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1]) return old"
 """What the load `script` calls with EVALSHA."""
 ROUNDS_MIN = 5
-"""The manual shows no figure of fewer rounds."""
+ROUND_S_MIN = 3.0
+"""A run with fewer or shorter rounds is not published."""
 
 
 def evalsha(script: str) -> str:
@@ -39,9 +40,9 @@ class Load:
     about: str
     value_bytes: int = 3
     pause_s: float = 0.0  # between a reply and the client's next command
+    with_tls: bool = False
 
 
-# Loads run in this order. The heaviest writes come last, because a snapshot may go on after them.
 DEFAULT_LOADS = [
     Load("get", "get", CLIENTS, 1, "GET, 50 clients"),
     Load("get-p16", "get", CLIENTS, PIPELINE, "GET, 50 clients, pipelines of 16"),
@@ -51,7 +52,11 @@ DEFAULT_LOADS = [
     Load("queue", "queue", CLIENTS, 1, "Queue job, 50 clients"),
     Load("limiter", "limiter", CLIENTS, 1, "Rate limiter, 50 clients"),
     Load("lock", "lock", CLIENTS, 1, "Lock and unlock, 50 clients"),
+    Load("transaction", "transaction", CLIENTS, 1, "Transaction, 50 clients"),
     Load("watch", "watch", CLIENTS, 1, "WATCH loop, 50 clients"),
+    Load("watch-new", "watch-new", CLIENTS, 1, "WATCH loop on changing keys, 50 clients"),
+    Load("mix", "mix", CLIENTS, 1, "Production mix, 50 clients"),
+    Load("mix-tls", "mix", CLIENTS, 1, "Production mix with TLS, 50 clients", with_tls=True),
     Load("set-p16", "set", CLIENTS, PIPELINE, "SET, 50 clients, pipelines of 16"),
 ]
 LOADS = [
@@ -82,8 +87,8 @@ class Plan:
     """How much a run measures. Durations are in seconds."""
 
     rounds: int = ROUNDS_MIN
-    load_s: float = 0.6
-    warmup_s: float = 0.1
+    load_s: float = ROUND_S_MIN
+    warmup_s: float = 0.5
     prefill_s_max: float = 2.0
     command_requests: int = 20_000
     failovers: int = 10
@@ -94,6 +99,7 @@ class Plan:
 QUICK = Plan(
     rounds=1,
     load_s=0.3,
+    warmup_s=0.1,
     prefill_s_max=0.5,
     command_requests=2_000,
     failovers=2,

@@ -6,14 +6,15 @@ A page marks a generated block with the lines `<!-- benchmark: NAME -->` and `<!
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from benchmarks.applications import APPLICATIONS
-from benchmarks.loads import LOADS, ROUNDS_MIN
+from benchmarks.conditions import OPTIMIZED
+from benchmarks.loads import LOADS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.plot import Chart, write_svg
 from benchmarks.samples import Result, Samples, Summary, rounded
@@ -26,7 +27,8 @@ BLOCK = re.compile(r"(?s)<!-- benchmark: (\w+) -->.*?<!-- end -->")
 TITLES = {load.name: load.about.replace(", 50 clients", "") for load in LOADS}
 BASIC = ("set", "set-p16", "get", "get-p16")
 ONE_CLIENT = ("set-c1", "get-c1")
-THROUGHPUT = (*BASIC, *APPLICATIONS)
+APPLICATION_LOADS = tuple(load.name for load in LOADS if load.kind in APPLICATIONS)
+THROUGHPUT = (*BASIC, *APPLICATION_LOADS)
 
 SYSTEMS = {OURS: "raftkv", "redis-wait": "Redis + 2 replicas", "etcd": "etcd", "redis": "Single Redis"}
 VARIANTS = {OURS: "raftkv", "raftkv-leases": "raftkv with leases", "raftkv follower": "raftkv via a follower"}
@@ -41,11 +43,26 @@ SHOWN = {
 }
 """Row -> the loads that the manual shows for it."""
 
-CONDITIONS = ("CPU", "Disk", "Kernel", "raftkv", "Python", "Redis", "etcd", "Rounds")
+CONDITIONS = ("CPU", "Disk", "Kernel", "raftkv", "Python", "Python build", "Redis", "etcd", "Rounds", "Steal time")
 
 
 class Unpublishable(Exception):
     """The result is incomplete or unreliable."""
+
+
+def check_method(python_build: str, round_s: float, loads: Collection[str]) -> None:
+    """Raises Unpublishable unless such a run may replace the published one."""
+    if python_build != OPTIMIZED:
+        raise Unpublishable("published runs need a CPython that was configured with --enable-optimizations")
+    if round_s < ROUND_S_MIN:
+        raise Unpublishable(f"published rounds last at least {ROUND_S_MIN:g} seconds")
+    if missing := [load for load in SHOWN[OURS] if load not in loads]:
+        raise Unpublishable(f"published runs also need {', '.join(missing)}")
+
+
+def _measured(samples: Samples, loads: Sequence[str]) -> list[str]:
+    """The published run may be older than a load."""
+    return [load for load in loads if samples.rows(load)]
 
 
 def publishable(result: Result) -> Result:
@@ -55,7 +72,7 @@ def publishable(result: Result) -> Result:
     samples = Samples(result.samples)
     shown = []
     for row, loads in SHOWN.items():
-        for load in loads:
+        for load in _measured(samples, loads):
             rounds = samples.of(row, load)
             if len(rounds) < ROUNDS_MIN:
                 raise Unpublishable(f"{row}, {load}: {len(rounds)} of {ROUNDS_MIN} rounds were measured")
@@ -70,23 +87,36 @@ def publishable(result: Result) -> Result:
 def blocks(result: Result) -> dict[str, str]:
     """Return the Markdown of each block by its name."""
     samples = Samples(result.samples)
-    overview = {row: label for row, label in LABELS.items() if row != "raftkv follower"}
     return {
-        "conditions": "\n".join(f"- {name}: {result.conditions[name]}" for name in CONDITIONS),
+        "conditions": "\n".join(
+            f"- {name}: {result.conditions[name]}" for name in CONDITIONS if name in result.conditions
+        ),
         "machine": f"All servers and clients share one machine: {result.conditions['CPU']}.",
-        "overview": _table(samples, overview, THROUGHPUT, RATE, with_range=False),
+        "overview": _overview_table(samples),
         "throughput": _table(samples, SYSTEMS, BASIC, RATE),
         "variants": _table(samples, VARIANTS, BASIC, RATE),
-        "applications": _table(samples, SYSTEMS, list(APPLICATIONS), RATE),
+        "applications": _table(samples, SYSTEMS, APPLICATION_LOADS, RATE),
         "latency": _latency_table(samples),
         "cpu": _table(samples, SYSTEMS, SHOWN[OURS], "cpu_us"),
     }
 
 
-def _table(samples: Samples, labels: dict[str, str], loads: Sequence[str], value: str, with_range: bool = True) -> str:
+def _table(samples: Samples, labels: dict[str, str], loads: Sequence[str], value: str) -> str:
+    loads = _measured(samples, loads)
     rows = [row for row in labels if set(loads) & set(SHOWN[row])]
-    lines = [[TITLES[load], *(_cell(samples.summary(row, load, value), with_range) for row in rows)] for load in loads]
+    lines = [[TITLES[load], *(_cell(samples.summary(row, load, value)) for row in rows)] for load in loads]
     return _markdown(["Workload", *(labels[row] for row in rows)], lines)
+
+
+def _overview_table(samples: Samples) -> str:
+    rows = [row for row in LABELS if row != "raftkv follower"]
+    lines = []
+    for load in _measured(samples, THROUGHPUT):
+        rates = [_cell(samples.summary(row, load, RATE), with_range=False) for row in rows]
+        ratio = samples.ratio(OURS, "redis-wait", load, RATE)
+        assert ratio is not None
+        lines.append([TITLES[load], *rates, f"{ratio.median:.2f} ({ratio.low:.2f} to {ratio.high:.2f})"])
+    return _markdown(["Workload", *(LABELS[row] for row in rows), "Ratio to Redis + 2 replicas (range)"], lines)
 
 
 def _latency_table(samples: Samples) -> str:
@@ -126,7 +156,9 @@ def charts(result: Result) -> dict[Path, Chart]:
 
     return {
         Path("docs/pictures/throughput.svg"): {TITLES[load]: bars(load) for load in BASIC},
-        Path("docs/pictures/applications.svg"): {TITLES[load]: bars(load) for load in APPLICATIONS},
+        Path("docs/pictures/applications.svg"): {
+            TITLES[load]: bars(load) for load in _measured(samples, APPLICATION_LOADS)
+        },
     }
 
 
@@ -134,6 +166,9 @@ def update_docs(file: Annotated[Path, typer.Argument(exists=True, dir_okay=False
     """Make FILE the published result, and generate the manual's tables and charts from it."""
     try:
         result = publishable(Result.read(file))
+        if file.resolve() != CHECKOUT / PUBLISHED:
+            round_s = min((sample.values.get("seconds", 0) for sample in result.samples), default=0)
+            check_method(result.conditions.get("Python build", ""), round_s, Samples(result.samples).loads())
     except (Unpublishable, ValueError) as problem:
         raise SystemExit(f"error: {problem}. The docs are unchanged. Repeat `make bench` on an idle machine.") from None
     for path, chart in charts(result).items():

@@ -46,6 +46,9 @@ def load_rows(samples: Samples, load: str) -> list[list[str]]:
                 median_text(samples.summary(row, load, "p99_us"), 3, 1e-3),
                 median_text(samples.summary(row, load, "cpu_us"), 1),
                 ratio_text(cpu_ratio),
+                median_text(samples.summary(row, load, "entries_per_op"), 3),
+                median_text(samples.summary(row, load, "read_rounds_per_op"), 3),
+                median_text(samples.summary(row, load, "steal_share"), 0, 100),
                 remarks(samples, row, load),
             ]
         )
@@ -69,7 +72,8 @@ def remarks(samples: Samples, row: str, load: str) -> str:
 
 def loads_table(samples: Samples) -> Table:
     table = Table(title="Loads: median (min - max) of the rounds", title_justify="left")
-    for heading in ("load", "peer", "ops/s", "raftkv : it", "p50 ms", "p99 ms", "CPU us/op", "raftkv : it", "remarks"):
+    speed = ("ops/s", "raftkv : it", "p50 ms", "p99 ms", "CPU us/op", "raftkv : it")
+    for heading in ("load", "peer", *speed, "entries/op", "read rounds/op", "steal %", "remarks"):
         table.add_column(heading, justify="left" if heading in ("load", "peer", "remarks") else "right")
     for load in LOADS:
         for at, line in enumerate(load_rows(samples, load.name)):

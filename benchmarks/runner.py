@@ -1,8 +1,8 @@
 """Decides what is measured when. Only one peer runs at a time.
 
-A visit starts one peer in an empty directory, measures one part of it, stops it, and removes the directory. So no idle
-server uses processor time during a measurement. Round 1 visits the peers A, B, C; round 2 visits A, B, C again; and so
-on. A slow minute of the machine then affects several peers of the same round, and ratios are computed within a round.
+A visit starts one peer in an empty directory, measures one load, stops the peer, and removes the directory. So no load
+inherits keys, watches or a snapshot from another, and no idle server uses CPU time. Each round runs the first load on
+the peers A, B, C, then the second one, and so on. A slow minute of the machine then affects both sides of a ratio.
 Failovers are spread over the rounds. Memory and restart are measured once, at the end.
 
 When a part of a peer fails, the reason is recorded, and this part is left out in the following rounds. Everything else
@@ -18,6 +18,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
+from benchmarks.applications import CACHE_KEYS, prepare_mix
+from benchmarks.conditions import CpuTicks
 from benchmarks.failover import measure_failover
 from benchmarks.footprint import measure_memory, measure_restart
 from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_benchmark_set
@@ -37,13 +39,15 @@ from benchmarks.peers import PEERS, Peer, Unavailable
 from benchmarks.processes import PeerFailed
 from benchmarks.resp import RespClient
 from benchmarks.samples import Sample, Samples
+from tests.support.certificates import CertificateAuthority
 
 Progress = Callable[[str], None]
+LOADS_BY_NAME = {load.name: load for load in LOADS}
 
 
 @dataclass(frozen=True)
 class Visit:
-    """One start of one peer, to measure one part. ``part`` is loads, commands, failover or footprint."""
+    """One start of one peer, to measure one part. ``part`` is a load's name, commands, failover or footprint."""
 
     peer: type[Peer]
     part: str
@@ -64,8 +68,9 @@ def schedule(peers: list[type[Peer]], only: set[str], plan: Plan) -> list[Visit]
     """Return all visits of a run in their order."""
     visits: list[Visit] = []
     for at in range(plan.rounds):
-        if any(load.name in only for load in LOADS):
-            visits += [Visit(peer, "loads", at) for peer in peers]
+        for load in LOADS:
+            if load.name in only:
+                visits += [Visit(peer, load.name, at) for peer in peers if has_load(peer, load)]
         if COMMANDS in only:
             visits += [Visit(peer, COMMANDS, at) for peer in peers if peer.with_redis_benchmark]
         if "failover" in only and share(plan.failovers, plan.rounds, at):
@@ -97,22 +102,23 @@ class Runner:
         progress(f"round {visit.round + 1}: {visit.peer.name}, starting")
         try:
             visit.peer.check_available()
-            with self._started(visit.peer) as peer:
-                part = {
-                    "loads": self._loads,
-                    COMMANDS: self._commands,
-                    "failover": self._failovers,
-                    "footprint": self._footprint,
-                }[visit.part]
-                part(peer, visit.round, progress)
+            load = LOADS_BY_NAME.get(visit.part)
+            with self._started(visit.peer, with_tls=load is not None and load.with_tls) as peer:
+                if load is not None:
+                    self._load(peer, load, visit.round, progress)
+                else:
+                    parts = {COMMANDS: self._commands, "failover": self._failovers, "footprint": self._footprint}
+                    parts[visit.part](peer, visit.round, progress)
         except (PeerFailed, GeneratorFailed, Unavailable, OSError) as failure:
             self.failures[visit.name] = str(failure)
 
     @contextlib.contextmanager
-    def _started(self, kind: type[Peer]) -> Iterator[Peer]:
+    def _started(self, kind: type[Peer], *, with_tls: bool) -> Iterator[Peer]:
         directory = self.directory / kind.name
         directory.mkdir(parents=True)
         peer = kind(directory)
+        if with_tls:
+            peer.certificate = CertificateAuthority(directory).member_file
         try:
             peer.start()
             yield peer
@@ -122,39 +128,58 @@ class Runner:
 
     # ---- loads
 
-    def _loads(self, peer: Peer, at: int, progress: Progress) -> None:
-        loads = [load for load in LOADS if load.name in self.only and applies(load, peer, peer.main_row)]
-        progress(f"round {at + 1}: {peer.name}, filling")
-        keys = self._prefill(peer)
-        if any(load.kind == "setbit" and peer.workload(load.kind) for load in loads):
-            # Write the string long before it is used. A peer may take a snapshot after so much data, which would slow
-            # down the measurement.
-            write_long_string(peer.main_port)
+    def _load(self, peer: Peer, load: Load, at: int, progress: Progress) -> None:
+        progress(f"round {at + 1}: {peer.name}, {load.name}")
+        keyspace = self._prepare(peer, load)
         rows = peer.rows()
-        for load in loads:
-            for row, port in rows.items():
-                workload = peer.workload(load.kind)
-                if workload is None or not applies(load, peer, row):
-                    continue
-                progress(f"round {at + 1}: {row}, {load.name}")
-                # raftkv treats a script as expensive until it has run, and would throttle 50 first calls.
-                self.generator.run(port, workload, clients=1, pipeline=1, seconds=10, keyspace=keys, requests=5)
-                before_s = peer.cpu_seconds()
-                result = self.generator.run(
-                    port,
-                    workload,
-                    clients=load.clients,
-                    pipeline=load.pipeline,
-                    seconds=self.plan.load_s,
-                    warmup_s=self.plan.warmup_s,
-                    keyspace={"set": KEYSPACE, "setbit": LONG_STRING_BITS}.get(load.kind, keys),
-                    seed=at + 1,
-                )
-                self.samples.add(sample_of(row, load.name, at, result, peer.cpu_seconds() - before_s))
-
+        for row, port in rows.items():
+            if row == peer.main_row or load.kind in ("set", "get", "script"):  # to keep a run short
+                result, cpu_s, more = self._measure(peer, load, peer.tls_port if load.with_tls else port, keyspace, at)
+                sample = sample_of(row, load.name, at, result, cpu_s)
+                sample.values.update(more)
+                self.samples.add(sample)
         if peer.rows() != rows:
             # Then some figures in the leader's row are those of a follower.
-            self.warnings.append(f"{peer.name}, round {at + 1}: the leader changed during the loads")
+            self.warnings.append(f"{peer.name}, round {at + 1}: the leader changed during {load.name}")
+
+    def _prepare(self, peer: Peer, load: Load) -> int:
+        """Write the data that a load needs. Returns the size of its key space."""
+        if load.kind == "mix":
+            prepare_mix(self.generator, peer.main_port)
+            return CACHE_KEYS
+        if load.kind == "setbit":
+            write_long_string(peer.main_port)
+            self._prefill(peer)  # meanwhile, a peer can take the snapshot that so much data causes
+            return LONG_STRING_BITS
+        keys = self._prefill(peer)
+        return KEYSPACE if load.kind in ("set", "watch-new") else keys
+
+    def _measure(
+        self, peer: Peer, load: Load, port: int, keyspace: int, at: int
+    ) -> tuple[LoadResult, float, dict[str, float]]:
+        """Return the generator's result, the servers' CPU time, and further values for the sample."""
+        generator = self.generator.with_tls() if load.with_tls else self.generator
+        workload = peer.workload(load.kind)
+        assert workload is not None
+        # raftkv treats a script as expensive until it has run, and would throttle 50 first calls.
+        generator.run(port, workload, clients=1, pipeline=1, seconds=10, keyspace=keyspace, requests=5)
+        counted, ticks, before_s = peer.counters(), CpuTicks.read(), peer.cpu_seconds()
+        result = generator.run(
+            port,
+            workload,
+            clients=load.clients,
+            pipeline=load.pipeline,
+            seconds=self.plan.load_s,
+            warmup_s=self.plan.warmup_s,
+            keyspace=keyspace,
+            seed=at + 1,
+        )
+        cpu_s = peer.cpu_seconds() - before_s
+        more = {"seconds": self.plan.load_s, "steal_share": round(CpuTicks.read().steal_share_since(ticks), 3)}
+        for name, count in peer.counters().items():
+            if result.total_ops and name in counted:
+                more[f"{name}_per_op"] = round((count - counted[name]) / result.total_ops, 5)
+        return result, cpu_s, more
 
     def _prefill(self, peer: Peer) -> int:
         """Write keys that the reads can find. This also warms up the new server. Returns the number of keys."""
@@ -204,11 +229,8 @@ class Runner:
             self.samples.add(Sample(peer.main_row, "restart", at, measure_restart(peer, keys)))
 
 
-def applies(load: Load, peer: Peer, row: str) -> bool:
-    """Return whether this row gets this load. Only main rows get all loads, to keep a run short."""
-    if peer.only_reads:
-        return load.kind == "get"
-    return row == peer.main_row or load.kind in ("set", "get", "script")
+def has_load(peer: type[Peer], load: Load) -> bool:
+    return load.kind == "get" if peer.only_reads else peer(Path()).workload(load.kind) is not None
 
 
 def write_long_string(port: int) -> None:

@@ -11,7 +11,6 @@ of 50 new connections is measured apart, and left out.
 from __future__ import annotations
 
 import argparse
-import os
 import statistics
 import tempfile
 from pathlib import Path
@@ -24,28 +23,12 @@ from benchmarks.loadgen import redis_benchmark
 from benchmarks.loads import KEYSPACE
 from benchmarks.peers.base import Peer
 from benchmarks.peers.raftkv import Raftkv
-from benchmarks.peers.redis import Redis, redis_argv
-from benchmarks.processes import free_ports, wait_until
+from benchmarks.peers.redis import Redis
 from tests.support.certificates import CertificateAuthority
 
 CLIENTS: Final = 50
 LOADS: Final = (("set", 1, 10_000), ("get", 1, 10_000), ("set", 16, 50_000), ("get", 16, 50_000))
 """Command, pipeline, commands in one round."""
-
-
-class RedisWithTls(Redis):
-    def __init__(self, directory: Path, ca: CertificateAuthority) -> None:
-        super().__init__(directory)
-        self._ca = ca
-
-    def start(self) -> None:
-        self.ports = free_ports(2)
-        files = ("--tls-cert-file", "--tls-key-file")
-        flags = ["--tls-port", str(self.ports[1]), "--tls-auth-clients", "no"]
-        flags += [word for name in files for word in (name, self._ca.member_file)]
-        flags += ["--tls-ca-cert-file", self._ca.ca_file]
-        self.add_process("redis", [*redis_argv(self.ports[0], self.member_directory("redis"), None), *flags])
-        wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
 
 
 def main() -> None:
@@ -54,12 +37,8 @@ def main() -> None:
     rounds = parser.parse_args().rounds
     with tempfile.TemporaryDirectory(prefix="raftkv-tls-") as directory:
         ca = CertificateAuthority(Path(directory))
-        os.environ |= {
-            "RAFTKV_TLS_CLIENTS": "optional",
-            "RAFTKV_TLS_AUTH_CLIENTS": "no",
-            "RAFTKV_TLS_CERT_FILE": ca.member_file,
-        }
-        raftkv, redis = Raftkv(Path(directory)), RedisWithTls(Path(directory), ca)
+        raftkv, redis = Raftkv(Path(directory)), Redis(Path(directory))
+        raftkv.certificate = redis.certificate = ca.member_file
         try:
             raftkv.start()
             redis.start()
@@ -69,7 +48,7 @@ def main() -> None:
                 ("raftkv", raftkv, leader, []),
                 ("raftkv, TLS", raftkv, leader, tls),
                 ("redis-server", redis, redis.ports[0], []),
-                ("redis-server, TLS", redis, redis.ports[1], tls),
+                ("redis-server, TLS", redis, redis.tls_port, tls),
             ]
             _measure(ways, rounds)
         finally:

@@ -20,7 +20,8 @@ import pytest
 from rich.console import Console
 
 from benchmarks import capacity, pages
-from benchmarks.applications import APPLICATIONS, load_scripts
+from benchmarks.applications import APPLICATIONS, load_scripts, prepare_mix
+from benchmarks.conditions import OPTIMIZED, CpuTicks
 from benchmarks.loadgen import (
     SOURCE,
     Generator,
@@ -33,7 +34,7 @@ from benchmarks.loadgen import (
     parse_redis_benchmark,
     parse_redis_benchmark_set,
 )
-from benchmarks.loads import NAMES, QUICK, Plan
+from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
 from benchmarks.peers import PEERS
 from benchmarks.report import load_rows, print_report, with_spread
 from benchmarks.resp import RespClient, as_mapping, ask
@@ -135,11 +136,15 @@ class TestSchedule:
     def test_peers_are_interleaved(self) -> None:
         visits = schedule(chosen_peers(["redis", "etcd"]), {"set"}, Plan(rounds=2))
         assert [(visit.peer.name, visit.part, visit.round) for visit in visits] == [
-            ("redis", "loads", 0),
-            ("etcd", "loads", 0),
-            ("redis", "loads", 1),
-            ("etcd", "loads", 1),
+            ("redis", "set", 0),
+            ("etcd", "set", 0),
+            ("redis", "set", 1),
+            ("etcd", "set", 1),
         ]
+
+    def test_each_load_gets_new_servers(self) -> None:
+        visits = schedule(chosen_peers(["redis", "etcd", "raftkv-leases"]), {"set", "watch"}, QUICK)
+        assert [visit.name for visit in visits] == ["redis set", "etcd set", "redis watch"]
 
     def test_only_what_was_asked_for(self) -> None:
         visits = schedule(chosen_peers(["redis", "etcd"]), {"failover"}, QUICK)
@@ -211,6 +216,26 @@ class TestPages:
         with pytest.raises(pages.Unpublishable, match="4 of 5 rounds"):
             pages.publishable(result)
 
+    @pytest.mark.parametrize(
+        ("build", "seconds", "left_out", "reason"),
+        [
+            ("debug", 3, "", "enable-optimizations"),
+            (OPTIMIZED, 2.9, "", "3 seconds"),
+            (OPTIMIZED, 3, "mix", "need mix"),
+        ],
+    )
+    def test_a_weak_method_is_refused(self, result, tmp_path, monkeypatch, build, seconds, left_out, reason) -> None:
+        monkeypatch.setattr(pages, "CHECKOUT", tmp_path)
+        samples = [sample for sample in result.samples if sample.load != left_out]
+        for sample in samples:
+            sample.values["seconds"] = seconds
+        Result({"Python build": build}, samples).write(tmp_path / "run.json")
+        with pytest.raises(SystemExit, match=reason):
+            pages.update_docs(tmp_path / "run.json")
+
+    def test_the_default_plan_can_be_published(self) -> None:
+        pages.check_method(OPTIMIZED, Plan().load_s, [load.name for load in DEFAULT_LOADS])
+
     def test_errors_are_refused(self, result: Result) -> None:
         result.samples.extend(rates("etcd", 1, errors=1))
         with pytest.raises(pages.Unpublishable, match="etcd, set: some operations failed"):
@@ -228,6 +253,10 @@ class TestPages:
 
 
 class TestOtherPrograms:
+    def test_steal_time(self, tmp_path: Path) -> None:
+        (tmp_path / "stat").write_text("cpu  100 0 20 50 0 0 0 30 7 0\ncpu0 1 2 3")
+        assert CpuTicks.read(tmp_path / "stat").steal_share_since(CpuTicks(stolen=5, total=100)) == 0.25
+
     def test_redis_benchmark_csv(self) -> None:
         text = (
             '"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"\n'
@@ -373,13 +402,14 @@ if find_compiler() is not None:
     def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
         with start_redis_server() as port, RespClient(port, 60) as client:
             load_scripts(port)
+            prepare_mix(Generator(loadgen), port, keys=1)
             for workload in APPLICATIONS.values():
                 result = Generator(loadgen).run(port, workload, **TWENTY_OPERATIONS)
                 assert (result.ops, result.errors) == (20, 0)
             assert client.command("XLEN", "jobs:events") == 40
-            assert b"cmdstat_exec:calls=20," in client.command("INFO", "commandstats")
+            assert b"cmdstat_exec:calls=60," in client.command("INFO", "commandstats")
             left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
-            assert left == {b"jobs": 2, b"requests": 4, b"account": 4}
+            assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1}
 
     @pytest.mark.redis
     def test_a_refused_lock_is_no_operation(loadgen: Path) -> None:

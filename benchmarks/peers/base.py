@@ -56,6 +56,8 @@ class Peer(ABC):
         self.checkout = checkout
         self.processes: list[ServerProcess] = []
         self.ports: list[int] = []
+        self.certificate = ""
+        """A file with a key and its certificate. If it is set before `start`, clients may use TLS."""
 
     @classmethod
     def check_available(cls) -> None:
@@ -95,6 +97,14 @@ class Peer(ABC):
     @property
     def main_port(self) -> int:
         return next(iter(self.rows().values()))
+
+    @property
+    def tls_port(self) -> int:
+        return self.main_port
+
+    def counters(self) -> dict[str, int]:
+        """Return totals that are reported per operation."""
+        return {}
 
     def add_process(self, name: str, argv: list[str]) -> ServerProcess:
         process = ServerProcess([*self.wrapper, *argv], self.directory / f"{name}.log", self.checkout)

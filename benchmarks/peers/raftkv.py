@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -25,6 +26,8 @@ WORKLOADS = {
     "rpush": Workload("RPUSH queue xxx"),
     **APPLICATIONS,
 }
+COUNTERS = {"entries": "raft_commit", "read_rounds": "raft_read_rounds"}
+"""Name -> field of INFO. An old checkout may lack one."""
 
 
 class Raftkv(Peer):
@@ -52,6 +55,8 @@ class Raftkv(Peer):
             data = self.directory / f"member{at + 1}"
             argv = [self.python, "-m", "raftkv", "serve", "--id", str(at + 1), "--port", str(port)]
             argv += ["--peer-port", str(peer_port), "--data", str(data), "--members", members, *self.flags]
+            if self.certificate:
+                argv += ["--tls-clients", "optional", "--tls-auth-clients", "no", "--tls-cert-file", self.certificate]
             if self.hosts != LOOPBACK:
                 argv += ["--peer-host", self.hosts.listening, "--peer-advertise", f"{self.hosts.dialled}:{peer_port}"]
                 argv += ["--peer-trust-network", "yes"]
@@ -86,6 +91,11 @@ class Raftkv(Peer):
             return {self.name: self.ports[leader]}
         follower = (leader + 1) % self.member_count
         return {self.name: self.ports[leader], f"{self.name} follower": self.ports[follower]}
+
+    def counters(self) -> dict[str, int]:
+        info = ask(self.ports[self.leader() or 0], "INFO", "raft") or b""
+        fields = dict(re.findall(r"(\w+):(\d+)", info.decode()))
+        return {name: int(fields[field]) for name, field in COUNTERS.items() if field in fields}
 
     def leader(self) -> int | None:
         for at, port in enumerate(self.ports):

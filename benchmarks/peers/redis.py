@@ -46,12 +46,20 @@ class Redis(Peer):
     member_count = 1
 
     def start(self) -> None:
-        self.ports = free_ports(self.member_count)
+        self._tls_port, *self.ports = free_ports(1 + self.member_count)
         for at, port in enumerate(self.ports):
             primary = self.ports[0] if at else None
-            self.add_process(f"redis{at}", redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts))
+            argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts)
+            if self.certificate and primary is None:
+                argv += ["--tls-port", str(self._tls_port), "--tls-auth-clients", "no"]
+                argv += ["--tls-cert-file", self.certificate, "--tls-key-file", self.certificate]
+            self.add_process(f"redis{at}", argv)
         wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
         load_scripts(self.ports[0])
+
+    @property
+    def tls_port(self) -> int:
+        return self._tls_port
 
     def workload(self, kind: str) -> Workload | None:
         words = {

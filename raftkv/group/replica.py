@@ -337,6 +337,7 @@ class Replica:
             proposals_waiting=len(self._proposer.proposals.waiting),
             forwards_waiting=len(self._router.forwarder.in_flight),
             uncounted_bytes=self.eviction.uncounted_bytes,
+            read_rounds=node.round,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
             has_caught_up=has_applied and self.snapshots.receiver.reception is None and not node.has_forgotten,

@@ -51,6 +51,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     proposals_waiting: entries that this member has proposed and not applied yet.
     forwards_waiting: messages with commands that this member has sent to the leader, and that are not answered yet.
     uncounted_bytes: memory that does not count when keys are deleted because memory is full.
+    read_rounds: how many this member has begun since it last became the leader.
     follower_reads: how many linearizable reads this member has answered without being the leader.
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
@@ -83,6 +84,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     proposals_waiting: int
     forwards_waiting: int
     uncounted_bytes: int
+    read_rounds: int
     follower_reads: int
     has_disk_room: bool
     has_caught_up: bool

@@ -435,6 +435,7 @@ def _raft(frontend: Frontend) -> Fields:
         **_verified(status),
         **_divergence(status),
         **frontend.user_code.fields(frontend.now_ms()),
+        "raft_read_rounds": status.read_rounds,
         "raft_follower_reads": status.follower_reads,
         "raft_clock_offset_ms": offsets_ms[status.member_id],
         "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
