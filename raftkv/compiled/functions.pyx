@@ -429,7 +429,7 @@ cpdef get(db, list argv):
 
 cpdef set_(db, list argv):
     values = _writable(db)
-    if values is None or len(argv) != 3 or argv[1] in db.expires:
+    if values is None or len(argv) != 3 or argv[1] in db.expires or argv[1] in db.watched:
         return python["set_"](db, argv)
     values[argv[1]] = argv[2]
     return OK
@@ -501,7 +501,7 @@ cdef object _readable(db):
 
 
 cdef object _writable(db):
-    """Return the values, if SET only has to store a string there, unless the key expires."""
+    """Return the values, if SET only has to store a string there, unless the key expires or is watched."""
     return None if db.has_observers else db.values
 
 
@@ -536,8 +536,8 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
     holds until another function is called. XADDs to the same stream are offered to `xadd_together` first."""
     cdef Py_ssize_t at, loaded = 0, length, last_length = -1, executed = 0
     cdef list replies = []
-    readable = writable = expires = None
-    cdef bint is_known = False
+    readable = writable = expires = watched = None
+    cdef bint is_known = False, is_watched
     global _xadd, _xadd_together
     if _xadd is None:
         names = python["entries_alike"].__globals__
@@ -571,8 +571,10 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
         if handler is _get or (handler is _set and length == 3):
             if not is_known:
                 readable, writable, expires, is_known = _readable(database), _writable(database), database.expires, True
+                watched = database.watched or None
             if handler is _set:
-                if writable is not None and not (expires and (<list>argv)[1] in expires):
+                is_watched = watched is not None and (<list>argv)[1] in watched
+                if writable is not None and not is_watched and not (expires and (<list>argv)[1] in expires):
                     writable[(<list>argv)[1]] = (<list>argv)[2]
                     replies.append(OK)
                     continue

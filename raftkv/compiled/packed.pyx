@@ -447,7 +447,7 @@ cdef object _hash_form = None, _set_form = None, _list_form = None, _are_integer
 cdef object _values_lacking(db, key):
     """Return the values of the database, if a write only has to store this new key there."""
     values = db.values
-    return values if key not in values and not db.has_observers else None
+    return values if key not in values and not db.has_observers and key not in db.watched else None
 
 
 cdef Packed _with_room(form, list argv):

@@ -320,7 +320,7 @@ class ClientConnection(FastPathClient):
         if self.pipeline_bytes >= HEAVY_BYTES:
             self.weigh()
         size_bytes = self.pipeline_bytes + added_bytes
-        return frontend.replica.router.submit(
+        return self.submit_request(
             Request(kind, commands, databases, size_bytes, self, [self], system, cost=cost, may_redirect=may_redirect)
         )
 

@@ -258,7 +258,8 @@ class Dispatcher(msgspec.Struct, eq=False):
             self._show(spec, argv)
         self.position += 1
         is_ending = client.closed or client.close_when_sent
-        self.is_over = is_ending or client.busy or has_held or self._load > PIPELINE_COST_MAX
+        may_be_repeated = bool(client.exec_watches)  # later commands must not overtake such an EXEC
+        self.is_over = is_ending or may_be_repeated or client.busy or has_held or self._load > PIPELINE_COST_MAX
 
     def _take_reply(
         self, spec: Command, argv: list[bytes], reply: Reply | NoReply, noted: AuditedCommand | None

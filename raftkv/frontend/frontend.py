@@ -47,10 +47,13 @@ from raftkv.frontend.parts.top_keys import TopKeys
 from raftkv.frontend.parts.tracking import Tracking, TrackingTable
 from raftkv.frontend.parts.usage import Usage
 from raftkv.frontend.parts.users import Account, Accounts
+from raftkv.frontend.parts.watch_recovery import WatchRecovery
 from raftkv.frontend.table import CommandTable
 from raftkv.group.events import Event
+from raftkv.group.request import Request
 from raftkv.machine.envelope import decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp
+from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.net.event_loop import Transport
 from raftkv.net.rate_limit import RateLimit
 from raftkv.net.tls import TlsSocket
@@ -137,6 +140,7 @@ class Frontend(Member):
         self.waiting = BlockedClients(self, self.tracking.report_also)
         self.client_counts = ClientCounts(self.clients, self.commands, self.waiting)
         self.ended_watches = EndedWatches(self)
+        self.watch_recovery = WatchRecovery(self, self.ended_watches)
         self.copies = RdbCopies(self)
         self.procedures = Procedures(self)
         self.polling = Polling(self)
@@ -156,6 +160,7 @@ class Frontend(Member):
             self.pause,
             self.waiting,
             self.ended_watches,
+            self.watch_recovery,
             self.copies,
             self.procedures,
             self.polling,  # late: the replies depend on what the others have done in this tick
@@ -225,6 +230,7 @@ class ClientState(Transport, ABC):
         "capabilities",
         "connected_ms",
         "db",
+        "exec_watches",
         "frontend",
         "held",
         "hidden_replies",
@@ -234,6 +240,7 @@ class ClientState(Transport, ABC):
         "last_command",
         "library",
         "local_address",
+        "local_watches",
         "memory_bytes",
         "name",
         "never_blocks",
@@ -301,6 +308,10 @@ class ClientState(Transport, ABC):
 
         self.watched: dict[tuple[int, bytes], int | None] = {}
         """(database, key) -> the stamp of its WATCH (redis/engine/watches.py). None until the machine has answered."""
+
+        self.local_watches: list[LocalWatch] = []
+        self.exec_watches: list[LocalWatch] = []
+        """The provisional watches until EXEC, and from there until its request is submitted."""
 
         self.parser = RequestParser(command_bytes_max=frontend.commands.bytes_max)
         self.parser.authenticated = self.authenticated
@@ -515,6 +526,16 @@ class ClientState(Transport, ABC):
     def unwatch(self) -> None:
         if self.watched:
             self.frontend.ended_watches.release(self.take_watches())
+        if self.local_watches:
+            self.frontend.watch_recovery.discard(self.local_watches)
+            self.local_watches = []
+
+    def submit_request(self, request: Request) -> None:
+        if self.exec_watches:
+            watches, self.exec_watches = self.exec_watches, []
+            self.frontend.watch_recovery.submit(request, watches)
+        else:
+            self.frontend.replica.router.submit(request)
 
     def end_transaction(self) -> None:
         """Forget the queued commands and the watched keys, however the transaction has ended."""

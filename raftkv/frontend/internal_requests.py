@@ -38,7 +38,7 @@ class InternalRequest(ABC):
         client = self.client
         databases = {0: client.db} if client.db else IN_DATABASE_0
         commands = [client.signed(kind, argv)]
-        client.frontend.replica.router.submit(
+        client.submit_request(
             Request(kind, commands, databases, size_bytes, self, [client], cost=cost, may_redirect=self.may_redirect)
         )
         return client.answer_later()

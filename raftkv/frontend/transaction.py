@@ -29,8 +29,9 @@ from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.table import lowest_kind
-from raftkv.machine.envelope import decode_envelope, unwrap
-from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches
+from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
+from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
+from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -123,14 +124,14 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
     database = client.db
     for key in keys:
         watched[database, key] = None
-    argv, reused = client.frontend.ended_watches.begin_watch(database, keys)
+    argv = Envelope(watch_command(keys), is_provisional=client.frontend.watch_recovery.covers(database, keys)).encode()
 
     def note(reply: Reply) -> Reply:
         stamps = value_of(reply)
-        if isinstance(stamps, int) and stamps < 0:  # see REWATCH
+        if isinstance(stamps, int) and stamps < 0:  # see PROVISIONAL
             stamps = -stamps
-        else:
-            client.frontend.ended_watches.release(reused)
+            if watched is client.watched:
+                _watch_locally(client, database, keys, stamps)
         if not isinstance(stamps, int | list):
             return reply
         for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
@@ -141,6 +142,14 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
         return OK
 
     return ForMachine(WRITE, argv, note)
+
+
+def _watch_locally(client: ClientState, database: int, keys: list[bytes], stamp: int) -> None:
+    new_keys = [key for key in keys if client.watched[database, key] is None]
+    if new_keys:
+        local = LocalWatch(database, new_keys, stamp)
+        client.local_watches.append(local)
+        client.frontend.watch_recovery.watches.add_local(local)
 
 
 def outcome_unknown(argv: list[bytes], error: Error) -> Error:
@@ -174,10 +183,13 @@ def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[lis
 
 def must_go_alone(client: ClientState) -> bool:
     """Whether EXEC has to wait for the replies to the commands before it: because one of them is a WATCH, whose stamp
-    it needs, or because the transaction has commands of the connection itself, or must not be redirected."""
+    it needs, or because the transaction has commands of the connection itself, or must not be redirected, or may
+    have to be repeated."""
     transaction = client.transaction
     if transaction is None:
         return False
+    if client.local_watches:
+        return True
     return transaction.own_commands > 0 or None in client.watched.values() or _is_for_replica(client, transaction)
 
 
@@ -222,7 +234,11 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
             replies.append(Encoded(encode(reply, client.resp3)))
         client.end_transaction()
         return replies
-    kept = watched if watched and frontend.ended_watches.should_release(kind, watched) else []
+    is_provisional = bool(client.local_watches)
+    if is_provisional:
+        kind = WRITE  # a read could precede the entry that logs the watches
+    keeps = watched and frontend.ended_watches.should_release(kind, watched, may_be_repeated=is_provisional)
+    kept = watched if keeps else []
     stamps = keeping_watches(watched) if kept else watched
     limited = list(map(client.account.limited, commands))
     if is_for_replica := _is_for_replica(client, transaction):
@@ -240,6 +256,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         if watched:
             client.frontend.ended_watches.release(watched if _was_not_executed(reply) else kept)
 
+    client.exec_watches, client.local_watches = client.local_watches, []
     if transaction.own_commands or is_for_replica:
         request = TransactionRequest(client, transaction, release_watches)
         request.may_redirect = not is_for_replica

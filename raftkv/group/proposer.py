@@ -27,6 +27,7 @@ import msgspec
 from raftkv.commands.failures import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Failure
 from raftkv.group.deferral import estimated_cost
 from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.guards import Guards
 from raftkv.group.pace import Pace
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.queue import WaitingQueue
@@ -64,7 +65,8 @@ class Proposer(Part):
         self._opens_session = group.state.system_machine.opens_session
         self._eviction = eviction
         self._waiting = waiting
-        self._speculative_reads = SpeculativeReads(group, lambda: self.has_deadline_passed)
+        self._guards = Guards(group)
+        self._speculative_reads = SpeculativeReads(group, self._guards, lambda: self.has_deadline_passed)
 
     def on_lead(self) -> None:
         self._tell_deadline()
@@ -267,13 +269,22 @@ class Proposer(Part):
             batch.moment_us = self.group.moments.stamp(date_ms)
         batch.memory_is_full = self._admission.memory_is_full and self._admission.machine_checks_memory
         batch.base_version = self._state.system_machine.base_version_for_batch
-        has_optional_fields = batch.moment_us or batch.memory_is_full or batch.base_version
-        index = self._node.propose(_encode_batch(batch if has_optional_fields else fields))
+        batch.guard = self._guards.take()
+        index = self._node.propose(_encode_batch(_stored_fields(batch, fields)))
         began_ns = self._state.meter.begin_long()
         self.proposals.waiting.append(
             Proposal(index, self._node.term, batch, requests, shares, began_ns, self._node.now_ms)
         )
         return index
+
+
+def _stored_fields(batch: Batch, required: tuple[object, ...]) -> object:
+    """Leave out trailing fields that are not needed, so that an entry looks like one of an older release."""
+    if batch.guard is not None:
+        return batch
+    if batch.moment_us or batch.memory_is_full or batch.base_version:
+        return *required, batch.moment_us, batch.memory_is_full, batch.base_version
+    return required
 
 
 def _origins_of(requests: list[Request]) -> tuple[list[Origin], list[Share]]:

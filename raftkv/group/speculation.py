@@ -16,6 +16,7 @@ from typing import Final
 from raftkv.commands.command import READ
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
+from raftkv.group.guards import Guards
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import INTERNAL, OwnResponder, Request, answer, join
 from raftkv.group.system.stored_replies import is_longer
@@ -26,14 +27,16 @@ _ENCODED_GROWTH_MAX: Final = 32
 
 
 class SpeculativeReads:
-    def __init__(self, group: ReplicaContext, has_deadline_passed: Callable[[], bool]) -> None:
+    def __init__(self, group: ReplicaContext, guards: Guards, has_deadline_passed: Callable[[], bool]) -> None:
         self._has_deadline_passed = has_deadline_passed
         self._group = group
+        self._guards = guards
         self._state = group.state
         self._speculation = group.state.machine.inspection_part.speculation
 
     def take(self, requests: list[Request]) -> list[Request]:
         """Take over the writes that need no entry, and return the others. Hot."""
+        mark = self._guards.begin_speculation()
         is_candidate = self._speculation.is_candidate
         candidates = [request for request in requests if is_candidate(request.commands)]
         if not candidates or not self._is_state_current():
@@ -42,6 +45,7 @@ class SpeculativeReads:
         replies = self._read(candidates)
         self._group.executing = ()
         if replies is None:
+            self._guards.roll_back(mark)
             return requests
         self._confirm(_Unconfirmed(self._group, candidates, replies))
         taken = set(candidates)

@@ -149,6 +149,8 @@ class ReplicatedState:
             context.base_version, context.version = self.system_machine.version, self.system_machine.own_version
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us
+        if batch.guard is not None and self.machine._provisional_watches is not None:
+            self.machine._provisional_watches.apply(batch.guard, batch.time_ms)
         execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
         extension = self.system_machine.extension
         is_watched = extension.watches_entries

@@ -26,6 +26,7 @@ from raftkv.machine.internal_commands import (
     ON_BEHALF,
     ON_COPIES,
     ON_SHARD,
+    PROVISIONAL,
     PUT_BACK,
     REWATCH,
     WITH_MESSAGES,
@@ -41,7 +42,13 @@ ENVELOPE_NAMES: Final = frozenset(
 )
 """The names of the commands that contain others, in lower and in upper case. Hot paths skip all other commands."""
 
-ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - {LIMITED, WITH_MESSAGES, AS_REPLICA, REWATCH}
+ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - {
+    LIMITED,
+    WITH_MESSAGES,
+    AS_REPLICA,
+    REWATCH,
+    PROVISIONAL,
+}
 """These may need another shard than that of their database. The others only contain a script or a WATCH."""
 
 
@@ -63,7 +70,8 @@ class Envelope(msgspec.Struct, gc=False):
     shard: the shard whose keys a command without keys covers.
     is_at_replica: whether the writes of a script get -READONLY.
     permissions: the ACL rules of a script's user.
-    held_stamp: for a repeated WATCH, the lowest stamp of the watches that the sender still holds, or 0.
+    held_stamp: the argument of REWATCH.
+    is_provisional: whether the leader may answer a WATCH without a log entry.
     is_probe: whether a blocking command only waits, and takes nothing.
     put_back_ticket: for a write that requeues what was popped for a client that is gone, the ticket of that client.
     """
@@ -77,6 +85,7 @@ class Envelope(msgspec.Struct, gc=False):
     is_at_replica: bool = False
     permissions: bytes | None = None
     held_stamp: int | None = None
+    is_provisional: bool = False
     is_probe: bool = False
     put_back_ticket: int | None = None
 
@@ -99,6 +108,8 @@ class Envelope(msgspec.Struct, gc=False):
             prefix += LIMITED, self.permissions
         if self.held_stamp is not None:
             prefix += REWATCH, b"%d" % self.held_stamp
+        if self.is_provisional:
+            prefix += PROVISIONAL, b""
         if self.is_probe:
             prefix += AWAIT, b""
         if self.put_back_ticket is not None:
@@ -142,6 +153,8 @@ def decode_envelope(command: list[bytes]) -> Envelope:
 def _read_wrapper(envelope: Envelope, name: bytes, argument: bytes) -> None:
     if name == LIMITED:
         envelope.permissions = argument
+    elif name == PROVISIONAL:
+        envelope.is_provisional = True
     elif name == REWATCH:
         envelope.held_stamp = parse_integer(argument) or 0
     elif name == ON_BEHALF:

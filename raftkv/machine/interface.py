@@ -54,6 +54,7 @@ from raftkv.machine.construction import note_arguments
 from raftkv.machine.eviction import Evictor
 from raftkv.machine.inspection import Inspection
 from raftkv.machine.meter import Meter
+from raftkv.machine.provisional_watches import Guard, ProvisionalWatches
 from raftkv.machine.waiting import Waiter as Waiter
 from raftkv.machine.waiting import Waiting
 
@@ -138,6 +139,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     memory_is_full: bool = False
     base_version: int = 0
     """Only while a subclass of the Redis machine is being upgraded: see `SystemState.follow_writer`."""
+
+    guard: Guard | None = None
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -453,6 +456,8 @@ class StateMachine(ABC):
 
     inspection_part: Inspection = Inspection()
     """For the Redis machine only."""
+
+    _provisional_watches: ProvisionalWatches | None = None
 
     def __new__(cls, /, *arguments: Any, **options: Any) -> Self:
         machine = super().__new__(cls)

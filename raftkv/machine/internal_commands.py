@@ -56,8 +56,10 @@ def watch_command(keys: list[bytes]) -> list[bytes]:
 
 
 REWATCH: Final = b"REWATCH"
-"""Marks a WATCH of keys that are watched again and again. Its argument is `Envelope.held_stamp`. A negative reply is a
-new stamp for the held watches, negated. A positive reply is the stamp of additional watches."""
+"""Marks a WATCH that lasts a little longer. Only raftkv 0.5.0 sends it."""
+
+PROVISIONAL: Final = b"PROVISIONAL"
+"""Marks a WATCH that needs no log entry (`provisional_watches.py`). If it takes none, its stamp is negated."""
 
 ON_BEHALF: Final = b"ONBEHALF"
 """Its argument is the ticket of a client (`Context.origin`). A machine knows it from `Changes.knows_origins_since`."""
@@ -118,7 +120,7 @@ PUT_BACK: Final = b"PUTBACK"
 """Marks a write that requeues what was popped for a client that is gone. Its argument is the client's ticket."""
 
 WRAPPERS: Final = frozenset(
-    {ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, AWAIT, PUT_BACK}
+    {ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, PROVISIONAL, AWAIT, PUT_BACK}
 )
 """Each has one argument, followed by a command."""
 

@@ -67,6 +67,7 @@ from raftkv.redis.handlers.functions import add_prepared
 from raftkv.redis.inspection import KeyspaceInspection
 from raftkv.redis.notifications import MISSING, notifying
 from raftkv.redis.observers import KeyObservers
+from raftkv.redis.provisional_watches import KeyspaceWatches
 from raftkv.redis.put_back import put_back
 from raftkv.redis.read_deadlines import ReadDeadlines
 from raftkv.redis.registry import BUILT_IN
@@ -105,6 +106,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     checks_memory_since = SCRIPTS_CHECK_MEMORY_SINCE
     evictor: KeyEvictor
     changes_part: KeyChanges
+    _provisional_watches: KeyspaceWatches
     space = old_names.attribute("keyspace")
 
     def __init__(self, databases: int = DATABASES, *, _registry: Registry | None = None) -> None:
@@ -114,6 +116,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if registry is not BUILT_IN:
             self.commands = {**registry.commands, **self.commands}
             vars(self)["long_commands"] = registry.long_commands | self.long_commands
+        self._provisional_watches = KeyspaceWatches(lambda: self.keyspace)
         self.__make_tables(registry)
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
@@ -137,12 +140,16 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.__write_handlers = _table(registry, Use(is_entry=True))
         self.__silent_handlers = _table(registry, Use(is_entry=True, wants_replies=False))
         self.__read_handlers = _table(registry, Use(is_entry=False))
+        watching = _internal(internal_commands.PROVISIONAL, self._provisional_watches.watch_as_read, -4)
+        self.__speculative_handlers = _speculative_table(registry) | watching
 
     def __make_inspection(self) -> None:
         deadlines = ReadDeadlines(self.commands) if type(self) is RedisMachine else None
         self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
         if type(self) is RedisMachine:  # a subclass may want to see each script in `handle_write`
-            self.inspection_part.speculation = KeyspaceSpeculation(lambda: self.keyspace, self.__read_speculatively)
+            self.inspection_part.speculation = KeyspaceSpeculation(
+                lambda: self.keyspace, self._provisional_watches, self.__read_speculatively
+            )
 
     def __use_registry(self, registry: Registry) -> None:
         self.keyspace.registry = registry
@@ -223,7 +230,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return self.__read(self.__read_handlers, context, commands)
 
     def __read_speculatively(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
-        return self.__read(_speculative_table(self.keyspace.registry), context, commands)
+        return self.__read(self.__speculative_handlers, context, commands)
 
     def __read(self, handlers: _Handlers, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         self.keyspace.entry = None
@@ -551,7 +558,6 @@ def _speculative_table(registry: Registry) -> _Handlers:
     handlers = dict(_commands_for(registry, Use(is_entry=False)))
     for name, read_only in READ_ONLY_FORMS.items():
         handlers[name] = handlers[name.upper()] = handlers[read_only]
-    handlers |= _internal(internal_commands.REWATCH, transactions.rewatch_as_read, -4)
     return _with_origins(_with_messages(_with_shard(_with_replica(_with_limits(handlers)))))
 
 
@@ -753,6 +759,7 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
 _LOG_ONLY: Final = (
     _internal(internal_commands.WATCH, transactions.watch, -2)
     | _internal(internal_commands.REWATCH, transactions.rewatch, -4)
+    | _internal(internal_commands.PROVISIONAL, transactions.provisional_watch, -4)
     | _internal(internal_commands.EVICT, evict, 2)
     | _internal(internal_commands.ADD_LIBRARIES, add_prepared, 3)
     | _internal(internal_commands.CHANGE_CATALOG, change_catalog, 4)

@@ -510,7 +510,6 @@ class _Reader:
         if self._head is None or self._end is None or self._end.keys != keys or self._unfinished:
             told = "its end is missing" if self._end is None else f"{self._end.keys} announced"
             raise StorageCorrupt(f"the snapshot is incomplete: {keys} keys, {told}")
-        # The watches come first, because `Database.load` sets `has_observers`.
         self._space.watches.load(self._head.watch_version, self._watched)
         for number, database in enumerate(self._space.with_hidden):
             database.load(self._values[number], self._expires[number], self._hashes[number])

@@ -1,4 +1,4 @@
-"""Executes scripts and repeated WATCHes as reads, for `group/speculation.py`. This never changes the state.
+"""Executes scripts and WATCHes as reads, for `group/speculation.py`. This never changes the state.
 
 A script runs until its first write or message, which raises `NeedsEntry`. Such a script is then tried less and less
 often. Only the leader keeps these counts, and no reply depends on them.
@@ -14,6 +14,7 @@ from raftkv.commands.replies import Reply
 from raftkv.machine.envelope import ENVELOPE_NAMES, decode_envelope
 from raftkv.machine.inspection import NeedsEntry, Speculation
 from raftkv.machine.interface import ReadContext
+from raftkv.machine.provisional_watches import ProvisionalWatches
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.notifications import MISSING
 from raftkv.redis.scripting.host import sha_of
@@ -35,10 +36,14 @@ class _Backoff:
 
 class KeyspaceSpeculation(Speculation):
     def __init__(
-        self, keyspace: Callable[[], Keyspace], read: Callable[[ReadContext, list[list[bytes]]], list[Reply]]
+        self,
+        keyspace: Callable[[], Keyspace],
+        watches: ProvisionalWatches,
+        read: Callable[[ReadContext, list[list[bytes]]], list[Reply]],
     ) -> None:
         """`keyspace`: returns the present one. `read`: executes the commands, and may raise NeedsEntry."""
         self._keyspace = keyspace
+        self._watches = watches
         self._read = read
         self._backoffs: dict[bytes, _Backoff] = {}
         """By the SHA-1 of a script, or the name of a function."""
@@ -57,8 +62,8 @@ class KeyspaceSpeculation(Speculation):
 
     def _may_only_read(self, command: list[bytes]) -> bool:
         envelope = decode_envelope(command)
-        if envelope.held_stamp is not None:
-            return envelope.held_stamp != 0
+        if envelope.is_provisional:
+            return self._watches.are_allowed
         if envelope.session is not None:  # the session has to store the reply
             return False
         script, store = _script_of(envelope.argv), self._keyspace().scripts

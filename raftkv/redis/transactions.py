@@ -14,16 +14,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Reply, unknown_command
-from raftkv.machine.inspection import NeedsEntry
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
 from raftkv.redis.admission.check import admits, is_bounded, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets
-from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
-from raftkv.redis.engine.watches import REUSE_MS, WATCH_MS
+from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, PROVISIONAL_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
+from raftkv.redis.engine.watches import REUSE_MS
 
 Run = Callable[[Keyspace, list[list[bytes]], Mapping[int, int]], list[Reply]]
 """(keyspace, commands, their databases) -> their replies"""
@@ -112,13 +110,6 @@ def rewatch(db: Database, argv: list[bytes]) -> Reply:
     return db.keyspace.watches.version
 
 
-def rewatch_as_read(db: Database, argv: list[bytes]) -> Reply:
-    """Execute it as a speculative read: all members note the changes of these keys already. Raises NeedsEntry."""
-    stamp = parse_integer(argv[1]) or 0
-    for key in argv[3:]:
-        watched = db.watched.get(key)
-        if watched is None or watched.since > stamp:  # the sender's watch has been dropped
-            raise NeedsEntry
-        if watched.ends_ms < db.keyspace.clock_ms + WATCH_MS:
-            raise NeedsEntry
-    return -db.keyspace.watches.version
+def provisional_watch(db: Database, argv: list[bytes]) -> Reply:
+    """In a log entry, the internal command PROVISIONAL is an ordinary WATCH."""
+    return unknown_command(argv) if db.keyspace.is_before(PROVISIONAL_WATCHES_SINCE) else watch(db, argv[2:])

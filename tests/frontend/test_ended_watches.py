@@ -96,7 +96,6 @@ def test_a_few_ended_watches_add_no_entry(make_cluster) -> None:
 
 
 def test_a_single_ended_watch_is_released_soon(cluster) -> None:
-    """While any key of a database is watched, all its writes are slower."""
     pipeline(cluster.connect(), "WATCH a", "UNWATCH")
     cluster.advance(1200, 50)
     assert not any(each.machine.keyspace.watches.count for each in cluster.replicas.values())

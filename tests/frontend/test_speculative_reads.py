@@ -1,4 +1,4 @@
-"""Scripts that write nothing, and repeated WATCHes, take no log entry."""
+"""Scripts that write nothing, and WATCHes, take no log entry."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from itertools import count
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.redis.engine.watches import REUSE_MS, WATCH_MS
 from raftkv.redis.scripting.host import sha_of
 from tests.frontend.test_groups import ask, pipeline
 
@@ -153,16 +152,7 @@ def increment(client, times: int) -> None:
         assert [int(ask(client, "GET a")) + 1] == commit(client)
 
 
-def test_a_watch_loop_takes_one_entry_per_transaction(cluster, client) -> None:
-    increment(client, 2)
-    before = cluster.owner.applied
-    increment(cluster.connect(), 20)
-    assert cluster.owner.applied - before == 20
-    cluster.advance(1500, 50)
-    assert cluster.owner.machine.keyspace.watches.count == 0
-
-
-def test_a_reused_watch_sees_only_later_changes(cluster, client) -> None:
+def test_a_repeated_watch_sees_only_later_changes(cluster, client) -> None:
     other = cluster.connect()
     increment(client, 3)
     ask(other, "SET a 7")
@@ -172,16 +162,7 @@ def test_a_reused_watch_sees_only_later_changes(cluster, client) -> None:
     assert commit(client) == NULL_ARRAY
 
 
-def test_a_reused_watch_lasts_as_long_as_any(cluster, client) -> None:
-    keyspace = cluster.owner.machine.keyspace
-    for _ in range(0, REUSE_MS + 2000, 800):
-        ask(client, "WATCH a")
-        assert keyspace.databases[0].watched[b"a"].ends_ms >= keyspace.clock_ms + WATCH_MS
-        assert commit(client) != NULL_ARRAY
-        cluster.advance(800, 100)
-
-
-def test_a_reused_watch_survives_a_failover(make_cluster) -> None:
+def test_a_repeated_watch_survives_a_failover(make_cluster) -> None:
     cluster = make_cluster(voters=3, at=2, newest=True)
     client = cluster.connect()
     ask(client, "SET a 0")

@@ -25,6 +25,7 @@ from raftkv.frontend.handlers import transactions as specs
 from raftkv.frontend.transaction import TOO_MANY
 from raftkv.group.request import Request
 from raftkv.machine import internal_commands
+from raftkv.machine.envelope import unwrap
 from tests.frontend.test_connection import Desk, replies, send
 from tests.redis_machine.differential import families
 from tests.redis_machine.servers import REDIS_7
@@ -394,7 +395,7 @@ def test_a_failure_of_several_transactions(desk: Packed, client: Client) -> None
 
 def test_a_watched_key_is_asked_for_even_when_nothing_is_queued(desk: Packed, client: Client) -> None:
     send(client, "select 1", "watch a b a")
-    assert desk.argv == [b"WATCH", b"a", b"b"]
+    assert unwrap(desk.argv) == [b"WATCH", b"a", b"b"]
     request = desk.take()
     assert request.databases == {0: 1}
     request.answer(5)

@@ -25,6 +25,7 @@ PREFIXES = {
     b"ONSHARD 1 ASREPLICA  LIMITED ": {"shard": 1, "is_at_replica": True, "permissions": b""},
     b"ONCOPIES packed WITHMESSAGES ": {"needs": b"packed", "returns_messages": True},
     b"REWATCH 0": {"held_stamp": 0},
+    b"PROVISIONAL ": {"is_provisional": True},
     b"AWAIT ": {"is_probe": True},
     b"PUTBACK 5": {"put_back_ticket": 5},
 }

@@ -183,12 +183,21 @@ def test_entries_have_the_form_of_old_logs() -> None:
     without_date_lag = b"\x98" + without_origins[1:] + b"\x90"
     without_moment = b"\x99" + without_date_lag[1:] + b"\x00"
     with_moment = b"\x9a" + without_moment[1:] + b"\x00"
-    encoded = b"\x9c" + with_moment[1:] + b"\xc2\x00"
+    without_guard = b"\x9c" + with_moment[1:] + b"\xc2\x00"
+    encoded = b"\x9d" + without_guard[1:] + b"\xc0"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
-    for form in (encoded, with_moment, without_moment, without_date_lag, without_origins, without_waiters):
+    for form in (
+        encoded,
+        without_guard,
+        with_moment,
+        without_moment,
+        without_date_lag,
+        without_origins,
+        without_waiters,
+    ):
         assert msgspec.msgpack.decode(form, type=Batch) == batch
 
 
@@ -214,6 +223,8 @@ def test_internal_commands_have_their_names() -> None:
         b"LATERREADS",
         b"LASTCHANGE",
         b"REWATCH",
+        b"PROVISIONAL",
+        b"PUTBACK",
         b"WITHMESSAGES",
         b"RAFT.GROUPS",
         *(b"ONCOPIES", b"EFFECTS", b"COPYKEYS", b"AWAIT", b"ONSHARD", b"ASREPLICA"),

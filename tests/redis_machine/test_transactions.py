@@ -18,7 +18,6 @@ from raftkv.redis import snapshot
 from raftkv.redis.engine import watches
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import NOT_INTEGER, START_MS, MachineClient, context, words
-from tests.support.current import current
 
 
 class Client(MachineClient):
@@ -204,13 +203,11 @@ def test_watch_change_and_exec_in_one_entry(client: Client) -> None:
 
 def test_exec_ends_its_watches(client: Client) -> None:
     database = client.machine.keyspace.databases[0]
-    assert not database.has_observers
     first, second = client.watch(b"a", b"b"), client.watch(b"b")
-    assert current(database.has_observers)
+    assert not database.has_observers, "writes to other keys stay on their fast paths"
     client.exec("SET x 1", watched=first)
     assert list(database.watched) == [b"b"]
     assert not client.fails(second)
-    assert not database.has_observers
     assert client.machine.keyspace.watches.count == client.machine.keyspace.watches.size_bytes == 0
 
 
@@ -223,7 +220,7 @@ def test_a_watch_has_a_time_limit(client: Client) -> None:
     assert not client.fails(renewed)
     client.watch(b"c")
     client.advance(watches.WATCH_MS)
-    assert not client.machine.keyspace.databases[0].has_observers
+    assert not client.machine.keyspace.databases[0].watched
 
 
 def test_a_new_watch_does_not_renew_an_ended_one(client: Client) -> None:
@@ -281,7 +278,6 @@ def test_a_restored_member_knows_the_watches(client: Client) -> None:
     assert client.machine.state_hash() == before
     again = client.machine.keyspace.watches
     assert (again.count, again.size_bytes) == (held.count, held.size_bytes) == (3, 9)
-    assert client.machine.keyspace.databases[0].has_observers
     assert client.fails(changed)
     assert not client.fails(same)
     client.call(*words("SET missing 1"))

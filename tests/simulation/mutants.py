@@ -1028,13 +1028,13 @@ def restores_no_watches(patch: pytest.MonkeyPatch) -> None:
 
 
 def notes_no_changes_once_restored(patch: pytest.MonkeyPatch) -> None:
-    """A member that begins with a snapshot takes the fast way for writes, which ignores watched keys."""
+    """A member that begins with a snapshot does not connect its databases with the watched keys."""
     restore = RedisMachine.restore
 
     def hasty(self: RedisMachine, slices: Iterator[bytes]) -> None:
         restore(self, slices)
         for database in self.keyspace.databases:
-            database.has_observers = False
+            database.watched = type(database.watched)()
 
     patch.setattr(RedisMachine, "restore", hasty)
 

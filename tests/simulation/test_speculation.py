@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.group.speculation import SpeculativeReads, _Unconfirmed
+from raftkv.redis.provisional_watches import KeyspaceWatches
 from raftkv.redis.scripting.runner import Runner
-from raftkv.redis.transactions import rewatch_as_read
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import by_lease, with_stale_leaders, with_transactions
@@ -24,7 +24,7 @@ MUTANTS = {
     ),
     "a round of another term": (_Unconfirmed._on_read_index, "self._group.node.term == self._term", "True"),
     "the attempt writes": (Runner.run, "script.may_write and not is_read", "script.may_write"),
-    "a stamp from the future": (rewatch_as_read, "watches.version", "watches.version - 1"),
+    "a stamp from the future": (KeyspaceWatches.watch_as_read, "version + 1", "version + 2"),
 }
 RARE = {"a round of another term": pytest.mark.deep}
 
@@ -33,7 +33,7 @@ def run(draw, seed: int) -> int:
     scenario = replace(draw(seed), speculates=True, clients=0, session_clients=0, transaction_clients=6)
     simulation = Simulation(scenario)
     simulation.run()
-    return simulation.transaction_clients.reused
+    return simulation.transaction_clients.provisional
 
 
 @pytest.mark.long

@@ -24,12 +24,15 @@ Rules for command handlers:
 - `peek` and `fetch` unpack a small collection (packed.py). `peek_stored` and `fetch_stored` do not, and are quicker.
 - A hash from `fetch` may have expired fields. Call `remove_expired` with the fields that the command names.
 
-Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py), watched keys
-(watches.py), awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
+Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py),
+`lost_watches`, awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
 notifications (`Keyspace.notifier`), a move to another group (`changed`), reads across groups (`unchanged_since`), views
 (`on_change`), and look-ups while keys are overdue. The flag `has_observers` is true if there is any of these. So a
 command usually tests one flag only. While a snapshot lists the keys, an `Overlay` takes the place of the dict of values
 (overlay.py). A large database has tables (tables.py), and needs no index and no overlay.
+
+Watched keys (watches.py) do not set the flag, so that they slow down no other key. Code that skips `touch` must also
+test `key in watched`.
 """
 
 from __future__ import annotations
@@ -45,6 +48,7 @@ from raftkv.commands.replies import LazyItems, Reply
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
+from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
 from raftkv.redis.engine.deliveries import Deliveries
@@ -321,9 +325,8 @@ class Keyspace:
             self.pack_oldest()
         if self._frozen:
             self._merge_frozen()
-        if self.watches.count and self.watches.end(now_ms):
-            for database in self.databases:
-                database.update_has_observers()
+        if self.watches.count:
+            self.watches.end(now_ms)
         budget = SWEEP_KEYS_MAX
         for database in self.databases:
             if database.values or database.overdue:
@@ -477,6 +480,7 @@ class Database:
         "hashes",
         "index",
         "keyspace",
+        "lost_watches",
         "number",
         "old_contents",
         "on_change",
@@ -491,6 +495,9 @@ class Database:
         self.keyspace = keyspace
         self.number = number
         self.watched = keyspace.watches.tables[number] if number < len(keyspace.watches.tables) else OrderedDict()
+        self.lost_watches: dict[bytes, set[LocalWatch]] = {}
+        """A key leaves when it changes (`redis/provisional_watches.py`). This is no part of the state."""
+
         self.awaited: dict[bytes, bool] = {}
         """Keys that clients wait for. It has keys only while an entry is executed that may serve these clients
         (serving.py)."""
@@ -502,6 +509,7 @@ class Database:
         for key in self.watched:
             if key in self.values:
                 self.touch(key)
+        self._spoil_lost_watches(self)
         for key in self.awaited:
             if self._ends_waiting(key):
                 self.serve_waiting(key)
@@ -549,6 +557,8 @@ class Database:
         if self is other:
             return
         self._report_all()
+        self._spoil_lost_watches(self, other)
+        other._spoil_lost_watches(self, other)
         for key in (*self.watched, *other.watched):
             mine, theirs = self.fetch_stored(key), other.fetch_stored(key)
             if mine is not None or theirs is not None:
@@ -681,10 +691,12 @@ class Database:
     def touch(self, key: bytes) -> None:
         """Note that a collection was changed in place. Call this after each such change, where Redis signals a modified
         key. Do not call it after `put`, `remove` and the methods for deadlines, which note their changes themselves."""
-        if not self.has_observers:
-            return
         if key in self.watched:
             self.keyspace.watches.note_change(self.watched, key)
+        if not self.has_observers:
+            return
+        if self.lost_watches:
+            self.lost_watches.pop(key, None)
         if self.awaited and self.awaited.get(key):
             self.serve_waiting(key)
         tracked, entry = self.keyspace.tracked, self.keyspace.entry
@@ -725,12 +737,12 @@ class Database:
         """Call this after a collection from `fetch_to_add` was changed. It stores a new one, or notes the change."""
         if key not in self.values:
             self.put(key, collection)
-        elif self.has_observers:
+        elif self.has_observers or key in self.watched:
             self.touch(key)
 
     def put(self, key: bytes, value: Stored) -> None:
         """Store a value and keep the key's deadline. Call `fetch` before, or set a deadline after."""
-        if self.has_observers:
+        if self.has_observers or key in self.watched:
             self.touch(key)
             return self.put_unnoticed(key, value)
         self.values[key] = value
@@ -763,7 +775,7 @@ class Database:
         is_drained: consumers have taken its last elements, which does not count as a purge (deliveries.py)."""
         if not is_drained:
             self.keyspace.deliveries.purge(self.number, key)
-        if self.has_observers:
+        if self.has_observers or key in self.watched:
             self._preserve(key)
             if key in self.values:
                 if self.index is not None:
@@ -918,12 +930,16 @@ class Database:
         """Note changes of the key from now on, for a limited time."""
         self.fetch_stored(key)  # an overdue key is already gone for this client: its later removal is no change
         self.keyspace.watches.enter(self.watched, key, self.keyspace.log_time_ms + extra_ms)
-        self.has_observers = True
 
     def unwatch(self, key: bytes, stamp: int) -> None:
         """End one watch of the key: see `Watches.leave`."""
         self.keyspace.watches.leave(self.watched, key, stamp)
-        self.update_has_observers()
+
+    def _spoil_lost_watches(self, *replaced: Database) -> None:
+        """All keys of these databases change. Unlike `touch`, this cannot influence the state."""
+        for key in list(self.lost_watches):
+            if any(key in each.values for each in replaced):
+                del self.lost_watches[key]
 
     def is_unchanged(self, key: bytes, stamp: int) -> bool:
         """Whether the key has certainly not changed since `stamp`, the version at which somebody began to watch it."""
@@ -1046,7 +1062,7 @@ class Database:
             or self.overdue
             or self.keyspace.tracked is not None
             or self.keyspace.notifier is not None
-            or bool(self.watched or self.awaited or self.unchanged_since)
+            or bool(self.lost_watches or self.awaited or self.unchanged_since)
         )
 
     # Deadlines
@@ -1056,7 +1072,7 @@ class Database:
         if deadline_ms <= self.keyspace.log_time_ms:
             self.remove(key)
             return
-        if self.has_observers:
+        if self.has_observers or key in self.watched:
             self._preserve(key)
             self.touch(key)
         self._set_deadline(key, deadline_ms)
@@ -1072,7 +1088,7 @@ class Database:
 
     def persist(self, key: bytes) -> bool:
         """Remove the key's deadline. Return whether it had one."""
-        if self.has_observers:
+        if self.has_observers or key in self.watched:
             self._preserve(key)
             if key in self.expires:
                 self.touch(key)

@@ -73,7 +73,7 @@ SCRIPTS_CHECK_MEMORY_SINCE: Final = 13
 """An entry says whether memory is full, and a script fails at its first write if that write needs memory."""
 
 KEPT_WATCHES_SINCE: Final = 13
-"""EXEC can check a watch without releasing it (`keeping_watches`), and REWATCH can reuse it."""
+"""EXEC can check a watch without releasing it (`keeping_watches`), and REWATCH exists."""
 
 CAPPED_THRESHOLDS_SINCE: Final = 13
 """Thresholds of encodings take effect only up to a cap (`thresholds.capped`)."""
@@ -119,6 +119,9 @@ EFFECTS_CHECK_MEMORY_SINCE: Final = 14
 
 RECORD_REPLIES_SINCE: Final = 14
 """A command of an extension can return a dataclass or a Struct."""
+
+PROVISIONAL_WATCHES_SINCE: Final = 14
+"""A batch can have a guard, and the internal command PROVISIONAL exists (`redis/provisional_watches.py`)."""
 
 NEWEST: Final = 14
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, and 13 that of 0.5.0. No release has version 14 yet."""

@@ -1,6 +1,7 @@
 """Watched keys: how EXEC finds out whether a key has changed since WATCH. All members must come to the same answer.
 
-WATCH goes through the log. It puts its keys into the table of their database, each with the *version* of its last
+WATCH goes through the log, as a command or in a guard (`redis/provisional_watches.py`).
+It puts its keys into the table of their database, each with the *version* of its last
 change. The version is a counter for changes of watched keys in all databases. It never goes back. The client's
 connection remembers the version at the time of WATCH, its *stamp*, and sends the stamp with EXEC:
 
@@ -32,10 +33,13 @@ WATCH_MS: Final = 600_000
 """A transaction must come within this log time after its WATCH. This is enough for a person who types it."""
 
 REUSE_MS: Final = 10_000
-"""An entry of REWATCH lasts this much longer. Meanwhile a read can give out new stamps that are good for WATCH_MS."""
+"""An entry of REWATCH lasts this much longer."""
 
 ENDED_MAX: Final = 1000
 """One log entry drops at most this many entries whose time is over: less than a millisecond of work."""
+
+_PINNED: Final = 1 << 40
+"""More watchers than can ever leave."""
 
 
 class WatchedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -73,13 +77,29 @@ class Watches:
 
     def enter(self, table: WatchTable, key: bytes, now_ms: int) -> None:
         """Watch the key for one more transaction."""
+        if key not in table:
+            self.version += 1
+        self._add_watcher(table, key, now_ms)
+
+    def enter_together(self, keys: list[tuple[int, bytes]], now_ms: int) -> None:
+        """Begin exactly one new version, and watch each (database, key) from there on."""
+        self.version += 1
+        for number, key in keys:
+            self._add_watcher(self.tables[number], key, now_ms)
+
+    def pin_all(self) -> None:
+        """Let the present entries end only by time. A lost provisional watch was never counted, so its release would
+        otherwise end the watch of another client."""
+        for number, key, watch in self.entries():
+            self.tables[number][key] = msgspec.structs.replace(watch, watchers=_PINNED)
+
+    def _add_watcher(self, table: WatchTable, key: bytes, now_ms: int) -> None:
         ends_ms = now_ms + WATCH_MS
         before = table.get(key)
         if before is not None:
             table[key] = WatchedKey(before.since, before.changed, before.watchers + 1, ends_ms)
             table.move_to_end(key)
             return
-        self.version += 1
         table[key] = WatchedKey(self.version, self.version, 1, ends_ms)
         self.count += 1
         self.size_bytes += len(key)
@@ -103,14 +123,13 @@ class Watches:
         else:
             table[key] = WatchedKey(before.since, before.changed, before.watchers - 1, before.ends_ms)
 
-    def end(self, now_ms: int) -> bool:
-        """Drop entries whose time is over, ENDED_MAX at most. Return whether there were any."""
+    def end(self, now_ms: int) -> None:
+        """Drop entries whose time is over, ENDED_MAX at most."""
         budget = ENDED_MAX
         for table in self.tables:
             while table and budget and _first_end_ms(table) <= now_ms:
                 self._drop(table, next(iter(table)))
                 budget -= 1
-        return budget < ENDED_MAX
 
     def drop(self, table: WatchTable, keys: list[bytes]) -> None:
         for key in keys:

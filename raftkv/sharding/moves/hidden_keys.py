@@ -36,6 +36,7 @@ def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
     watch that begins here."""
     database, hidden = keyspace.databases[number], keyspace.hidden
     keyspace.watches.version = max(keyspace.watches.version, watch_version)
+    database.lost_watches.clear()  # nobody here has seen what happened to the keys elsewhere
     if hidden.catalog.entries:
         database.catalog = hidden.catalog
     if database.values:

@@ -108,7 +108,7 @@ class Clients:
         """Send `commands` to `member` as one request. `then` is called once: when the answer comes, or when the client
         stops waiting for it. By default, the RESP version is random. Only requests with the same one share a batch."""
         operation = Operation(len(self.operations), kind, commands, self.schedule.now_us, database)
-        operation.is_part = commands[0][0].startswith((b"RAFT.", b"EXEC", b"WATCH", b"REWATCH", b"EVAL", b"RPUSH"))
+        operation.is_part = commands[0][0].startswith((b"RAFT.", b"EXEC", b"WATCH", b"PROVISIONAL", b"EVAL", b"RPUSH"))
         self.operations.append(operation)
         request = _ClientRequest(self, operation, member, then)
         self.events.record("ask", operation.number, member.id, kind.name, database, commands)

@@ -78,7 +78,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     transaction_clients: int = 0
     """Clients that count with transactions (transaction_clients.py). Only with machine "redis"."""
     speculates: bool = False
-    """Whether they also send scripts, and reuse watches (speculating_clients.py)."""
+    """Whether they also send scripts, and provisional WATCHes (speculating_clients.py)."""
 
     waiting_clients: int = 0
     """Clients that wait for numbered jobs (waiting_clients.py). Only with machine "redis"."""

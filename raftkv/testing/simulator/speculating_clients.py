@@ -1,7 +1,7 @@
 """Transaction clients whose commands may need no log entry (`group/speculation.py`).
 
-They reuse their watches, and call a script that usually only reads the counter. The linearizability checker gets each
-call as a GET or an INCR.
+Their watches are provisional, and they call a script that usually only reads the counter. The linearizability checker
+gets each call as a GET or an INCR.
 """
 
 from __future__ import annotations
@@ -18,13 +18,9 @@ _SCRIPT: Final = b"redis.pcall(ARGV[1], KEYS[2]) return redis.call(ARGV[1], KEYS
 
 
 class SpeculatingClients(TransactionClients):
-    """reused: how many WATCHes took no entry."""
+    """provisional: how many WATCHes took no entry."""
 
-    reused = 0
-
-    def start(self) -> None:
-        self._stamps: dict[tuple[int, bytes], int] = {}
-        super().start()
+    provisional = 0
 
     def _begin(self, redirected_to: int | None) -> None:
         if self.random.random() < 0.5:
@@ -46,11 +42,9 @@ class SpeculatingClients(TransactionClients):
 
         self.ask(Kind.WRITE, [[b"EVAL", _SCRIPT, b"2", *self._pair, name]], on_answer, redirected_to, database)
 
-    def _watch_command(self, database: int, key: bytes) -> list[bytes]:
-        return Envelope(watch_command([key]), held_stamp=self._stamps.get((database, key), 0)).encode()
+    def _watch_command(self, key: bytes) -> list[bytes]:
+        return Envelope(watch_command([key]), is_provisional=True).encode()
 
     def _watch_of(self, database: int, key: bytes, stamp: int) -> WatchStamp:
-        """A few transactions release a watch that others still rely on. This may only abort those."""
-        self.reused += stamp < 0
-        stamp = self._stamps[database, key] = abs(stamp)
-        return database, key, stamp if self.random.random() < 0.2 else -stamp
+        self.provisional += stamp < 0
+        return database, key, abs(stamp)

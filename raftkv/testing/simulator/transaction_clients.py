@@ -45,9 +45,9 @@ class TransactionClients(SpecialClients):
         else:
             key = self.random.choice(self._pair)
             then = partial(self._on_watched, database, key)
-            self.ask(Kind.WRITE, [self._watch_command(database, key)], then, redirected_to, database)
+            self.ask(Kind.WRITE, [self._watch_command(key)], then, redirected_to, database)
 
-    def _watch_command(self, database: int, key: bytes) -> list[bytes]:  # noqa: ARG002
+    def _watch_command(self, key: bytes) -> list[bytes]:
         return watch_command([key])
 
     def _watch_of(self, database: int, key: bytes, stamp: int) -> WatchStamp:

@@ -113,7 +113,7 @@ def _with_result(wanted: int, fields: list[bytes], results: list[Reply]) -> Iter
 
 def _changed(db: Database, name: bytes, target: Hash, event: bytes, fields: Iterable[bytes]) -> None:
     """Note a change of these fields of the hash, and remove its key if no field is left."""
-    if db.has_observers:
+    if db.has_observers or name in db.watched:
         db.touch(name)
         db.tell(name, event, "h", list(fields))
     if not target.members:
@@ -180,7 +180,7 @@ def hgetex(db: Database, argv: list[bytes]) -> Reply:
 @command("hsetex", -6, "write denyoom fast", keys="RW update")
 def hsetex(db: Database, argv: list[bytes]) -> Reply:
     """Sets all fields or none. NX and XX ask whether the key exists, FNX and FXX whether the fields do."""
-    if len(argv) == 8 and not db.has_observers and _set_one_field(db, argv):
+    if len(argv) == 8 and not db.has_observers and argv[1] not in db.watched and _set_one_field(db, argv):
         return 1
     name, thresholds = argv[1], db.keyspace.thresholds
     args, options, deadline_ms = _fields_and_options(db.keyspace, argv, _SET_OPTIONS, 2)

@@ -98,7 +98,7 @@ def xadd_together(db: Database, commands: list[list[bytes]], start: int) -> list
     if `xadd` has to do more than add an entry with the next ID. Hot: the native `_run` calls this for pipelines."""
     argv, keyspace = commands[start], db.keyspace
     stream, thresholds = db.values.get(argv[1]), keyspace.thresholds
-    if type(stream) is not Stream or db.has_observers or keyspace.entry is None:
+    if type(stream) is not Stream or db.has_observers or commands[start][1] in db.watched or keyspace.entry is None:
         return []
     _, trimming, wanted, at, sender = _options_of_xadd(argv, thresholds.stream_node_max_entries, keyspace.entry.version)
     first = _new_id(stream.last_id, keyspace.entry.date_ms, wanted)

@@ -77,7 +77,7 @@ def setbit(db: Database, argv: list[bytes]) -> Reply:
         was = chunk[place] & mask != 0
         if was != bit:
             chunk[place] ^= mask
-            if db.has_observers:
+            if db.has_observers or argv[1] in db.watched:
                 db.touch(argv[1])
         return int(was)
     held = string[at : at + 1]

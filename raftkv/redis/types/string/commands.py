@@ -137,7 +137,8 @@ def set_(db: Database, argv: list[bytes]) -> Reply:
             return _set_with_expiry(db, argv[1], argv[2], (argv[4], unit), "set")
         return _set_with_options(db, argv)
     name = argv[1]
-    if not db.has_observers:  # The most frequent write. So this repeats the code of `Database.replace`.
+    # The most frequent write. So this repeats the code of `Database.replace`.
+    if not db.has_observers and name not in db.watched:
         db.values[name] = argv[2]
         if db.expires and name in db.expires:
             db.persist(name)
