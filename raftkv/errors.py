@@ -173,7 +173,7 @@ class WrongMachine(Fatal):
     """The data was written by another class of state machine, or with other options. Nothing is lost."""
 
     def __init__(self, writer: str, to_do: str) -> None:
-        super().__init__(f"the data was written with {writer}. It is sound. What to do: {to_do}")
+        super().__init__(f"the data was written with {writer}. The data is intact. What to do: {to_do}")
 
 
 class SchemaChanged(WrongMachine):
@@ -189,6 +189,10 @@ class ReplayNeeded(WrongMachine):
     them in the log."""
 
 
+HOW_TO_DEPLOY = "put the change under a new version, or stop all members cleanly (SIGTERM) before any starts with it"
+"""For code that changes the results of writes. A member that runs it alone diverges from the others."""
+
+
 class ReplayDiffers(WrongMachine):
     """User code gives the entry `index` another result than when it was acknowledged. `commands`: those that differ.
     Nothing is lost."""
@@ -196,8 +200,8 @@ class ReplayDiffers(WrongMachine):
     def __init__(self, index: int, commands: list[str], to_do: str = "") -> None:
         self.index, self.commands = index, commands
         to_do = to_do or (
-            "start the previous code once, stop it cleanly (SIGTERM), and then start this code. If the previous code is"
-            f" gone or nondeterministic, --machine-accept-replay {index} accepts the changed data"
+            f"start the previous code. Then {HOW_TO_DEPLOY}. If the previous code is gone or nondeterministic,"
+            f" --machine-accept-replay {index} on every member accepts the changed data"
         )
         super().__init__(
             f"other code, or with nondeterministic code: replaying entry {index} changes the result of"

@@ -20,8 +20,20 @@ TOLD_OTHERWISE: Final = {"peer_disconnected", "peer_unreachable", "joining_delay
 """All other members warn of a member that has ended. One line says that. Other groups wait for group 1 at first. And
 every member logs each problem that the dashboard shows."""
 
-COMMON: Final = ("wrong_setting", "stopped", "nondeterministic_call", "replay_with_changed_code")
+COMMON: Final = (
+    "wrong_setting",
+    "stopped",
+    "nondeterministic_call",
+    "replay_with_changed_code",
+    "machine_raised",
+    "results_differ",
+)
 """All members usually log these with the same text, which is shown once."""
+
+AFTER_DIVERGENCE: Final = (
+    "Correcting the code does not repair the data. Restart raftkv dev with --temp or another --data, or keep one"
+    " member's data: see docs/guides/changing-code.md#during-development"
+)
 
 EXPLAINING: Final = ("reason", "hint", "to_do")
 """The fields of the log that have sentences."""
@@ -43,6 +55,8 @@ def plain_line(line: str) -> Text | None:
         return Text.from_ansi(line)
     if level not in LEVEL_STYLES or event in TOLD_OTHERWISE:
         return None
+    if event == "results_differ":  # without the fields that vary between members
+        fields = {"index": fields.get("index"), "commands": fields.get("commands"), "to_do": AFTER_DIVERGENCE}
     traceback = fields.pop("exception", None) or fields.pop("stack", None)
     sentences = ". ".join(str(fields.pop(name)) for name in EXPLAINING if name in fields)
     details = ", ".join(f"{name} {value}" for name, value in fields.items() if name not in ("member", "timestamp"))

@@ -261,7 +261,8 @@ class LogTime:
                 return None
             if not self._said_stuck:
                 self._said_stuck = True
-                self._report("deadline_ms", ValueError(f"{deadline_ms} is past, and stays when its time is told"))
+                reason = f"the timer has run, but deadline_ms() still returns {deadline_ms}, which is in the past"
+                self._report("deadline_ms", ValueError(reason))
         else:
             self._said_stuck = False
         return deadline_ms

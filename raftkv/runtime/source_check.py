@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.errors import HOW_TO_DEPLOY
 from raftkv.machine.declared.machine import Machine
 from raftkv.machine.user_code import UserCode, class_of, is_custom
 from raftkv.runtime.member import Member
@@ -53,8 +54,8 @@ class SourceCheck:
             "replay_with_changed_code",
             reason=f"the source code has changed since entries {first} to {self._executed} were executed, so the replay"
             " may give other data",
-            to_do="If writes behave differently, start the previous code once, and stop it cleanly. Otherwise confirm"
-            " the data with SAVE",
+            to_do="If writes behave the same, confirm the data with SAVE. Otherwise start the previous code. Then"
+            f" {HOW_TO_DEPLOY}",
         )
 
     def _store(self) -> None:

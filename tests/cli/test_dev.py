@@ -21,7 +21,7 @@ import trio
 from rich.console import Console
 
 from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_ports, plan
-from raftkv.cli.dev_news import ClusterNews, plain_line, summary_of, summary_of_groups
+from raftkv.cli.dev_news import ClusterNews, is_common, plain_line, summary_of, summary_of_groups
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
@@ -105,6 +105,19 @@ def test_each_event_has_one_line() -> None:
 def test_only_warnings_are_shown_of_the_log(fields: dict[str, object], shown: str | None) -> None:
     line = plain_line(json.dumps({"member": 1, "timestamp": "now", **fields}))
     assert (line and line.plain) == shown
+
+
+def test_a_divergence_is_shown_once_with_a_remedy_for_development() -> None:
+    event = {"level": "error", "event": "results_differ", "index": 34, "commands": ["put"]}
+    lines = [json.dumps({**event, "members": others}) for others in ([2], [2, 3], [1, 3])]
+    assert all(map(is_common, lines))
+    [shown] = {str(plain_line(line)) for line in lines}
+    assert "put" in shown
+    assert "--temp" in shown
+
+
+def test_the_traceback_of_a_write_is_shown_once() -> None:
+    assert is_common(json.dumps({"level": "error", "event": "machine_raised", "exception": "Traceback"}))
 
 
 @pytest.mark.parametrize("line", ["hello", "7", "[1]", '"text"', '{"level": "info"}', "null"])

@@ -84,7 +84,7 @@ def test_a_changed_result_is_refused_and_the_remedy_works(start, edit, amount, c
     cluster = start("Shop")
     *_, balance = cluster.connect().pipeline("OPEN cy", f"PAY ann bob {amount}", "OPEN di", "BALANCE ann")
     for _ in range(2):
-        with pytest.raises(ReplayDiffers, match=f"result of {command}\\. .* start the previous code"):
+        with pytest.raises(ReplayDiffers, match=f"result of {command}\\. .* start the previous code.* all members"):
             cluster.restart_with(1, edit)
     cluster.restart_with(1, "Shop")
     cluster.snapshot(1)
