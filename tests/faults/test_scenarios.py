@@ -24,7 +24,10 @@ from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
 
 pytestmark = pytest.mark.processes
 
-from_sharded_releases = pytest.mark.parametrize(("release", "version"), [("46b5b564", 12), (LAST_RELEASE, 13)])
+from_sharded_releases = pytest.mark.parametrize(
+    ("release", "version"), [("46b5b564", 12), pytest.param(LAST_RELEASE, 13, marks=pytest.mark.deep)]
+)
+"""In CI, the rollback test upgrades the last release."""
 
 
 def deep(test):
