@@ -160,6 +160,15 @@ class ClientSettings:
         pattern=MEMORY_PATTERN,
         set_for="member",
     )
+    query_result_bytes_max: int = _setting(
+        64 * MIB,
+        "Maximum size of the keys and values that FT.SEARCH or FT.AGGREGATE loads from one shard. A result from another"
+        " member must also fit into peer.frame_bytes_max.",
+        "bytes",
+        ge=MIB,
+        le=2 * GIB,
+        set_for="member",
+    )
     query_buffer_bytes_max: int = _setting(
         GIB,
         "Maximum size of a client's query buffer, which holds incomplete commands and pipelined commands that have"

@@ -55,6 +55,7 @@ class _Run(OwnResponder):
         self.memory = frontend.procedures.memory
         self.commands = frontend.replica.machine_view.commands
         self.command_bytes_max = frontend.commands.bytes_max
+        self.result_bytes_max = frontend.settings.client.query_result_bytes_max
         self._client, self._spec, self._argv = client, spec, argv
         self._writes = "write" in spec.flags
         self._started_ms = frontend.now_ms()
@@ -142,12 +143,6 @@ class _Run(OwnResponder):
 
     def now_ms(self) -> int:
         return self._frontend.now_ms()
-
-    def has_room(self, size_bytes: int) -> bool:
-        settings = self._frontend.settings.redis
-        if not settings.memory_bytes_max or settings.eviction_policy != "noeviction":
-            return True
-        return self._frontend.memory.used_bytes() + size_bytes <= settings.memory_bytes_max
 
     def load_modules(self, modules: Sequence[str]) -> bool:
         return self._frontend.procedures.modules.load(modules)

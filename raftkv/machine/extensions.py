@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from raftkv.commands.command import LOCAL, Command
 from raftkv.errors import WrongMachine
+from raftkv.machine.query_memory import QueryMemory
 from raftkv.machine.schemas.schema import CodeSchema
 
 USE_AN_EXTENSION: Final = "To add commands or types to those of Redis, use raftkv.Extension (docs/guides/extensions.md)"
@@ -63,8 +64,16 @@ def import_modules(modules: Sequence[str]) -> bool:
     return True
 
 
+class ViewBuilds(NamedTuple):
+    """How many views are being built, their mean progress, and how many did not fit into memory."""
+
+    running: int = 0
+    percent: int = 100
+    stopped: int = 0
+
+
 class Views(ABC):
-    """The views of all extensions on one member (`redis/extensions/views/`). The member replaces both attributes.
+    """The views of all extensions on one member (`redis/extensions/views/`). The member replaces the attributes.
 
     wake: called when there is work. load_modules: starts to import modules, and returns whether they are imported.
     """
@@ -72,6 +81,7 @@ class Views(ABC):
     def __init__(self) -> None:
         self.wake: Callable[[], None] = lambda: None
         self.load_modules: Callable[[Sequence[str]], bool] = import_modules
+        self.memory = QueryMemory()
 
     @abstractmethod
     def on_tick(self, now_ms: int) -> None:
@@ -93,6 +103,13 @@ class Views(ABC):
     @abstractmethod
     def are_loaded(self) -> bool:
         """Whether each view of the catalogs is filled, or has failed."""
+
+    @abstractmethod
+    def builds(self) -> ViewBuilds: ...
+
+    @abstractmethod
+    def unfinished_bytes(self) -> int:
+        """The size of the views that are being built or freed."""
 
 
 class LoadedExtensions:

@@ -195,10 +195,13 @@ class MemoryGauge:
         log_bytes: Callable[[], int] = lambda: 0,
         data_bytes: Callable[[], int] = resident_bytes,
         uncounted_bytes: Callable[[], int] = lambda: 0,
+        exempt_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`uncounted_bytes` tells how much memory may be used on top of the limit. See `BlockEstimate` for the rest."""
+        """`uncounted_bytes` tells how much memory may be used on top of the limit. So does `exempt_bytes`, which
+        is also left out of `excess_bytes`. See `BlockEstimate` for the rest."""
         self._estimate = BlockEstimate(idle_blocks, log_bytes, data_bytes)
         self._uncounted_bytes = uncounted_bytes
+        self._exempt_bytes = exempt_bytes
         self._resident_bytes = resident_bytes()
         self._tolerated_bytes = 0
         """RSS up to this withholds nothing: it is older than the limit, or data far above the limit have needed it."""
@@ -236,13 +239,13 @@ class MemoryGauge:
             used = self.used_bytes()
         self._withhold(self._resident_bound(resident, used), now_ms)
         self._resident_bytes = resident_bytes()
-        self.excess_bytes = used + self.withheld_bytes - limit_bytes if limit_bytes else 0
+        self.excess_bytes = used - self._exempt_bytes() + self.withheld_bytes - limit_bytes if limit_bytes else 0
         self._note_full(now_ms)
         return True
 
     def _resident_bound(self, resident: int, used: int) -> int:
         """Return how high RSS may be before anything is withheld."""
-        uncounted_bytes = self._uncounted_bytes()
+        uncounted_bytes = self._uncounted_bytes() + self._exempt_bytes()
         needed_bytes = int(max(self._limit_bytes, used - uncounted_bytes) * RESIDENT_RATIO)
         if needed_bytes > self._limit_bytes * (1 + FAR_ABOVE_SHARE):
             self._tolerated_bytes = max(self._tolerated_bytes, needed_bytes)

@@ -11,6 +11,7 @@ from raftkv.commands.replies import Reply
 from raftkv.frontend.procedures import resume
 from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.extensions import import_modules
+from raftkv.machine.query_memory import QueryMemory
 from raftkv.redis.extensions.client_handle import Submit
 from raftkv.redis.extensions.procedure_memory import ProcedureMemory
 from raftkv.settings import Settings
@@ -26,16 +27,14 @@ class HarnessHost:
     load_modules = staticmethod(import_modules)
 
     def __init__(self, commands: Mapping[bytes, Command], now_ms: Callable[[], int]) -> None:
-        self.memory = ProcedureMemory(Random(0))
+        self.memory = ProcedureMemory(Random(0), QueryMemory())
         self.commands = commands
         self.command_bytes_max = command_bytes_max(Settings())
+        self.result_bytes_max = Settings().client.query_result_bytes_max
         self.now_ms = now_ms
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
         pass
-
-    def has_room(self, size_bytes: int) -> bool:  # noqa: ARG002
-        return True
 
     def run(self, spec: Command, argv: list[bytes], execute: Callable[[Submit], Reply]) -> Reply:
         self.memory.expire(self.now_ms())

@@ -7,10 +7,13 @@ from msgspec import msgpack, structs
 from raftkv.extensions.json import Document
 from raftkv.extensions.search.engine.view import IndexView
 from raftkv.extensions.search.model import Result, SearchRequest, Statistics
+from raftkv.machine.query_memory import QueryMemory
 
 
 class Keys(dict):
     progress = 1.0
+    is_out_of_memory = False
+    query_memory = QueryMemory().reservation
 
     def hash(self, key, fields=None):
         found = super().get(key)

@@ -32,12 +32,3 @@ def test_a_cursor_is_freed_with_its_index(cluster, client, line):
     ask(cluster.connect(at=2), f"{OPEN} 1")
     ask(client, line)
     assert not has_cursor_after(cluster, 1100)
-
-
-def test_a_cursor_must_fit_into_maxmemory(cluster, client, monkeypatch):
-    ask(client, f"CONFIG SET maxmemory {2**40}")
-    monkeypatch.setattr(cluster.frontend.memory, "used_bytes", lambda: 2**40 - 10)
-    assert "OOM" in str(ask(client, f"{OPEN} 1"))
-    assert ask(client, f"{OPEN} 2")[1] == 0
-    ask(client, "CONFIG SET maxmemory-policy volatile-lru")
-    assert ask(client, f"{OPEN} 1")[1] > 0

@@ -5,7 +5,7 @@ All of it can be encoded with msgspec. Definitions are stored in the catalog, so
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
 from msgspec import Struct, msgpack
@@ -16,10 +16,15 @@ DIMENSIONS_MAX: Final = 32_768
 HITS_MAX: Final = 1_000_000
 """The limit of offset + count, and of k in a KNN query."""
 
+RESULT_TOO_LARGE: Final = "ERR The result exceeds the limit"
+"""How a shard's error begins."""
+
 FieldKind = Literal["TAG", "TEXT", "NUMERIC", "GEO", "VECTOR"]
 ElementType = Literal["FLOAT16", "BFLOAT16", "FLOAT32", "FLOAT64"]
 Metric = Literal["COSINE", "IP", "L2"]
 Scorer = Literal["TFIDF", "BM25STD"]
+Reserve = Callable[[int], None]
+"""See `ClientHandle.query_memory`."""
 
 METERS_PER_UNIT: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
@@ -111,6 +116,13 @@ class SearchRequest(Struct, frozen=True, omit_defaults=True):
     in_keys: tuple[bytes, ...] | None = None
     numeric_filters: tuple[NumericFilter, ...] = ()
     geo_filters: tuple[GeoFilter, ...] = ()
+    loaded_ranks: tuple[tuple[int, int], ...] | None = None
+    """Only the hits in these ranges (start, stop) need values. KNN queries and members of 0.5.0 load all."""
+    result_bytes_max: int = 32 << 20
+    """Members of 0.5.0 neither send nor read it."""
+
+    def loads_rank(self, rank: int) -> bool:
+        return self.loaded_ranks is None or any(start <= rank < stop for start, stop in self.loaded_ranks)
 
 
 class Hit(Struct, array_like=True, gc=False):
@@ -161,3 +173,4 @@ class Statistics(Struct):
     last_failed_key: bytes = b""
     is_indexing: bool = False
     fraction_indexed: float = 1.0
+    is_out_of_memory: bool = False

@@ -25,7 +25,7 @@ SWEEP_INTERVAL_MS: Final = 1000
 class Procedures(FrontendPart[PartClient]):
     def __init__(self, member: Member) -> None:
         super().__init__(member)
-        self.memory = ProcedureMemory(clock.new_random())
+        self.memory = ProcedureMemory(clock.new_random(), member.query_memory)
         self.modules = ModuleLoader()
         self._paused: list[Resumable] = []
         self._has_loaded_views = False
@@ -33,6 +33,7 @@ class Procedures(FrontendPart[PartClient]):
         self._views = member.replica.machine_view.extensions.views
         if self._views is not None:
             self._views.load_modules = self.modules.load
+            self._views.memory = member.query_memory
 
     def has_loaded_views(self) -> bool:
         """Once true, it stays true. Otherwise a new index would make all members unready at the same time."""
@@ -46,6 +47,7 @@ class Procedures(FrontendPart[PartClient]):
 
     def on_tick(self, now_ms: int) -> bool:
         self.memory.expire(now_ms)
+        self.memory.make_room()
         if now_ms >= self._sweep_due_ms:
             self._sweep_due_ms = now_ms + SWEEP_INTERVAL_MS
             self._sweep()

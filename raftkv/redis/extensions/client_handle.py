@@ -7,6 +7,7 @@ harness.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -14,7 +15,7 @@ import msgspec
 
 from raftkv.commands.command import READ, WRITE, Command, Kind
 from raftkv.commands.failures import QUERY_TIMED_OUT, VIEW_LOADING
-from raftkv.commands.refusals import OUT_OF_MEMORY, Refused
+from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import printable, wrong_arity
 from raftkv.machine.internal_commands import CHANGE_CATALOG, QUERY_VIEW, READ_CATALOG
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogChanges
@@ -44,12 +45,11 @@ class ProcedureHost(Protocol):
     memory: ProcedureMemory
     commands: Mapping[bytes, Command]
     command_bytes_max: int
+    result_bytes_max: int
 
     def now_ms(self) -> int: ...
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None: ...
-
-    def has_room(self, size_bytes: int) -> bool: ...
 
     def load_modules(self, modules: Sequence[str]) -> bool: ...
 
@@ -74,6 +74,9 @@ class ClientHandle:
         self.random: Final = host.memory.random
         """Random numbers that differ between members and restarts. Do not use them for secrets."""
 
+        self.result_bytes_max: Final = host.result_bytes_max
+        """The setting `client.query_result_bytes_max`, which a view should apply to its results."""
+
         self._host = host
         self._extension, self._version = extension, version
         self._may_write = may_write
@@ -83,17 +86,23 @@ class ClientHandle:
         """This member's monotonic clock."""
         return self._host.now_ms()
 
-    def expire_local(self, key: Hashable, after_ms: int, *, entry: bytes | None = None) -> None:
+    def expire_local(self, key: Hashable, after_ms: int, *, entry: bytes | None = None, size_bytes: int = 0) -> None:
         """Delete ``local[key]`` after this time. Call it each time that you store the key.
 
         entry: also delete it about a second after this entry has left the catalog.
+        size_bytes: counts towards the memory budget for queries. The item is deleted early if the data need its memory.
         """
-        self._host.memory.set_lifetime((self._extension, key), Lifetime(self.now_ms + after_ms, self.database, entry))
+        lifetime = Lifetime(self.now_ms + after_ms, self.database, entry, size_bytes)
+        self._host.memory.set_lifetime((self._extension, key), lifetime)
 
-    def check_memory(self, size_bytes: int) -> None:
-        """Raise `Refused` with OOM if this much more would exceed `maxmemory` under the policy `noeviction`."""
-        if not self._host.has_room(size_bytes):
-            raise Refused(OUT_OF_MEMORY)
+    def query_memory(self) -> AbstractContextManager[Callable[[int], None]]:
+        """Inside ``with client.query_memory() as reserve``, ``reserve(size_bytes)`` takes memory from the member's
+        budget for queries, or raises `Refused` with OOM. A negative size gives some back, and the block's end all."""
+        return self._host.memory.budget.reservation()
+
+    def available_memory(self) -> float:
+        """Return how many bytes of that budget are left, which is infinite without `maxmemory`."""
+        return self._host.memory.budget.available_bytes()
 
     def catalog(self) -> Steps[Mapping[bytes, bytes]]:
         """Return the extension's catalog in the selected database. This is a linearizable read."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -20,6 +22,7 @@ IDLE_MS_MAX: Final = 300_000
 COUNT_DEFAULT: Final = 1000
 ID_MAX: Final = 2**53 - 1
 """JavaScript clients cannot represent larger integers."""
+PAGE_KEYS_MAX: Final = 10_000
 _SLICE_BYTES: Final = 64 * 1024
 
 
@@ -38,7 +41,7 @@ class FinishedRows:
         self.size += _size(encoded)
         self.rows.append(encoded)
 
-    def take(self, count: int, resp3: bool) -> raftkv.Steps[object]:
+    def page(self, client: raftkv.ClientHandle, _index: NamedIndex, count: int, /) -> raftkv.Steps[object]:
         """Remove up to `count` rows, and return them as a reply."""
         results: list[object] = []
         size_at_pause = self.size
@@ -46,11 +49,34 @@ class FinishedRows:
             encoded = self.rows.popleft()
             self.size -= _size(encoded)
             row = msgspec.msgpack.decode(encoded)
-            results.append({b"extra_attributes": row, b"values": []} if resp3 else row)
+            results.append({b"extra_attributes": row, b"values": []} if client.resp3 else row)
             if size_at_pause - self.size > _SLICE_BYTES:
                 size_at_pause = self.size
                 yield
-        return results_reply(self.total, results, resp3)
+        return results_reply(self.total, results, client.resp3)
+
+
+class PendingRows(FinishedRows):
+    """Has only the keys of its rows. `load` makes the rows of one page, without the documents that no longer match."""
+
+    def __init__(
+        self, load: Callable[[raftkv.ClientHandle, NamedIndex, list[bytes]], raftkv.Steps[FinishedRows]]
+    ) -> None:
+        super().__init__()
+        self._load = load
+
+    def add_key(self, key: bytes, memory: Memory) -> None:
+        memory.reserve(_size(key))
+        self.size += _size(key)
+        self.rows.append(key)
+
+    def page(self, client: raftkv.ClientHandle, index: NamedIndex, count: int) -> raftkv.Steps[object]:
+        keys = list(islice(self.rows, min(count, PAGE_KEYS_MAX)))
+        loaded = yield from self._load(client, index, keys)
+        loaded.total = self.total
+        for _ in keys:
+            self.size -= _size(self.rows.popleft())
+        return (yield from loaded.page(client, index, len(keys)))
 
 
 def _size(encoded: bytes) -> int:
@@ -63,6 +89,8 @@ class _Cursor:
     scope: object
     count: int
     idle_ms: int
+    is_known: bool = False
+    """Whether the client has its id, and so can repeat a read that has failed."""
 
 
 class Cursors:
@@ -73,7 +101,7 @@ class Cursors:
         # The user's permissions were checked for these prefixes. An earlier index of this name may have had others.
         self._scope = client.user, client.database, index.name, index.definition.prefixes
         self._all: dict[int, _Cursor] = client.local
-        self._entry = index.entry
+        self._index = index
 
     def open(self, output: FinishedRows, count: int, idle_ms: int) -> int:
         size = output.size + sum(cursor.output.size for cursor in self._all.values())
@@ -82,8 +110,6 @@ class Cursors:
                 f"A member can have at most {CURSORS_MAX} cursors with {CURSORS_BYTES_MAX >> 20} MiB of rows."
                 " Read them to the end, or close them with FT.CURSOR DEL"
             )
-        if len(output.rows) > count:
-            self._client.check_memory(output.size)
         # The id is random, so that a client that reconnects to another member cannot read an unrelated cursor.
         cursor_id = self._client.random.randint(1, ID_MAX)
         self._all[cursor_id] = _Cursor(output, self._scope, count, idle_ms)
@@ -94,12 +120,21 @@ class Cursors:
         cursor = self.close(cursor_id)
         cursor.count = count or cursor.count
         cursor.idle_ms = idle_ms or cursor.idle_ms
-        page = yield from cursor.output.take(cursor.count, self._client.resp3)
+        try:
+            page = yield from cursor.output.page(self._client, self._index, cursor.count)
+        except raftkv.Refused:
+            if cursor.is_known:
+                self._keep(cursor_id, cursor)
+            raise
         if not cursor.output.rows:
             return [page, 0]
-        self._all[cursor_id] = cursor
-        self._client.expire_local(cursor_id, cursor.idle_ms, entry=self._entry)
+        cursor.is_known = True
+        self._keep(cursor_id, cursor)
         return [page, cursor_id]
+
+    def _keep(self, cursor_id: int, cursor: _Cursor) -> None:
+        self._all[cursor_id] = cursor
+        self._client.expire_local(cursor_id, cursor.idle_ms, entry=self._index.entry, size_bytes=cursor.output.size)
 
     def close(self, cursor_id: int) -> _Cursor:
         cursor = self._all.get(cursor_id)

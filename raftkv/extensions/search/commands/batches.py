@@ -27,6 +27,9 @@ class Deadline:
         self._timeout_ms = timeout_ms
         self._end_ms = client.now_ms + timeout_ms
 
+    def remaining_ms(self) -> int:
+        return max(1, self._end_ms - self._client.now_ms)
+
     def consume(self, batches: Batches[Item], take: Callable[[Item], object]) -> raftkv.Steps[None]:
         """Call `take` for each item. A single batch needs no further turn of the event loop."""
         for number, batch in enumerate(batches):

@@ -6,6 +6,7 @@ import math
 from typing import Final
 
 import raftkv
+from raftkv.extensions.search.aggregation.values import size_of
 from raftkv.extensions.search.commands.arguments import Arguments, error, parse_number, shown
 from raftkv.extensions.search.commands.batches import Deadline, window
 from raftkv.extensions.search.commands.catalog import NamedIndex
@@ -17,11 +18,18 @@ from raftkv.extensions.search.commands.options import (
     read_limit,
 )
 from raftkv.extensions.search.commands.replies import results_reply
-from raftkv.extensions.search.commands.shards import find_matches
-from raftkv.extensions.search.model import METERS_PER_UNIT, GeoFilter, Hit, NumericFilter, SearchRequest
+from raftkv.extensions.search.commands.shards import find_matches, find_page
+from raftkv.extensions.search.model import (
+    METERS_PER_UNIT,
+    GeoFilter,
+    Hit,
+    NumericFilter,
+    SearchRequest,
+)
 
 FILTERS_MAX: Final = 128
 _BATCH_SIZE: Final = 200
+_HIT_OVERHEAD_BYTES: Final = 300
 _KEYS_PER_UNLINK: Final = 1000
 _SPARE_UNLINKS: Final = 10
 
@@ -71,7 +79,7 @@ class SearchCall:
     def run(self, client: raftkv.ClientHandle, index: NamedIndex) -> raftkv.Steps[object]:
         request = SearchRequest(
             query=self._query,
-            count=self._places.stop if self._places else 0,
+            result_bytes_max=client.result_bytes_max,
             load_all=self._with_content and not self._returned,
             load=tuple(self._returned) if self._with_content else (),
             with_scores=self._with_scores,
@@ -80,10 +88,17 @@ class SearchCall:
             **self._options.request,
         )
         deadline = Deadline(client, self._options.timeout_ms)
-        matches = yield from find_matches(client, index, request, self._options.timeout_ms)
+        matches = yield from find_page(client, index, request, self._places, deadline)
         hits = window(matches.hits(_BATCH_SIZE), self._places)
         results: list[object] = []
-        yield from deadline.consume(hits, lambda hit: results.extend(self._reply_items(hit, client.resp3)))
+        with client.query_memory() as reserve:
+
+            def add(hit: Hit) -> None:
+                reserve(_HIT_OVERHEAD_BYTES + size_of(hit.values.values()))
+                results.extend(self._reply_items(hit, client.resp3))
+
+            reserve(matches.size_bytes)
+            yield from deadline.consume(hits, add)
         return results_reply(matches.total, results, client.resp3)
 
     def _reply_items(self, hit: Hit, resp3: bool) -> list[object]:

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import count, islice, repeat
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 import raftkv
-from raftkv.extensions.search.commands.batches import Batches, batched, best, sort_key
+from raftkv.extensions.search.commands.batches import Batches, Deadline, batched, best, sort_key, window
 from raftkv.extensions.search.commands.catalog import NamedIndex
 from raftkv.extensions.search.model import Hit, Result, SearchRequest, Statistics
 
 _decode_result: Final = msgspec.msgpack.Decoder(Result).decode
+_SPARE_RANKS: Final = 16
+"""So many hits around a page are loaded, too, because writes shift the page between two searches."""
+_BATCH_SIZE: Final = 200
 
 
 class Matches:
     def __init__(self, request: SearchRequest, results: list[Result]) -> None:
         self._request = request
         self._results = results
+        self.size_bytes = sum(len(page) for result in results for page in result.pages)
         self._nearest = results[0].nearest
         self.distances = results[0].distances
         """The names of the query's vector distances."""
@@ -30,14 +35,35 @@ class Matches:
 
     def hits(self, batch_size: int) -> Batches[Hit]:
         """Yield the best hits of all shards in the order of the request."""
-        count = self._request.count
+        wanted = self._request.count
         if self._nearest is None:
-            return batched(islice(self._merged(self._rank), count), batch_size, _count_values)
+            return batched(islice(self._merged(self._rank), wanted), batch_size, _count_values)
         by_distance = self._merged(lambda hit: (*sort_key(hit.distance, False), hit.row))
         nearest = islice(by_distance, self._nearest)
         if self._request.sort_by is None:
-            return batched(islice(nearest, count), batch_size, _count_values)
-        return best(batched(nearest, batch_size, _count_values), self._rank, count)
+            return batched(islice(nearest, wanted), batch_size, _count_values)
+        return best(batched(nearest, batch_size, _count_values), self._rank, wanted)
+
+    def missing_ranks(self, places: range, deadline: Deadline) -> raftkv.Steps[list[range]]:
+        """If a hit at these places lacks its values, return the ranks that each shard contributes to them."""
+        if self._nearest is not None or len(self._results) == 1:
+            return []
+        runs = [
+            zip(map(self._rank, result.hits()), repeat(shard), count(), strict=False)
+            for shard, result in enumerate(self._results)
+        ]
+        page = window(batched(islice(heapq.merge(*runs), places.stop), _BATCH_SIZE), places)
+        ranks: dict[int, range] = {}
+        is_complete = True
+
+        def note(entry: tuple[object, int, int]) -> None:
+            nonlocal is_complete
+            _, shard, rank = entry
+            ranks[shard] = range(ranks[shard].start if shard in ranks else rank, rank + 1)
+            is_complete = is_complete and self._request.loads_rank(rank)
+
+        yield from deadline.consume(page, note)
+        return [] if is_complete else list(ranks.values())
 
     def _merged(self, key: Callable[[Hit], tuple[Any, ...]]) -> Iterator[Hit]:
         return iter(heapq.merge(*(result.hits() for result in self._results), key=key))
@@ -63,6 +89,28 @@ def find_matches(
         yield
         results.append(_decode_result(part))
     return Matches(request, results)
+
+
+def find_page(
+    client: raftkv.ClientHandle, index: NamedIndex, request: SearchRequest, places: range, deadline: Deadline
+) -> raftkv.Steps[Matches]:
+    """Search, and load values for little more than the hits at these places.
+
+    With several shards, the first search only shows which ranks of each shard are needed. The last one alone makes the
+    reply, so its order and values are consistent.
+    """
+    request = replace(request, count=places.stop if places else 0)
+    if places.start <= _SPARE_RANKS or not (request.load or request.load_all):
+        return (yield from find_matches(client, index, request, deadline.remaining_ms()))
+    ranks, spare = [places], 0
+    while ranks:
+        request = replace(request, loaded_ranks=tuple((each.start - spare, each.stop + spare) for each in ranks))
+        matches = yield from find_matches(client, index, request, deadline.remaining_ms())
+        with client.query_memory() as reserve:
+            reserve(matches.size_bytes)
+            ranks = yield from matches.missing_ranks(places, deadline)
+        spare = 4 * spare + _SPARE_RANKS
+    return matches
 
 
 def statistics(client: raftkv.ClientHandle, index: NamedIndex) -> raftkv.Steps[list[Statistics]]:

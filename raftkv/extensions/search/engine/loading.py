@@ -17,7 +17,7 @@ from raftkv.extensions.search.engine.documents import ARRAY_DIALECT, RESULT_BYTE
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.segment import IndexSegment
 from raftkv.extensions.search.language.pace import SlicePace
-from raftkv.extensions.search.model import SearchRequest
+from raftkv.extensions.search.model import Reserve, SearchRequest
 
 _REMEMBERED_BYTES_MAX: Final = 4 * RESULT_BYTES_MAX
 _ENTRY_OVERHEAD_BYTES: Final = 100
@@ -26,11 +26,17 @@ _decode: Final = msgpack.Decoder(dict[bytes, bytes]).decode
 
 class HitLoader:
     def __init__(
-        self, index: SearchIndex, request: SearchRequest, distance_names: Collection[bytes], pace: SlicePace
+        self,
+        index: SearchIndex,
+        request: SearchRequest,
+        distance_names: Collection[bytes],
+        pace: SlicePace,
+        reserve: Reserve,
     ) -> None:
         self._documents = index.documents
         self._request = request
         self._pace = pace
+        self._reserve = reserve
         self._remembered: defaultdict[int, dict[int, bytes]] = defaultdict(dict)  # by segment and row
         self._remembered_bytes = 0
 
@@ -54,10 +60,14 @@ class HitLoader:
     def has_room(self) -> bool:
         return self._remembered_bytes < _REMEMBERED_BYTES_MAX
 
+    def blank(self) -> dict[bytes, bytes]:
+        """Return the values of a hit for which nothing is loaded."""
+        return dict.fromkeys(self.distances, b"")
+
     def values(self, segment: IndexSegment, row: int) -> Steps[dict[bytes, bytes] | None]:
         """Return None if the values are lost."""
         if not self._request.load_all and not self._identifiers:
-            return dict.fromkeys(self._names, b"")
+            return self.blank()
         remembered = self._remembered[segment.number]
         encoded = remembered.get(row)
         if encoded is not None:
@@ -67,6 +77,7 @@ class HitLoader:
             check_result_size(sum(map(len, values.values())) + sum(map(len, values)))
             encoded = msgpack.encode(values)
             if self.has_room:
+                self._reserve(len(encoded) + _ENTRY_OVERHEAD_BYTES)
                 remembered[row] = encoded
                 self._remembered_bytes += len(encoded) + _ENTRY_OVERHEAD_BYTES
         else:

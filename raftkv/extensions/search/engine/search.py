@@ -17,7 +17,6 @@ from msgspec import Raw, Struct, msgpack
 
 from raftkv import Refused, Steps
 from raftkv.extensions.search.engine.columns import Mask
-from raftkv.extensions.search.engine.documents import check_result_size
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.loading import HitLoader
 from raftkv.extensions.search.engine.matching import Matcher
@@ -29,7 +28,7 @@ from raftkv.extensions.search.language.grammar import TOKENS_MAX, check_limit, s
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.parser import parse
 from raftkv.extensions.search.language.tree import Query
-from raftkv.extensions.search.model import Hit, Result, SearchRequest
+from raftkv.extensions.search.model import RESULT_TOO_LARGE, Hit, Reserve, Result, SearchRequest
 
 IN_KEYS_MAX: Final = 100_000
 
@@ -41,7 +40,7 @@ _PAGE_BYTES: Final = 16 * 1024
 _encode: Final = msgpack.Encoder().encode
 
 
-def search(index: SearchIndex, request: SearchRequest) -> Steps[bytes]:
+def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Steps[bytes]:
     check_limit(len(request.in_keys or ()), IN_KEYS_MAX, "keys in INKEYS")
     check_limit(len(request.load), TOKENS_MAX, "returned fields")
     pace = SlicePace()
@@ -54,7 +53,7 @@ def search(index: SearchIndex, request: SearchRequest) -> Steps[bytes]:
             raise Refused(f"Sorting by the {field.kind} field `{shown(field.name)}` is not supported")
     index.open_searches += 1
     try:
-        return (yield from _Search(index, request, query, pace).run())
+        return (yield from _Search(index, request, query, pace, reserve).run())
     finally:
         index.open_searches -= 1
 
@@ -70,7 +69,9 @@ class _Measures(Struct):
 class _Pages:
     """Encodes the hits of a `Result`."""
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int, reserve: Reserve) -> None:
+        self._bytes_max = bytes_max
+        self._reserve = reserve
         self._pages: list[memoryview] = []
         self._open: list[Raw] = []
         self._size = self._size_of_pages = 0
@@ -78,7 +79,11 @@ class _Pages:
     def add(self, hit: Hit) -> None:
         encoded = _encode(hit)
         self._size += len(encoded)
-        check_result_size(self._size)
+        if self._size > self._bytes_max:
+            raise Refused(
+                f"{RESULT_TOO_LARGE} of {self._bytes_max >> 20} MiB for each shard: ask for fewer documents or fields,"
+                " use a cursor, or raise client.query_result_bytes_max"
+            )
         self._open.append(Raw(encoded))
         if self._size - self._size_of_pages >= _PAGE_BYTES:
             self._close_page()
@@ -88,18 +93,25 @@ class _Pages:
             self._close_page()
         return self._pages
 
+    def discard(self) -> None:
+        self._reserve(-self._size_of_pages)
+
     def _close_page(self) -> None:
+        self._reserve(self._size - self._size_of_pages)
         self._pages.append(memoryview(_encode(self._open)))
         self._open, self._size_of_pages = [], self._size
 
 
 class _Search:
-    def __init__(self, index: SearchIndex, request: SearchRequest, query: Query, pace: SlicePace) -> None:
+    def __init__(
+        self, index: SearchIndex, request: SearchRequest, query: Query, pace: SlicePace, reserve: Reserve
+    ) -> None:
         self._index = index
         self._request = request
         self._query = query
         self._pace = pace
-        self._loader = HitLoader(index, request, query.distances, pace)
+        self._loader = HitLoader(index, request, query.distances, pace, reserve)
+        self._reserve = reserve
         self._in_keys = None if request.in_keys is None else frozenset(request.in_keys)
         self._count = _ALL if request.count is None else request.count
         self._order_by = request.sort_by
@@ -130,13 +142,15 @@ class _Search:
         total = sum(each.matches for each in measures.values())
         count = min(total, self._count)
 
-        pages = _Pages()
+        pages = _Pages(self._request.result_bytes_max, self._reserve)
         is_complete = True
         for rank, (segment, row) in enumerate(ranking.merged()):
             if rank >= count and (is_complete or not self._loader.has_room):
                 break
             if not is_complete:
                 yield from self._loader.prefetch(segment, row)
+            elif self._query.nearest is None and not self._request.loads_rank(rank):
+                pages.add(self._hit(segment, row, measures[segment], self._loader.blank()))
             elif (values := (yield from self._loader.values(segment, row))) is None:
                 is_complete = False
             else:
@@ -144,6 +158,7 @@ class _Search:
             if self._pace.spend(5 + len(self._loader.distances)):
                 yield
         if not is_complete:
+            pages.discard()
             return None
         result = Result(total, pages.finish(), distances=list(self._query.distances))
         if self._query.nearest is not None:

@@ -38,7 +38,8 @@ class IndexView(View):
         """Answer a `SearchRequest` with a `Result`, and an empty request with `Statistics`, all in MessagePack."""
         if not request:
             return (yield from self._statistics())
-        return (yield from search(self._index, _decode_request(request)))
+        with self._keys.query_memory() as reserve:
+            return (yield from search(self._index, _decode_request(request), reserve))
 
     def maintain(self) -> bool:
         if self._compaction is None and not self._index.needs_compaction():
@@ -55,7 +56,10 @@ class IndexView(View):
 
     def _statistics(self) -> Steps[bytes]:
         progress = self._keys.progress
-        statistics = replace(self._index.counters, is_indexing=progress < 1, fraction_indexed=progress)
+        statistics = replace(
+            self._index.counters, is_out_of_memory=self._keys.is_out_of_memory, fraction_indexed=progress
+        )
+        statistics.is_indexing = progress < 1 and not statistics.is_out_of_memory
         pace = SlicePace()
         for segment in list(self._index.segments.values()):
             statistics.total_bytes += segment.size

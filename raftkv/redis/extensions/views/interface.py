@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import AbstractContextManager
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
+from raftkv.machine.query_memory import QueryMemory
 from raftkv.redis.engine.database import Database
 from raftkv.redis.extensions.value_types import ValueType
 from raftkv.redis.types.hash.value import Hash
@@ -52,12 +54,20 @@ class View(ABC):
 class KeyReader:
     """Reads the current keys of a view's database in this shard. Reads do not count for eviction or statistics."""
 
-    def __init__(self, db: Database, types: Mapping[type, ValueType], /) -> None:
+    def __init__(self, db: Database, types: Mapping[type, ValueType], memory: QueryMemory | None = None, /) -> None:
         self.progress = 0.0
         """The fraction of the existing keys that the new view has seen."""
 
+        self.is_out_of_memory = False
+        """Whether the build has stopped at `maxmemory`. The view is then empty, and gets only partial queries."""
+
+        self._memory = memory or QueryMemory()
         self._db = db
         self._types = types
+
+    def query_memory(self) -> AbstractContextManager[Callable[[int], None]]:
+        """Like `ClientHandle.query_memory`, for use in `View.query`."""
+        return self._memory.reservation()
 
     def hash(self, key: bytes, fields: Iterable[bytes] | None = None) -> dict[bytes, bytes] | None:
         """Return a copy of a hash, or those of `fields` that it has. None: the key is missing or has another type."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.machine.extensions import ActiveVersions, Views
+from raftkv.machine.extensions import ActiveVersions, ViewBuilds, Views
 from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.extensions.value_types import ValueType
@@ -32,7 +32,10 @@ RETRY_MS_MAX: Final = 60_000
 
 @dataclass(eq=False)
 class ViewSlot:
-    """live: None until it is opened, after a failure, and if the catalog entry has no view."""
+    """live: None until it is opened, after a failure, and if the catalog entry has no view.
+    stopped: after a build that did not fit into memory, an empty view that answers partial queries.
+    room_bytes: the room for views when the build began. After it has stopped, the room that the next one waits for.
+    """
 
     id: ViewId
     database: _DatabaseViews
@@ -41,6 +44,8 @@ class ViewSlot:
     is_opened: bool = False
     failures: int = 0
     retry_ms: int = 0
+    stopped: LiveView | None = None
+    room_bytes: float = 0
 
 
 _PrefixTables = dict[int, dict[bytes, list[tuple[ViewSlot, LiveView]]]]
@@ -106,7 +111,8 @@ class ViewKeeper(Views):
         self._loading: dict[ViewSlot, None] = {}
         """Views to open and fill. They go one at a time, because each holds a list of all keys meanwhile."""
 
-        self._closing: deque[Iterator[None]] = deque()
+        self._closing: deque[tuple[Iterator[None], int]] = deque()
+        """The steps that free a view, and its size."""
 
     # ---- which views exist
 
@@ -147,10 +153,15 @@ class ViewKeeper(Views):
         if (slot := views.slots.get(view_id)) is None:
             slot = views.slots[view_id] = ViewSlot(view_id, views, self.now_ms)
         slot.wanted_ms = self.now_ms
-        if not slot.is_opened and slot.retry_ms <= self.now_ms:
+        if not slot.is_opened and self._may_open(slot):
             self._loading[slot] = None
             self.wake()
         return slot
+
+    def _may_open(self, slot: ViewSlot) -> bool:
+        if slot.retry_ms > self.now_ms:
+            return False
+        return slot.stopped is None or self.memory.room_for_views() > slot.room_bytes
 
     def _discard(self, views: _DatabaseViews) -> None:
         del self._databases[views.db.number]
@@ -161,11 +172,12 @@ class ViewKeeper(Views):
     def _close(self, slot: ViewSlot) -> None:
         self._busy.pop(slot, None)
         self._loading.pop(slot, None)
-        if slot.live is not None:
-            self._closing.append(slot.live.closing())
+        if (live := slot.live or slot.stopped) is not None:
+            self._closing.append((live.closing(), self._size_of(slot)))
             self.wake()
         slot.database.set_view(slot, None)
         slot.is_opened = False
+        slot.stopped = None
 
     # ---- their work
 
@@ -192,22 +204,26 @@ class ViewKeeper(Views):
         return bool(self._busy or self._closing)
 
     def _free_some(self) -> None:
-        steps = self._closing.popleft()
+        steps, size_bytes = self._closing.popleft()
         with self._keyspace().meter.contained("closing a view"):
             for _ in steps:
-                self._closing.appendleft(steps)
+                self._closing.appendleft((steps, size_bytes))
                 break
 
     def advance(self, slot: ViewSlot, has_time: HasTime, *, maintains: bool = False) -> None:
         """Open a view and update it, as far as there is time. If it raises an exception, it is rebuilt: at once the
         first time, and then with exponential backoff."""
-        if slot.retry_ms > self.now_ms:
+        if not self._may_open(slot):
+            self._loading.pop(slot, None)
             return
         with self._keyspace().meter.contained(f"a view of the extension {slot.id.extension}"):
             if not slot.is_opened:
                 self._open(slot)
             if (live := slot.live) is not None:
                 live.catch_up(has_time)
+                if not live.is_filled and live.has_keys and self.memory.room_for_views() < 0:
+                    self._stop_build(slot, live)
+                    return
                 if maintains:
                     live.maintain(self.timer(WORK_NS))
                 if live.needs_maintenance or not live.is_current:
@@ -215,21 +231,41 @@ class ViewKeeper(Views):
             if slot.is_opened and (live is None or live.is_filled):
                 self._loading.pop(slot, None)
             return
+        self._retry_later(slot)
+
+    def _stop_build(self, slot: ViewSlot, live: LiveView) -> None:
+        """The next build needs clearly more room, unless this view was too small to have caused the shortage."""
+        slot.room_bytes = max(0, min(1.25 * slot.room_bytes, 4 * self._size_of(slot)))
+        self._retry_later(slot)
+        slot.stopped = self._new_view(slot)
+        if slot.stopped is not None:
+            slot.stopped.reader.is_out_of_memory = True
+            slot.stopped.reader.progress = live.reader.progress
+
+    def _retry_later(self, slot: ViewSlot) -> None:
         self._close(slot)
         slot.retry_ms = self.now_ms + min(1000 * (2**slot.failures - 1), RETRY_MS_MAX)
         slot.failures += 1
 
     def _open(self, slot: ViewSlot) -> None:
-        factory, db = self._factories[slot.id.extension, slot.id.version], slot.database.db
-        if not self.load_modules(factory.imports):
+        if not self.load_modules(self._factories[slot.id.extension, slot.id.version].imports):
             return
-        reader = KeyReader(db, self._types)
-        view = factory.open(reader, slot.id.name, slot.id.definition)
+        if slot.stopped is not None:
+            self._close(slot)
+        self._loading[slot] = None
+        slot.room_bytes = self.memory.room_for_views()
+        slot.database.set_view(slot, self._new_view(slot))
         slot.is_opened = True
-        if view is not None:
-            if not all(type(prefix) is bytes for prefix in view.prefixes):
-                raise TypeError(f"{type(view).__name__}.prefixes must be a tuple of bytes")
-            slot.database.set_view(slot, LiveView(view, db, reader))
+
+    def _new_view(self, slot: ViewSlot) -> LiveView | None:
+        factory, db = self._factories[slot.id.extension, slot.id.version], slot.database.db
+        reader = KeyReader(db, self._types, self.memory)
+        view = factory.open(reader, slot.id.name, slot.id.definition)
+        if view is None:
+            return None
+        if not all(type(prefix) is bytes for prefix in view.prefixes):
+            raise TypeError(f"{type(view).__name__}.prefixes must be a tuple of bytes")
+        return LiveView(view, db, reader)
 
     # ---- what the member asks
 
@@ -245,8 +281,21 @@ class ViewKeeper(Views):
         self.on_tick(self.now_ms)
         return all(slot.failures for slot in self._loading)
 
+    def builds(self) -> ViewBuilds:
+        progress = [0 if slot.live is None else slot.live.reader.progress for slot in self._loading]
+        percent = int(100 * sum(progress) / len(progress)) if progress else 100
+        return ViewBuilds(len(progress), percent, sum(slot.stopped is not None for slot in self._slots()))
+
     def size_bytes(self) -> int:
-        slots = (slot for views in self._databases.values() for slot in views.slots.values())
+        return sum(self._size_of(slot) for slot in self._slots() if slot not in self._loading)
+
+    def unfinished_bytes(self) -> int:
+        return sum(map(self._size_of, self._loading)) + sum(size_bytes for _, size_bytes in self._closing)
+
+    def _slots(self) -> Iterator[ViewSlot]:
+        return (slot for views in self._databases.values() for slot in views.slots.values())
+
+    def _size_of(self, slot: ViewSlot) -> int:
         with self._keyspace().meter.contained("the size of a view"):
-            return sum(slot.live.view.size_bytes() for slot in slots if slot.live is not None)
+            return 0 if slot.live is None else slot.live.view.size_bytes()
         return 0

@@ -11,7 +11,7 @@ from raftkv.commands.replies import Reply, printable
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import EVERYTHING
 from raftkv.redis.extensions.views.keeper import ViewKeeper
-from raftkv.redis.extensions.views.live import HasTime, LiveView, OpenQuery
+from raftkv.redis.extensions.views.live import HasTime, LiveView, OpenQuery, owner_version_of
 from raftkv.redis.extensions.views.messages import QueryState, ShardAnswer, ShardProgress, ViewQuery, decode_query
 
 SLICE_NS: Final = 8_000_000
@@ -29,8 +29,7 @@ class ViewQueries:
 
     def execute(self, db: Database, argv: list[bytes]) -> Reply:
         keyspace, query = db.keyspace, decode_query(argv[1])
-        owner = keyspace.spread.get(db.number)
-        owner_version = -1 if owner is None else owner.version
+        owner_version = owner_version_of(db)
         known = query.progress.get(keyspace.group)
         if known is not None and known.state == "done" and known.owner_version == owner_version:
             return msgspec.msgpack.encode(ShardAnswer(keyspace.group, known))
@@ -53,18 +52,25 @@ class ViewQueries:
         elif not self._round_has_time():
             return "running"
         slot = keeper.slot_of(db, query.view)
-        is_filled = slot.live is not None and slot.live.is_filled
-        keeper.advance(slot, self._round_has_time if is_filled else keeper.timer(SLICE_NS))
+        is_loaded = slot.live is not None and not slot.live.is_loading
+        keeper.advance(slot, self._round_has_time if is_loaded else keeper.timer(SLICE_NS))
+        if slot.stopped is not None:
+            if query.is_partial:
+                return self._run_slice(db, slot.stopped, query)
+            raise Refused(
+                f"OOM '{printable(query.view.name)}' was not built, because it does not fit into 'maxmemory'."
+                " Drop it, delete keys, or raise the limit"
+            )
         if slot.retry_ms > keeper.now_ms:
             raise _failed(query)
         if (live := slot.live) is None:
             if slot.is_opened:
                 raise Refused(f"ERR the catalog entry '{printable(query.view.name)}' has no view")
             return "loading"
-        may_run = live.is_current or (query.is_partial and not live.is_filled and not live.is_updating)
+        may_run = live.is_current or (query.is_partial and live.is_loading and not live.is_updating)
         if may_run:
             return self._run_slice(db, live, query)
-        return "running" if live.is_filled else "loading"
+        return "loading" if live.is_loading else "running"
 
     def _run_slice(self, db: Database, live: LiveView, query: ViewQuery) -> bytes | QueryState:
         """Only the first unfinished query of a round gets a full slice, so that short ones need not wait for long."""

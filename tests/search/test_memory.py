@@ -1,0 +1,172 @@
+"""Queries load only the values that they need, and neither they nor an index build take memory from the data."""
+
+import pytest
+
+import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
+from raftkv.commands.replies import OK
+from raftkv.extensions.search.aggregation import pipeline as aggregation
+from raftkv.machine import query_memory
+from raftkv.redis.extensions.views import live
+from raftkv.runtime import memory
+from tests.frontend.test_groups import ask, pipeline, says, wait
+from tests.support.moving import SPREAD
+from tests.support.views import use_shortest_slices, views_at
+
+MIB = 1 << 20
+LIMIT = 1 << 40
+DOCUMENTS = 200
+TEXT = "x" * 10_000
+CREATE = "FT.CREATE i SCHEMA n NUMERIC"
+ALL = f"FT.SEARCH i * LIMIT 0 {DOCUMENTS}"
+CURSOR = "FT.AGGREGATE i @n:[-inf,inf] LOAD * SORTBY 1 @n MAX 1000 WITHCURSOR COUNT 20 DIALECT 2"
+
+
+def fill(client, text=TEXT):
+    pipeline(client, *(f"HSET doc:{n} n {n} text {text}" for n in range(DOCUMENTS)))
+
+
+def numbers(rows):
+    return [int(row[row.index(b"n") + 1]) for row in rows if TEXT.encode() in row]
+
+
+def limit_memory(cluster, monkeypatch, free_bytes):
+    """The member has `free_bytes()` left, and the smallest allowance."""
+    monkeypatch.setattr(query_memory, "ALLOWANCE_SHARE", LIMIT)
+    monkeypatch.setattr(memory, "resident_bytes", lambda: LIMIT)
+    monkeypatch.setattr(cluster.frontend.memory, "used_bytes", lambda: LIMIT - free_bytes())
+    assert ask(cluster.connect(), f"CONFIG SET maxmemory {LIMIT}") == OK
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster(newest=True)
+
+
+@pytest.fixture(params=[1, 2], ids=["one shard", "two shards"])
+def reader(cluster, client, request):
+    """A client of an index whose documents exceed the limit of a result."""
+    if request.param == 2:
+        cluster.add_group(2, [2])
+        assert ask(client, SPREAD) == OK
+    pipeline(client, *(f"HSET doc:{n} n {n} text {TEXT} more {TEXT}" for n in range(DOCUMENTS)))
+    assert pipeline(client, CREATE, f"CONFIG SET client-query-result-bytes-max {MIB}") == [OK, OK]
+    return client
+
+
+def test_the_limit_of_a_result_is_a_setting(reader):
+    assert says(ask(reader, ALL), "ERR", "client.query_result_bytes_max")
+    ask(reader, f"CONFIG SET client-query-result-bytes-max {8 * MIB}")
+    assert len(numbers(ask(reader, ALL)[2::2])) == DOCUMENTS
+
+
+def test_a_page_loads_only_its_own_values(reader):
+    for offset in (17, 100, 197, 300):
+        reply = ask(reader, f"FT.SEARCH i * SORTBY n LIMIT {offset} 5")
+        assert (reply[0], numbers(reply[2::2])) == (DOCUMENTS, list(range(DOCUMENTS))[offset : offset + 5])
+    assert len(numbers(ask(reader, "FT.AGGREGATE i * LOAD * LIMIT 150 3")[1:])) == 3
+    assert numbers(ask(reader, "FT.AGGREGATE i * LOAD * SORTBY 2 @n DESC LIMIT 1 2")[1:]) == [198, 197]
+    assert ask(reader, "FT.AGGREGATE i * LOAD * GROUPBY 0 REDUCE MAX 1 @n AS m") == [1, [b"m", b"199"]]
+
+
+def test_two_passes_give_the_reply_of_one(client, monkeypatch):
+    fill(client, "short")
+    ask(client, CREATE)
+    lines = [
+        "FT.AGGREGATE i * LOAD * APPLY @n*2 AS n FILTER @n>9 SORTBY 2 @n DESC LIMIT 3 4",
+        "FT.AGGREGATE i * ADDSCORES LOAD 4 @__key text AS t LIMIT 30 2",
+        "FT.AGGREGATE i * LOAD * FILTER @n<0",
+    ]
+    expected = pipeline(client, *lines)
+    assert [len(reply) for reply in expected] == [5, 3, 1]
+    monkeypatch.setattr(aggregation, "_ONE_PASS_BYTES_MAX", 0)
+    assert pipeline(client, *lines) == expected
+
+
+def test_a_row_that_changes_between_the_passes_is_selected_again(reader, monkeypatch):
+    load = aggregation._Aggregation.load
+
+    def write_and_load(self, keys):
+        self._client._may_write = True
+        yield from self._client.call("HSET", "doc:0", "n", 500)
+        return (yield from load(self, keys))
+
+    monkeypatch.setattr(aggregation._Aggregation, "load", write_and_load)
+    assert numbers(ask(reader, "FT.AGGREGATE i * LOAD * SORTBY 1 @n LIMIT 0 2")[1:]) == [1, 2]
+
+
+def test_a_large_cursor_loads_page_by_page(reader):
+    page, cursor = ask(reader, CURSOR)
+    found = numbers(page[1:])
+    pipeline(reader, "DEL doc:50", "HDEL doc:51 n")
+    assert says(ask(reader, f"FT.CURSOR READ i {cursor} COUNT 1000"), "ERR", "exceeds")
+    while cursor:
+        page, cursor = ask(reader, f"FT.CURSOR READ i {cursor} COUNT 30")
+        found += numbers(page[1:])
+    assert found == [n for n in range(DOCUMENTS) if n not in (50, 51)]
+
+
+def test_a_full_member_answers_small_queries_and_refuses_large_ones(cluster, client, monkeypatch):
+    fill(client)
+    pipeline(client, CREATE, ALL)
+    budget = cluster.frontend.query_memory
+    limit_memory(cluster, monkeypatch, lambda: 1000 - budget.reserved_bytes)
+    for line in (ALL, "FT.AGGREGATE i * LOAD *"):
+        assert says(ask(client, line), "OOM", "query")
+    assert budget.reserved_bytes == 0
+    assert len(numbers(ask(client, "FT.SEARCH i *")[2::2])) == 10
+    assert all(ask(client, CURSOR)[1] for _ in range(3))
+    cluster.advance(200)
+    assert budget.reserved_bytes > 1000
+    assert ask(client, "SET k v") == OK
+
+
+def test_a_cursor_gives_way_to_the_data(cluster, client, monkeypatch):
+    fill(client)
+    _, (_, cursor) = pipeline(client, CREATE, CURSOR)
+    limit_memory(cluster, monkeypatch, lambda: MIB)
+    cluster.advance(200)
+    assert cluster.frontend.query_memory.reserved_bytes == 0
+    assert says(ask(client, f"FT.CURSOR READ i {cursor}"), "ERR", "Cursor not found")
+
+
+def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, monkeypatch):
+    use_shortest_slices(monkeypatch)
+    monkeypatch.setattr(query_memory, "ALLOWANCE_BYTES_MIN", 5000)
+    fill(client, "short")
+    views, room = cluster.replicas[1].machine_view.extensions.views, [5000]
+    limit_memory(cluster, monkeypatch, lambda: room[0] - views.unfinished_bytes())
+    ask(client, CREATE)
+    assert says(ask(client, ALL), "OOM", "does not fit")
+    cluster.advance(3000, 100)
+    assert [slot.failures for slot in views._slots()] == [1]
+    info = ask(client, "FT.INFO i")
+    assert info[info.index(b"indexing") + 1] == 0
+    assert cluster.frontend.procedures.has_loaded_views()
+    assert ask(client, "SET k v") == OK
+    room[0] = MIB
+    assert ask(client, ALL)[0] == DOCUMENTS
+
+
+def test_writes_do_not_wait_for_the_indexing_of_moved_keys(cluster, client, monkeypatch):
+    cluster.add_group(2, [2])
+    fill(client, "short")
+    pipeline(client, "RAFT.GROUP MOVE 0 2 PREFIX q:", "SET q:count 0", CREATE, ALL)
+    use_shortest_slices(monkeypatch)
+    monkeypatch.setattr(live, "MOVED_KEYS_MIN", 100)
+    [target] = views_at(cluster, 2)
+    counters, writer = target.view._index.counters, cluster.connect(at=2)
+    client.post(b"RAFT.GROUP MOVE 0 2 PREFIX doc:".split())
+    step_until(cluster, lambda: counters.documents)
+    writer.post([b"HSET", b"q:doc", b"n", b"1"])
+    step_until(cluster, lambda: b"q:doc" in cluster.replicas[2].machine.keyspace.databases[0].values)
+    assert counters.documents < DOCUMENTS / 2
+    assert wait(client) == OK
+    assert ask(client, ALL)[0] == DOCUMENTS + 1
+
+
+def step_until(cluster, condition):
+    for _ in range(5000):
+        if condition():
+            return
+        cluster.step()
+    pytest.fail("the condition was not reached")
