@@ -226,6 +226,22 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
           description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
+      - alert: RaftkvIndexTooLarge
+        expr: max by (job, group) (raftkv_problem{kind="index_too_large"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has an index that does not fit into maxmemory"
+          description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
+
+      - alert: RaftkvIndexBuilding
+        expr: max by (job, group) (raftkv_problem{kind="index_building"})
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has been building indexes for 30 minutes"
+          description: "raftkv status shows the progress. Do not restart other members meanwhile."
+
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}

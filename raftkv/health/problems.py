@@ -52,6 +52,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "needs_rebuild": (CRITICAL, f"Rebuild them with the code of the majority and {_REBUILD}: see {_REPAIR}"),
     "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
     "memory_full": (CRITICAL, _MAKE_MEMORY),
+    "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
@@ -66,6 +67,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "code_differs": (WARNING, "Deploy the same code on all members. If writes behave differently, raise its version"),
     "timer_stuck": (WARNING, f"Correct on_time or deadline_ms: see {_TROUBLESHOOTING}#bugs-in-your-code"),
     "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "index_building": (WARNING, "Wait for the build before you restart another member"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
@@ -187,6 +189,14 @@ def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
 
 def _is_low_on_memory(resources: Resources) -> bool:
     return not resources.evicts and 0 < resources.memory_limit_bytes * NEARLY_FULL < resources.memory_bytes
+
+
+def _indexes(group: Group, _groups: Groups) -> Iterator[Problem]:
+    stopped = _members_with(group, lambda each: each.index_builds_stopped > 0)
+    yield from _at_members("index_too_large", group, "has no memory for an index at {}, so its searches fail", stopped)
+    if building := _members_with(group, lambda each: each.index_builds_running > 0):
+        percent = min(group.member_resources[member].index_builds_percent for member in building)
+        yield from _at_members("index_building", group, f"is building indexes at {{}} ({percent}% done)", building)
 
 
 def _disks(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -357,6 +367,7 @@ _RULES: Final = (
     _availability,
     _ownership,
     _memory,
+    _indexes,
     _disks,
     _archive,
     _settings,

@@ -73,6 +73,9 @@ class Resources(msgspec.Struct, frozen=True):
     timer_stuck_s: int = 0
     stuck_effect: str = ""
     effect_stuck_s: int = 0
+    index_builds_running: int = 0
+    index_builds_percent: int = 0
+    index_builds_stopped: int = 0
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -194,6 +197,9 @@ def _resources(info: Info) -> Resources:
         timer_stuck_s=_number(info, "timer_stuck_seconds") or 0,
         stuck_effect=info.get("effect_stuck_name", ""),
         effect_stuck_s=_number(info, "effect_stuck_seconds") or 0,
+        index_builds_running=_number(info, "index_builds_running") or 0,
+        index_builds_percent=_number(info, "index_builds_percent") or 0,
+        index_builds_stopped=_number(info, "index_builds_stopped") or 0,
     )
 
 

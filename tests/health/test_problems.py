@@ -66,6 +66,8 @@ CASES = {
     "old_lock": everybody(report(4, lock_age_ms=6000)),
     "code_differs": everybody(report(5, INFO | CODE | {"code_source_hash": "b"}), info=INFO | CODE),
     "timer_stuck": with_info(timer_stuck_seconds="3"),
+    "index_too_large": with_info(index_builds_stopped="1"),
+    "index_building": with_info(index_builds_running="1", index_builds_percent="40"),
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),

@@ -5,6 +5,8 @@ import pytest
 import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.aggregation import pipeline as aggregation
+from raftkv.frontend.health_watch import own_report
+from raftkv.health.problems import assess
 from raftkv.machine import query_memory
 from raftkv.redis.extensions.views import live
 from raftkv.runtime import memory
@@ -15,14 +17,15 @@ from tests.support.views import use_shortest_slices, views_at
 MIB = 1 << 20
 LIMIT = 1 << 40
 DOCUMENTS = 200
-TEXT = "x" * 10_000
-CREATE = "FT.CREATE i SCHEMA n NUMERIC"
+TEXT = "x" * 12_000
+CREATE = "FT.CREATE i SCHEMA n NUMERIC state TAG"
 ALL = f"FT.SEARCH i * LIMIT 0 {DOCUMENTS}"
-CURSOR = "FT.AGGREGATE i @n:[-inf,inf] LOAD * SORTBY 1 @n MAX 1000 WITHCURSOR COUNT 20 DIALECT 2"
+CURSOR = "FT.AGGREGATE i -@state:{hidden} LOAD * SORTBY 1 @n MAX 1000 WITHCURSOR COUNT 5 DIALECT 2"
 
 
 def fill(client, text=TEXT):
-    pipeline(client, *(f"HSET doc:{n} n {n} text {text}" for n in range(DOCUMENTS)))
+    for n in range(DOCUMENTS):
+        ask(client, f"HSET doc:{n} n {n} text {text}")
 
 
 def numbers(rows):
@@ -48,15 +51,17 @@ def reader(cluster, client, request):
     if request.param == 2:
         cluster.add_group(2, [2])
         assert ask(client, SPREAD) == OK
-    pipeline(client, *(f"HSET doc:{n} n {n} text {TEXT} more {TEXT}" for n in range(DOCUMENTS)))
+    fill(client)
     assert pipeline(client, CREATE, f"CONFIG SET client-query-result-bytes-max {MIB}") == [OK, OK]
     return client
 
 
 def test_the_limit_of_a_result_is_a_setting(reader):
-    assert says(ask(reader, ALL), "ERR", "client.query_result_bytes_max")
+    grouping = "FT.AGGREGATE i * LOAD 1 text GROUPBY 1 @text"
+    for line in (ALL, grouping):
+        assert says(ask(reader, line), "client.query_result_bytes_max")
     ask(reader, f"CONFIG SET client-query-result-bytes-max {8 * MIB}")
-    assert len(numbers(ask(reader, ALL)[2::2])) == DOCUMENTS
+    assert ask(reader, grouping)[0] == 1
 
 
 def test_a_page_loads_only_its_own_values(reader):
@@ -97,17 +102,17 @@ def test_a_row_that_changes_between_the_passes_is_selected_again(reader, monkeyp
 def test_a_large_cursor_loads_page_by_page(reader):
     page, cursor = ask(reader, CURSOR)
     found = numbers(page[1:])
-    pipeline(reader, "DEL doc:50", "HDEL doc:51 n")
-    assert says(ask(reader, f"FT.CURSOR READ i {cursor} COUNT 1000"), "ERR", "exceeds")
+    pipeline(reader, "DEL doc:50", "HSET doc:51 state hidden")
+    assert says(ask(reader, f"FT.CURSOR READ i {cursor} COUNT 1000"), "exceeds")
     while cursor:
-        page, cursor = ask(reader, f"FT.CURSOR READ i {cursor} COUNT 30")
+        page, cursor = ask(reader, f"FT.CURSOR READ i {cursor} COUNT 8")
         found += numbers(page[1:])
     assert found == [n for n in range(DOCUMENTS) if n not in (50, 51)]
 
 
 def test_a_full_member_answers_small_queries_and_refuses_large_ones(cluster, client, monkeypatch):
     fill(client)
-    pipeline(client, CREATE, ALL)
+    pipeline(client, CREATE, "FT.SEARCH i *")
     budget = cluster.frontend.query_memory
     limit_memory(cluster, monkeypatch, lambda: 1000 - budget.reserved_bytes)
     for line in (ALL, "FT.AGGREGATE i * LOAD *"):
@@ -126,7 +131,7 @@ def test_a_cursor_gives_way_to_the_data(cluster, client, monkeypatch):
     limit_memory(cluster, monkeypatch, lambda: MIB)
     cluster.advance(200)
     assert cluster.frontend.query_memory.reserved_bytes == 0
-    assert says(ask(client, f"FT.CURSOR READ i {cursor}"), "ERR", "Cursor not found")
+    assert says(ask(client, f"FT.CURSOR READ i {cursor}"), "Cursor not found")
 
 
 def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, monkeypatch):
@@ -141,6 +146,7 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     assert [slot.failures for slot in views._slots()] == [1]
     info = ask(client, "FT.INFO i")
     assert info[info.index(b"indexing") + 1] == 0
+    assert "index_too_large" in [each.kind for each in assess([own_report(cluster.frontend)]).problems]
     assert cluster.frontend.procedures.has_loaded_views()
     assert ask(client, "SET k v") == OK
     room[0] = MIB

@@ -436,6 +436,7 @@ def _raft(frontend: Frontend) -> Fields:
         **_divergence(status),
         **frontend.user_code.fields(frontend.now_ms()),
         "raft_read_rounds": status.read_rounds,
+        **_index_builds(frontend),
         "raft_follower_reads": status.follower_reads,
         "raft_clock_offset_ms": offsets_ms[status.member_id],
         "raft_clock_offsets_ms": ",".join(f"{member}={offset_ms}" for member, offset_ms in offsets_ms.items()),
@@ -510,6 +511,20 @@ def executed_commands(frontend: Frontend) -> int:
     return meter.calls_of(names)
 
 
+def _index_builds(frontend: Frontend) -> Fields:
+    views = frontend.replica.machine_view.extensions.views
+    if views is None:
+        return {}
+    builds = views.builds()
+    if not builds.running and not builds.stopped:
+        return {}
+    return {
+        "index_builds_running": builds.running,
+        "index_builds_percent": builds.percent,
+        "index_builds_stopped": builds.stopped,
+    }
+
+
 def health_fields(frontend: Frontend) -> Fields:
     """The fields that a health report needs. Whole sections would take longer, and call a custom machine's `info`."""
     replica, status = frontend.replica, frontend.replica.status()
@@ -524,6 +539,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_verified(status),
         **_settings(frontend),
         **frontend.user_code.fields(frontend.now_ms()),
+        **_index_builds(frontend),
         **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
     }
 

@@ -15,7 +15,7 @@ from raftkv import KeyReader, Refused, Steps
 from raftkv.extensions.json import Document, Path, compile_path, to_text
 from raftkv.extensions.search.engine.vectors import InvalidValue
 from raftkv.extensions.search.language.pace import SlicePace
-from raftkv.extensions.search.model import Field
+from raftkv.extensions.search.model import RESULT_TOO_LARGE, Field
 
 RESULT_BYTES_MAX: Final = 32 << 20
 VALUES_MAX: Final = 500_000
@@ -45,10 +45,7 @@ def _extracted(values: list[list[Any]], size_bound: int) -> Extracted:
 
 def check_result_size(size: int) -> None:
     if size > RESULT_BYTES_MAX:
-        raise Refused(
-            f"The result exceeds the limit of {RESULT_BYTES_MAX >> 20} MiB for each shard:"
-            " ask for fewer documents or fields"
-        )
+        raise Refused(f"{RESULT_TOO_LARGE} of {RESULT_BYTES_MAX >> 20} MiB for one hit: ask for fewer fields")
 
 
 class Hashes:
