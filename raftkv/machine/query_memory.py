@@ -29,6 +29,7 @@ class QueryMemory:
 
     def __init__(self, limit_bytes: Callable[[], int] = lambda: 0, used_bytes: Callable[[], int] = lambda: 0) -> None:
         self.reserved_bytes = 0
+        self.unfinished_view_bytes: Callable[[], int] = lambda: 0
         self._limit_bytes = limit_bytes
         self._used_bytes = used_bytes
         self._unmeasured_bytes = 0
@@ -58,9 +59,10 @@ class QueryMemory:
         member can rebuild its views after a restart."""
         return self._free_bytes() + self.reserved_bytes + self.allowance_bytes
 
-    def exempt_bytes(self, unfinished_view_bytes: int) -> int:
+    def exempt_bytes(self) -> int:
         """The memory that must neither evict keys nor fail writes. Unfinished views may yet turn out too large."""
-        return min(self.reserved_bytes, self.allowance_bytes) + min(unfinished_view_bytes, 4 * self.allowance_bytes)
+        view_bytes = min(self.unfinished_view_bytes(), 4 * self.allowance_bytes)
+        return min(self.reserved_bytes, self.allowance_bytes) + view_bytes
 
     @contextmanager
     def reservation(self) -> Iterator[Reserve]:

@@ -78,10 +78,14 @@ class Member:
         evictor = replica.machine.evictor
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes
-        self.memory = MemoryGauge(
-            idle_blocks, lambda: replica.node.log.memory_bytes, data_bytes, self._uncounted_bytes, self._exempt_bytes
-        )
         self.query_memory = QueryMemory(lambda: self.settings.redis.memory_bytes_max, self._counted_bytes)
+        self.memory = MemoryGauge(
+            idle_blocks,
+            lambda: replica.node.log.memory_bytes,
+            data_bytes,
+            self._uncounted_bytes,
+            self.query_memory.exempt_bytes,
+        )
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all)
 
@@ -117,10 +121,6 @@ class Member:
 
     def _counted_bytes(self) -> int:
         return self.memory.used_bytes() + self.memory.withheld_bytes - self._uncounted_bytes()
-
-    def _exempt_bytes(self) -> int:
-        views = self.replica.machine_view.extensions.views
-        return self.query_memory.exempt_bytes(0 if views is None else views.unfinished_bytes())
 
     def _spare_bytes(self) -> int:
         limit_bytes = self.settings.redis.memory_bytes_max - self.memory.withheld_bytes

@@ -160,19 +160,16 @@ def test_writes_do_not_wait_for_the_indexing_of_moved_keys(cluster, client, monk
     use_shortest_slices(monkeypatch)
     monkeypatch.setattr(live, "MOVED_KEYS_MIN", 100)
     [target] = views_at(cluster, 2)
-    counters, writer = target.view._index.counters, cluster.connect(at=2)
-    client.post(b"RAFT.GROUP MOVE 0 2 PREFIX doc:".split())
-    step_until(cluster, lambda: counters.documents)
-    writer.post([b"HSET", b"q:doc", b"n", b"1"])
-    step_until(cluster, lambda: b"q:doc" in cluster.replicas[2].machine.keyspace.databases[0].values)
-    assert counters.documents < DOCUMENTS / 2
-    assert wait(client) == OK
+    writer, update, indexed = cluster.connect(at=2), target.view.update, []
+
+    def write_at_first_update(key):
+        if not indexed:
+            writer.post([b"HSET", b"q:doc", b"n", b"1"])
+        indexed.append(key)
+        return update(key)
+
+    monkeypatch.setattr(target.view, "update", write_at_first_update)
+    assert ask(client, "RAFT.GROUP MOVE 0 2 PREFIX doc:") == OK
+    assert wait(writer) == 1
     assert ask(client, ALL)[0] == DOCUMENTS + 1
-
-
-def step_until(cluster, condition):
-    for _ in range(5000):
-        if condition():
-            return
-        cluster.step()
-    pytest.fail("the condition was not reached")
+    assert indexed.index(b"q:doc") < DOCUMENTS / 2

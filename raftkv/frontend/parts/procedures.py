@@ -34,6 +34,7 @@ class Procedures(FrontendPart[PartClient]):
         if self._views is not None:
             self._views.load_modules = self.modules.load
             self._views.memory = member.query_memory
+            member.query_memory.unfinished_view_bytes = self._views.unfinished_bytes
 
     def has_loaded_views(self) -> bool:
         """Once true, it stays true. Otherwise a new index would make all members unready at the same time."""
