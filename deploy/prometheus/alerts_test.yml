@@ -371,24 +371,24 @@ tests:
   - name: index builds
     interval: 1m
     input_series:
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="index_too_large"}', values: "1x40"}
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="index_building"}', values: "1x40"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="index_too_large", severity="critical"}', values: "1x40"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="index_building", severity="warning"}', values: "1x40"}
     alert_rule_test:
       - {eval_time: 0m, alertname: RaftkvIndexTooLarge}
       - eval_time: 2m
         alertname: RaftkvIndexTooLarge
         exp_alerts:
-          - exp_labels: {severity: critical, job: raftkv}
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The cluster has an index that does not fit into maxmemory"
+              summary: "Group 2 has an index that does not fit into maxmemory"
               description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
       - {eval_time: 29m, alertname: RaftkvIndexBuilding}
       - eval_time: 31m
         alertname: RaftkvIndexBuilding
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The cluster has been building indexes for 30 minutes"
+              summary: "Group 2 has been building indexes for 30 minutes"
               description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
   - name: problems of user code
