@@ -2,14 +2,21 @@
 
 import pytest
 
-from raftkv.extensions.json import editing, text
+from raftkv.extensions.json import editing, limits, text
 from tests.documents.model import run
 
 
 @pytest.mark.long
 def test_random_commands_agree_with_the_model():
-    digest = "13f36a91469cf4e189bfc9536908bd3971fd60202fd682a6cbd6bd5d7b4faef0"
+    digest = "7b98d97fb34a3db32d3219231fee0214ca8453c26934c233a5c3a70cc5d7c81c"
     assert run(500) == digest, "log entries would replay differently: make a new version of the extension"
+
+
+@pytest.mark.long
+def test_random_commands_of_0_5_0_replay_as_they_ran(monkeypatch):
+    monkeypatch.setattr(limits, "ERROR_POSITIONS_SINCE", float("inf"))
+    monkeypatch.setattr(limits, "REVISED_SINCE", float("inf"))
+    assert run(500) == "13f36a91469cf4e189bfc9536908bd3971fd60202fd682a6cbd6bd5d7b4faef0"
 
 
 def test_the_model_finds_a_bug(monkeypatch):

@@ -49,13 +49,22 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 def _allowance(db: DatabaseHandle) -> Allowance:
     locates_errors = db.machine_version >= limits.ERROR_POSITIONS_SINCE
-    return Allowance(db.setting(limits.BYTES_SETTING), db.setting(limits.VALUES_SETTING), db.charge, locates_errors)
+    is_revised = db.machine_version >= limits.REVISED_SINCE
+    return Allowance(
+        db.setting(limits.BYTES_SETTING), db.setting(limits.VALUES_SETTING), db.charge, locates_errors, is_revised
+    )
+
+
+def _widest_allowance(db: DatabaseHandle) -> Allowance:
+    """It ignores the settings."""
+    return Allowance(charge=db.charge, is_revised=db.machine_version >= limits.REVISED_SINCE)
 
 
 def _path(text: bytes, allowance: Allowance) -> Path:
     """The cost is the same whether or not this member has cached the path."""
     allowance.spend(2 * min(len(text), limits.PATH_BYTES_MAX))
-    return compile_path(text)
+    path = compile_path(text)
+    return path.revised() if allowance.is_revised else path
 
 
 def _no_match(path: Path, alternative: str = "") -> Refused:
@@ -159,7 +168,7 @@ def clear(db: DatabaseHandle, key: bytes, path: bytes = b".") -> int:
 @json.read
 def get(db: DatabaseHandle, key: bytes, *paths: bytes) -> bytes | None:
     """Returns the JSON text at one or more paths. The options INDENT, NEWLINE and SPACE format it."""
-    allowance = Allowance(charge=db.charge)
+    allowance = _widest_allowance(db)
     document = db.get(key, Document)
     if document is not None and paths in _ROOT_FORMATS:
         return _ROOT_FORMATS[paths] % _reply_text(document.value(allowance), True, allowance)
@@ -211,7 +220,7 @@ def _reply_text(selected: Any, is_legacy: bool, allowance: Allowance) -> bytes:
 @json.read(keys=slice(0, -1), split=True)
 def mget(db: DatabaseHandle, key: bytes, *keys_and_path: bytes) -> list[bytes | None]:
     """Returns the JSON text at one path in several keys."""
-    allowance = Allowance(charge=db.charge)
+    allowance = _widest_allowance(db)
     allowance.spend(_KEY_COST * len(keys_and_path))
     path = _path(keys_and_path[-1], allowance)
     return [_text_in(db, each, path, allowance) for each in (key, *keys_and_path[:-1])]
@@ -335,7 +344,7 @@ def arrindex(db: DatabaseHandle, key: bytes, path: bytes, value: bytes, start: i
 
 def _draft_if_exists(db: DatabaseHandle, key: bytes, path: bytes, *, shrinks: bool = False) -> Draft | None:
     """`shrinks`: the edit is allowed even if the document exceeds the settings, which may have been lowered."""
-    allowance = Allowance(charge=db.charge) if shrinks else _allowance(db)
+    allowance = _widest_allowance(db) if shrinks else _allowance(db)
     compiled, document = _path(path, allowance), db.get(key, Document)
     return None if document is None else Draft(document, compiled, allowance)
 
@@ -476,7 +485,8 @@ def arrtrim(db: DatabaseHandle, key: bytes, path: bytes, start: int, stop: int) 
     draft = _draft(db, key, path, shrinks=True)
 
     def trim(match: PathMatch) -> int:
-        match.value[:] = match.value[start : stop + 1 or None]
+        last = max(stop, -len(match.value)) if draft.allowance.is_revised else stop
+        match.value[:] = match.value[start : last + 1 or None]
         return len(match.value)
 
     return _reply(draft, _edit_each(db, key, draft, (list,), trim))

@@ -60,12 +60,13 @@ class Draft:
     def merge(self, text: bytes) -> bool:
         """Like `set`, with a merge patch of RFC 7396."""
         [patch] = self.new_values([text], len(self.matches))
+        deletes = patch is None and not self.allowance.is_revised
         for match in reversed(self.matches):  # inner values first
-            if patch is None and match.parent is not None and type(match.key) is str:
+            if deletes and match.parent is not None and type(match.key) is str:
                 del match.parent.value[match.key]
             else:
                 self.replace(match, self._merged(match.value, patch))
-        return bool(self.matches) or patch is None or self._add(patch)
+        return bool(self.matches) or deletes or self._add(patch)
 
     def _merged(self, target: Any, patch: Any) -> Any:
         if type(patch) is not dict:
@@ -85,7 +86,7 @@ class Draft:
         *parent_keys, name = self.path.keys
         if type(name) is int:
             raise Refused("ERR array index out of range")
-        match values_at(self._root, parent_keys):
+        match values_at(self._root, parent_keys, self.path.is_revised):
             case [dict(parent)]:
                 parent[name] = value
                 return True

@@ -22,6 +22,9 @@ COMMAND_COST_MAX: Final = 2_000_000
 ERROR_POSITIONS_SINCE: Final = 14
 """A `DatabaseHandle.machine_version`."""
 
+REVISED_SINCE: Final = 14
+"""Another one, for `Path.is_revised`. It also changes JSON.MERGE with null, and JSON.ARRTRIM before the start."""
+
 BYTES_PER_UNIT: Final = 64
 CONTAINERS_PER_UNIT: Final = 4
 
@@ -50,9 +53,10 @@ class Allowance:
 
     charge: reports cost units to the server.
     locates_errors: whether to spend work on the position of a syntax error.
+    is_revised: see `REVISED_SINCE`.
     """
 
-    __slots__ = ("_charge", "_cost_left", "_reply_bytes", "bytes_max", "locates_errors", "values_max")
+    __slots__ = ("_charge", "_cost_left", "_reply_bytes", "bytes_max", "is_revised", "locates_errors", "values_max")
 
     def __init__(
         self,
@@ -60,10 +64,12 @@ class Allowance:
         values_max: int = VALUES_MAX,
         charge: Callable[[int], None] = lambda _: None,
         locates_errors: bool = False,
+        is_revised: bool = False,
     ) -> None:
         self.bytes_max = bytes_max
         self.values_max = values_max
         self.locates_errors = locates_errors
+        self.is_revised = is_revised
         self._charge = charge
         self._cost_left = COMMAND_COST_MAX + values_max
         self._reply_bytes = 0

@@ -33,8 +33,9 @@ class PathMatch(msgspec.Struct, gc=False):
 class Traversal:
     """One evaluation of a path, including the paths in its filters."""
 
-    def __init__(self, root: Any) -> None:
+    def __init__(self, root: Any, is_revised: bool = False) -> None:
         self.root = root
+        self.is_revised = is_revised
         self.steps = 0
 
     def step(self, count: int) -> None:
@@ -87,12 +88,18 @@ class Path(msgspec.Struct, frozen=True):
     """text: as errors show it.
     is_legacy: whether it was written without ``$``.
     keys: its names and indexes, if it has no other selectors. Such a path is *static*.
+    is_revised: as in Redis, an index before an array's start means 0, and a comparison holds if it does for any values
+        of its operands. Log entries and search indexes of 0.5.0 need paths without these rules.
     """
 
     text: str
     is_legacy: bool
     selectors: tuple[Selector, ...]
     keys: tuple[str | int, ...] | None
+    is_revised: bool = False
+
+    def revised(self) -> Path:
+        return Path(self.text, self.is_legacy, self.selectors, self.keys, is_revised=True)
 
     @property
     def is_root(self) -> bool:
@@ -100,7 +107,7 @@ class Path(msgspec.Struct, frozen=True):
 
     def matches(self, root: Any, allowance: Allowance | None = None) -> list[PathMatch]:
         """Raises Refused after too many steps."""
-        traversal = Traversal(root)
+        traversal = Traversal(root, self.is_revised)
         try:
             return traversal.follow(self.selectors, root)
         finally:
@@ -110,21 +117,25 @@ class Path(msgspec.Struct, frozen=True):
     def values(self, root: Any, allowance: Allowance | None = None) -> list[Any]:
         if self.keys is None:
             return [match.value for match in self.matches(root, allowance)]
-        return values_at(root, self.keys)
+        return values_at(root, self.keys, self.is_revised)
 
 
-def values_at(value: Any, keys: Iterable[str | int]) -> list[Any]:
+def values_at(value: Any, keys: Iterable[str | int], is_revised: bool) -> list[Any]:
     for key in keys:
-        if not _has(value, key):
+        if (found := _existing_key(value, key, is_revised)) is None:
             return []
-        value = value[key]
+        value = value[found]
     return [value]
 
 
-def _has(value: Any, key: str | int) -> bool:
+def _existing_key(value: Any, key: str | int, is_revised: bool) -> str | int | None:
     if type(value) is dict:
-        return key in value
-    return type(value) is list and type(key) is int and -len(value) <= key < len(value)
+        return key if key in value else None
+    if type(value) is not list or type(key) is not int or not value or key >= len(value):
+        return None
+    if key < -len(value):
+        return 0 if is_revised else None
+    return key % len(value)
 
 
 # Selectors
@@ -137,8 +148,8 @@ class KeySelector(msgspec.Struct, frozen=True):
         traversal.step(len(self.keys) - 1)
         value = match.value
         for key in self.keys:
-            if _has(value, key):
-                yield PathMatch(value[key], match, key % len(value) if isinstance(key, int) else key)
+            if (found := _existing_key(value, key, traversal.is_revised)) is not None:
+                yield PathMatch(value[found], match, found)
 
 
 def select_slice(part: slice, traversal: Traversal, match: PathMatch) -> list[PathMatch]:
@@ -179,13 +190,19 @@ def path_operand(selectors: Sequence[Selector], is_relative: bool, traversal: Tr
 
 
 def compare(first: Operand, sign: str, second: Operand, traversal: Traversal, current: Any) -> bool:
-    """An operand without exactly one value is neither equal to, less than nor greater than anything."""
+    """`!=` is the opposite of `==`, also for operands with no or several values."""
     lefts, rights = first(traversal, current), second(traversal, current)
-    if len(lefts) != 1 or len(rights) != 1:
-        return sign == "!="
-    left, right = lefts[0], rights[0]
+    if len(lefts) == len(rights) == 1:
+        holds = _holds(lefts[0], sign, rights[0], traversal)
+    else:
+        holds = traversal.is_revised and any(_holds(left, sign, right, traversal) for left in lefts for right in rights)
+    return not holds if sign == "!=" else holds
+
+
+def _holds(left: Any, sign: str, right: Any, traversal: Traversal) -> bool:
+    """Both `==` and `!=` test for equality."""
     if sign not in _ORDERINGS:
-        return traversal.are_equal(left, right) == (sign == "==")
+        return traversal.are_equal(left, right)
     traversal.step(_steps_to_compare(left, right))
     are_numbers = type(left) in NUMBERS and type(right) in NUMBERS
     are_ordered = are_numbers or (type(left) is type(right) and type(left) in (str, bool))
