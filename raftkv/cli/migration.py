@@ -32,7 +32,7 @@ from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.exporting import export
 from raftkv.migration.following import Follower
 from raftkv.migration.importing import import_append_only, import_rdb_files, load_slots
-from raftkv.migration.indexes import copy_indexes
+from raftkv.migration.indexes import NOT_REPORTED, SEARCH_INDEX, copy_indexes
 from raftkv.migration.loading import Report
 from raftkv.migration.rdb_file import BESIDE, RdbFile
 from raftkv.migration.redis_cluster import Master, fetch_copies, gap_in, masters_of
@@ -146,6 +146,8 @@ async def _follow(
         await follower.finish()
     if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
         _show(follower.report, None)
+    if follower.report.loaded[SEARCH_INDEX]:
+        print_line(NOT_REPORTED)
     if follower.copied_again:
         print_line(f"Copied {counted(follower.copied_again, 'key')} again, because the cluster has refused commands")
     print_line(

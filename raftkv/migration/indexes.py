@@ -7,7 +7,14 @@ from typing import Any, Final
 from raftkv.errors import CommandError, YourFault
 from raftkv.migration.carrier import Carrier
 from raftkv.migration.loading import INDEXES, Report
-from raftkv.migration.source import CONNECTION_ERRORS, SourceAddress, index_infos
+from raftkv.migration.source import CONNECTION_ERRORS, SourceAddress, has_synonyms, index_infos
+
+SEARCH_INDEX: Final = "search index"
+SYNONYMS: Final = "synonyms of a search index, which raftkv does not support"
+NOT_REPORTED: Final = (
+    "Redis does not report aliases, PHONETIC and TEMPORARY of search indexes, so they were not copied."
+    " Add aliases with FT.ALIASADD"
+)
 
 _OPTIONS: Final = {
     b"key_type": b"ON",
@@ -34,7 +41,17 @@ async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) 
         if problem := await _create(carrier, name, info):
             report.skip(f"search index {problem}", name)
         else:
-            report.loaded["search index"] += 1
+            report.loaded[SEARCH_INDEX] += 1
+            await _report_synonyms(source, name, report)
+
+
+async def _report_synonyms(source: SourceAddress, name: bytes, report: Report) -> None:
+    try:
+        if await has_synonyms(source, name):
+            report.skip(SYNONYMS, name)
+    except (*CONNECTION_ERRORS, YourFault) as error:
+        if "not supported" not in str(error) and "unknown command" not in str(error):
+            report.skip("synonyms that a search index may have: FT.SYNDUMP has failed", name)
 
 
 async def _create(carrier: Carrier, name: bytes, info: list[Any]) -> str:

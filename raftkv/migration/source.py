@@ -294,6 +294,12 @@ async def index_infos(source: SourceAddress) -> dict[bytes, Any]:
         return {name: await conversation.ask_array("FT.INFO", name) for name in names}
 
 
+async def has_synonyms(source: SourceAddress, index: bytes) -> bool:
+    """Raises CONNECTION_ERRORS, and YourFault if the source refuses."""
+    async with _conversation_with(source) as conversation:
+        return bool(await conversation.ask_array("FT.SYNDUMP", index))
+
+
 def key_counts(keyspace: bytes | str) -> dict[int, int]:
     """Return database -> how many keys it has, from the reply to INFO. Empty databases are not in it."""
     text, counts = keyspace if isinstance(keyspace, str) else keyspace.decode(), Counter[int]()

@@ -6,7 +6,7 @@ import trio
 from raftkv.client.connection import background_tasks
 from raftkv.migration.applying import ImportWriter
 from raftkv.migration.carrier import Carrier, Position
-from raftkv.migration.indexes import copy_indexes, create_command
+from raftkv.migration.indexes import SYNONYMS, _report_synonyms, copy_indexes, create_command
 from raftkv.migration.loading import INDEXES, Report
 from raftkv.migration.source import SourceAddress
 from raftkv.redis.types.module.rdb import module_id
@@ -37,6 +37,23 @@ async def test_index_commands_are_left_out_of_a_stream():
     lines = (b"FT._CREATEIFNX i SCHEMA t TEXT", b"HSET k t a")
     await writer.apply(b"".join(encode_command(each.split()) for each in lines), "history")
     assert ([each.args[0] for each in carrier.steps], writer.report.skipped) == ([b"HSET"], {INDEXES: 1})
+
+
+@pytest.mark.parametrize(
+    ("reply", "skipped"), [(b"*0\r\n", {}), (b"*2\r\n+sofa\r\n*1\r\n+g1\r\n", {SYNONYMS: 1})], ids=["none", "some"]
+)
+async def test_synonyms_are_reported(reply, skipped):
+    async def answer(stream):
+        async for request in stream:
+            await stream.send_all(reply if b"FT.SYNDUMP" in request else b"+PONG\r\n")
+
+    report = Report()
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    source = SourceAddress.parse(f"redis://127.0.0.1:{listeners[0].socket.getsockname()[1]}")
+    async with background_tasks() as nursery:
+        nursery.start_soon(trio.serve_listeners, answer, listeners)
+        await _report_synonyms(source, b"shop", report)
+    assert report.skipped == skipped
 
 
 def test_a_filter_is_not_dropped_silently():
