@@ -899,6 +899,14 @@ class RedisSettings:
         "Load the extensions that come with raftkv: JSON and search. Once they are active in a cluster, they cannot be"
         " turned off.",
     )
+    search_default_dialect: int = _setting(
+        0,
+        "Dialect of search queries without DIALECT. 0: dialect 1 as in Redis, but dialect 2 in a database that was"
+        " upgraded from 0.5.0 with indexes.",
+        ge=0,
+        le=4,
+        same_in="cluster",
+    )
     memory_bytes_max: int = _setting(
         0,
         "Memory limit per member (maxmemory). Above it, keys are evicted according to eviction_policy, or commands"

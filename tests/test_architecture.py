@@ -291,6 +291,8 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
     if path in ARCHIVE_WITH_DATES:
         return
     for line, name in imports(tree):
+        if name.startswith("datetime.") and path == "raftkv/extensions/search/aggregation/functions.py":
+            continue  # it formats and parses the times in documents
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.
         if name in ("os.urandom", "trio.current_time") or (
             name.split(".")[0] in CLOCKS and name not in ("random", "random.Random")
@@ -298,7 +300,7 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
             yield line, name
     for line, name in calls(tree):
         makes_one = name == "Random" and path not in SEEDED
-        if makes_one or name in ("os.urandom", "trio.current_time") or name.startswith("random."):
+        if makes_one or name in ("os.urandom", "trio.current_time", "datetime.now") or name.startswith("random."):
             yield line, f"{name}()"
 
 

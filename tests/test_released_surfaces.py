@@ -26,6 +26,7 @@ NOT_PROMISED = {
     "python raftkv.ReadContext: scopes has another place": "its old place belongs to its new name, databases",
     "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
     "python raftkv.machines.interface.Batch.scopes: is gone": "state machines get no Batch",
+    "command ft.tagvals -1: is gone": "with that arity, it refused every call",
     **{f"command {name} 3: is gone": "its arity is -3, for WITHSCORE" for name in ("zrank", "zrevrank")},
 }
 

@@ -34,6 +34,12 @@ class Refused(Exception):
         super().__init__(reply.text)
         self.reply = reply
 
+    def without_code(self) -> Refused:
+        """Return this refusal without the code ERR, as some Redis modules reply. It keeps ERR if its next word could be
+        taken for a code."""
+        text = self.reply.text.removeprefix("ERR ")
+        return self if _is_code(text.partition(" ")[0]) else Refused(Error(text))
+
 
 WRONG_TYPE: Final = Error("WRONGTYPE Operation against a key holding the wrong kind of value")
 SYNTAX: Final = Error("ERR syntax error")

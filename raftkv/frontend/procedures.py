@@ -56,6 +56,7 @@ class _Run(OwnResponder):
         self.commands = frontend.replica.machine_view.commands
         self.command_bytes_max = frontend.commands.bytes_max
         self.result_bytes_max = frontend.settings.client.query_result_bytes_max
+        self.search_default_dialect = frontend.settings.redis.search_default_dialect
         self._client, self._spec, self._argv = client, spec, argv
         self._writes = "write" in spec.flags
         self._started_ms = frontend.now_ms()
@@ -143,6 +144,9 @@ class _Run(OwnResponder):
 
     def now_ms(self) -> int:
         return self._frontend.now_ms()
+
+    def machine_version(self) -> int:
+        return self._frontend.replica.machine_view.version
 
     def load_modules(self, modules: Sequence[str]) -> bool:
         return self._frontend.procedures.modules.load(modules)

@@ -12,6 +12,7 @@ from raftkv.frontend.procedures import resume
 from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.extensions import import_modules
 from raftkv.machine.query_memory import QueryMemory
+from raftkv.redis.engine.versions import NEWEST
 from raftkv.redis.extensions.client_handle import Submit
 from raftkv.redis.extensions.procedure_memory import ProcedureMemory
 from raftkv.settings import Settings
@@ -24,6 +25,7 @@ class HarnessHost:
     user = b"default"
     database = 0
     wants_resp3 = True
+    search_default_dialect = 0
     load_modules = staticmethod(import_modules)
 
     def __init__(self, commands: Mapping[bytes, Command], now_ms: Callable[[], int]) -> None:
@@ -32,6 +34,9 @@ class HarnessHost:
         self.command_bytes_max = command_bytes_max(Settings())
         self.result_bytes_max = Settings().client.query_result_bytes_max
         self.now_ms = now_ms
+
+    def machine_version(self) -> int:
+        return NEWEST
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
         pass

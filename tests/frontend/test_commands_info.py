@@ -52,7 +52,8 @@ def test_info_has_every_section_of_redis(client: Client) -> None:
 
 def test_no_field_stands_in_two_sections(client: Client) -> None:
     lines = [line for line in client.ask("info").decode().splitlines() if ":" in line]
-    assert len(lines) == len(info(client))
+    lines = [line for line in lines if not line.startswith("module:")]  # one for each module, as in Redis
+    assert len(lines) == len(info(client).keys() - {"module"})
 
 
 def test_sections_can_be_chosen(client: Client) -> None:

@@ -43,6 +43,7 @@ OTHER_VALUES = {
     "redis.lfu_log_factor": "0",
     "redis.memory_bytes_max": "1",
     "redis.notify_keyspace_events": "KEAmn",
+    "redis.search_default_dialect": "3",
     "redis.version": "6.2.0",
     "session.replies_max": "1",
     "session.reply_bytes_max": "64",

@@ -43,6 +43,10 @@ def test_the_data_directories_open(replies, tmp_path):
         wait_connected(*members)
         with members[1].client() as client:
             assert_replies(client, replies)
+            search = ("FT.SEARCH", "log-docs", "@tags:{y} shoes|boots", "NOCONTENT")
+            in_dialect_2 = client(*search, "DIALECT", 2)
+            wait_until("the upgrade is finalized", lambda: client(*search, "DIALECT", 1) != in_dialect_2)
+            assert client(*search) == in_dialect_2
             assert client("WALLET.DEPOSIT", f"{PREFIX}log:account", 1, "upgraded") == 121
             members[0].kill()
             assert client("SET", f"{PREFIX}new", "in shard 2") == b"OK"

@@ -8,8 +8,16 @@ from random import Random
 import pytest
 
 from raftkv import Refused
-from raftkv.extensions.search.language.words import stem_of
-from raftkv.extensions.search.model import LANGUAGES, Field, GeoFilter, IndexDefinition, NumericFilter, VectorOptions
+from raftkv.extensions.search.language.stems import stem_of
+from raftkv.extensions.search.model import (
+    LANGUAGES,
+    ORIGINAL_GRAMMAR,
+    Field,
+    GeoFilter,
+    IndexDefinition,
+    NumericFilter,
+    VectorOptions,
+)
 from tests.search.driver import Driver
 
 FIELDS = (
@@ -51,6 +59,7 @@ MATCHES = {
     "Red, fox?": "1 2",
     "don't run, don't": "1",
     "dog": "",
+    "w'r?d'": "1 2",
     '"fox red"': "2",
     "'red foxes'": "1",
     "@t:red dogs": "2",
@@ -93,7 +102,7 @@ REFUSALS = {
     "@n:[$syntax 1]": "a number",
     "@p:[200 0 1 km]": "a longitude",
     "$absent": "No such parameter `absent`",
-    "w'r?d'": "not supported",
+    f"w'{'?' * 129}'": "128 bytes in a wildcard",
     "red=>{$phonetic: true}": "not supported",
     "ismissing(@n)": "INDEXMISSING",
     "*=>[KNN 1 @v $two]": "blob size",
@@ -123,8 +132,9 @@ def short(query):
 
 
 @pytest.mark.parametrize("query", MATCHES, ids=short)
-def test_matches(query):
-    assert filled().found(query, parameters=PARAMETERS) == MATCHES[query]
+@pytest.mark.parametrize("grammar", [ORIGINAL_GRAMMAR, 2])
+def test_matches(query, grammar):
+    assert filled().found(query, parameters=PARAMETERS, grammar=grammar) == MATCHES[query]
 
 
 @pytest.mark.parametrize("query", REFUSALS)
@@ -185,7 +195,8 @@ def fuzz(count, seed):
             at = random.randint(0, len(query))
             query = query[:at] + inserted + query[at + random.randrange(3) :]
         try:
-            driver.search(query, parameters=PARAMETERS, load_all=True, slop=random.choice([None, 1]))
+            slop, grammar = random.choice([None, 1]), random.randrange(3)
+            driver.search(query, parameters=PARAMETERS, load_all=True, slop=slop, grammar=grammar)
             accepted += 1
         except Refused as refusal:
             assert refusal.reply.text.isprintable(), query  # noqa: PT017

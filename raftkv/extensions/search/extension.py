@@ -5,23 +5,42 @@ All commands are procedures, so no result of an index can reach the replicated s
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from functools import wraps
+from typing import Final, ParamSpec, TypeVar
 
 import raftkv
 from raftkv.extensions.search.aggregation.cursors import ID_MAX, IDLE_MS_MAX, Cursors
 from raftkv.extensions.search.aggregation.pipeline import aggregate
 from raftkv.extensions.search.aggregation.plan import Plan
 from raftkv.extensions.search.commands import catalog, schema, shards, syntax
-from raftkv.extensions.search.commands.arguments import Arguments, unsupported
+from raftkv.extensions.search.commands.arguments import Arguments, error, unsupported
 from raftkv.extensions.search.commands.info import info_reply
 from raftkv.extensions.search.commands.options import read_duration_ms
 from raftkv.extensions.search.commands.searching import SearchCall, delete_documents
+from raftkv.extensions.search.commands.tags import distinct_tags
 from raftkv.extensions.search.model import HITS_MAX
 
 search: Final = raftkv.Extension("search", module=("search", 21032))
 
 _LEFT_OUT: Final = """add config del dictadd dictdel dictdump drop explain explaincli get hybrid mget profile spellcheck
-    sugadd sugdel sugget suglen syndump synupdate tagvals"""
+    sugadd sugdel sugget suglen syndump synupdate"""
+
+Parameters = ParamSpec("Parameters")
+Reply = TypeVar("Reply")
+
+
+def _plain_errors(procedure: Callable[Parameters, raftkv.Steps[Reply]]) -> Callable[Parameters, raftkv.Steps[Reply]]:
+    """The errors of RediSearch have no code ERR, and client libraries compare whole lines."""
+
+    @wraps(procedure)
+    def run(*arguments: Parameters.args, **options: Parameters.kwargs) -> raftkv.Steps[Reply]:
+        try:
+            return (yield from procedure(*arguments, **options))
+        except raftkv.Refused as refused:
+            raise refused.without_code() from None
+
+    return run
 
 
 @search.view(imports=["raftkv.extensions.search.engine.view"])
@@ -32,6 +51,7 @@ def open_index(keys: raftkv.KeyReader, name: bytes, definition: bytes) -> raftkv
 
 
 @search.procedure(name="ft.create", writes=True, syntax=syntax.CREATE)
+@_plain_errors
 def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
     """Creates an index of hashes or JSON documents."""
     arguments = Arguments(options)
@@ -39,10 +59,15 @@ def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv
     client.check_prefixes(empty.prefixes)
     fields = yield from schema.read_fields(arguments, empty.on == "JSON")
     definition = schema.with_fields(empty, fields)
-    yield from client.change_catalog(lambda entries: catalog.add_index(entries, index, definition))
+
+    def add(entries: dict[bytes, bytes]) -> None:
+        catalog.add_index(entries, index, catalog.revised(client, entries, definition))
+
+    yield from client.change_catalog(add)
 
 
 @search.procedure(name="ft.alter", writes=True, syntax=syntax.ALTER)
+@_plain_errors
 def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
     """Adds fields to an index."""
     arguments = Arguments(options)
@@ -59,13 +84,14 @@ def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.
 
 
 @search.procedure(name="ft.dropindex", writes=True, syntax=syntax.DROPINDEX, acl=["dangerous"])
+@_plain_errors
 def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
     """Deletes an index and its aliases, and with DD also its documents."""
     arguments = Arguments(options)
     deletes_documents = arguments.accept("DD")
     arguments.accept("")  # what redis-py 5 sends instead of DD
     arguments.end()
-    found = yield from catalog.look_up(client, index)
+    found = yield from catalog.look_up(client, index, catalog.UNKNOWN_CAPITALIZED)
     if deletes_documents:
         yield from delete_documents(client, found)
 
@@ -76,13 +102,15 @@ def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> ra
 
 
 @search.procedure(name="ft._list", acl=["admin"])
+@_plain_errors
 def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
     """Returns the names of the database's indexes."""
     entries = yield from client.catalog()
-    return catalog.index_names(entries)
+    return set(catalog.index_names(entries))
 
 
 @search.procedure(name="ft.info")
+@_plain_errors
 def info(client: raftkv.ClientHandle, index: bytes) -> raftkv.Steps[object]:
     """Returns the definition and the statistics of an index."""
     found = yield from catalog.look_up(client, index)
@@ -90,13 +118,23 @@ def info(client: raftkv.ClientHandle, index: bytes) -> raftkv.Steps[object]:
     return info_reply(found, statistics, client.resp3)
 
 
+@search.procedure(name="ft.tagvals", acl=["dangerous"])
+@_plain_errors
+def tag_values(client: raftkv.ClientHandle, index: bytes, field: bytes) -> raftkv.Steps[object]:
+    """Returns the distinct tags of a field."""
+    found = yield from catalog.look_up(client, index, catalog.UNKNOWN_CAPITALIZED)
+    return (yield from distinct_tags(client, found, field))
+
+
 @search.procedure(name="ft.aliasadd", writes=True)
+@_plain_errors
 def add_alias(client: raftkv.ClientHandle, alias: bytes, index: bytes) -> raftkv.Steps[None]:
     """Gives an index another name."""
     yield from client.change_catalog(lambda entries: catalog.add_alias(client, entries, alias, index))
 
 
 @search.procedure(name="ft.aliasupdate", writes=True)
+@_plain_errors
 def update_alias(client: raftkv.ClientHandle, alias: bytes, index: bytes) -> raftkv.Steps[None]:
     """Adds an alias, or moves it to another index atomically."""
 
@@ -109,28 +147,33 @@ def update_alias(client: raftkv.ClientHandle, alias: bytes, index: bytes) -> raf
 
 
 @search.procedure(name="ft.aliasdel", writes=True)
+@_plain_errors
 def delete_alias(client: raftkv.ClientHandle, alias: bytes) -> raftkv.Steps[None]:
     """Deletes an alias."""
     yield from client.change_catalog(lambda entries: catalog.remove_alias(client, entries, alias))
 
 
 @search.procedure(name="ft.search", syntax=syntax.SEARCH)
+@_plain_errors
 def search_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
     """Returns the documents that match a query."""
     call = SearchCall(query, Arguments(options))
-    found = yield from catalog.look_up(client, index, to_query=True)
+    found = yield from catalog.look_up(client, index, catalog.UNKNOWN_IN_QUERY)
     return (yield from call.run(client, found))
 
 
 @search.procedure(name="ft.aggregate", syntax=syntax.AGGREGATE)
+@_plain_errors
 def aggregate_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
     """Transforms, groups and sorts the documents that match a query."""
     plan = Plan(Arguments(options), client.random)
-    found = yield from catalog.look_up(client, index, to_query=True)
+    found = yield from catalog.look_up(client, index, catalog.UNKNOWN_IN_QUERY)
+    plan.options.choose_dialect(client, found.definition)
     return (yield from aggregate(client, found, query, plan))
 
 
 @search.procedure(name="ft.cursor", syntax=syntax.CURSOR)
+@_plain_errors
 def cursor(
     client: raftkv.ClientHandle, action: bytes, index: bytes, cursor_id: bytes, *options: bytes
 ) -> raftkv.Steps[object]:
@@ -141,11 +184,14 @@ def cursor(
     idle_ms = read_duration_ms(arguments, "MAXIDLE", IDLE_MS_MAX) if reads and arguments.accept("MAXIDLE") else 0
     count = arguments.integer("COUNT", 0, HITS_MAX) if reads and arguments.accept("COUNT") else 0
     arguments.end()
-    found = yield from catalog.look_up(client, index, to_query=True)
+    found = yield from catalog.look_up(client, index, catalog.UNKNOWN_IN_QUERY)
     cursors = Cursors(client, found)
     if reads:
         return (yield from cursors.read(number, count, idle_ms))
-    cursors.close(number)
+    try:
+        cursors.close(number)
+    except raftkv.Refused:
+        raise error("Cursor does not exist") from None
     return None
 
 

@@ -19,6 +19,13 @@ HITS_MAX: Final = 1_000_000
 RESULT_TOO_LARGE: Final = "ERR The result exceeds the limit"
 """How a shard's error begins."""
 
+ARRAY_DIALECT: Final = 3
+"""From this dialect on, a JSON value is returned as the array of all matches."""
+
+REVISED_SINCE: Final = 14
+"""The `ClientHandle.machine_version` from which no member runs 0.5.0, which ignores attributes that it lacks."""
+ORIGINAL_GRAMMAR: Final = 0
+
 FieldKind = Literal["TAG", "TEXT", "NUMERIC", "GEO", "VECTOR"]
 ElementType = Literal["FLOAT16", "BFLOAT16", "FLOAT32", "FLOAT64"]
 Metric = Literal["COSINE", "IP", "L2"]
@@ -63,6 +70,11 @@ class Field(Struct, frozen=True, omit_defaults=True):
     with_suffix_trie: bool = False
     vector: VectorOptions | None = None
 
+    @property
+    def is_normalized(self) -> bool:
+        """Whether its strings are sorted and aggregated in lower case."""
+        return self.kind in ("TAG", "TEXT") and self.sortable and not self.unnormalized and not self.case_sensitive
+
 
 class IndexDefinition(Struct, frozen=True, omit_defaults=True):
     fields: tuple[Field, ...]
@@ -73,6 +85,10 @@ class IndexDefinition(Struct, frozen=True, omit_defaults=True):
     """None stands for the default list."""
     language: str = "english"
     max_text_fields: bool = False
+    default_dialect: int = 2
+    """Applies unless the query or `redis.search_default_dialect` names one."""
+    is_revised: bool = False
+    """Created at `REVISED_SINCE` or later. It uses revised JSON paths, and does not count null as missing."""
 
 
 class NumericFilter(Struct, frozen=True):
@@ -108,6 +124,9 @@ class SearchRequest(Struct, frozen=True, omit_defaults=True):
     """Compute scores even if they do not decide the order."""
     scorer: Scorer = "TFIDF"
     dialect: int = 1
+    """Decides how JSON values are returned."""
+    grammar: int = ORIGINAL_GRAMMAR
+    """The dialect in which the query is parsed. `ORIGINAL_GRAMMAR` is that of 0.5.0, and resembles dialect 2."""
     verbatim: bool = False
     language: str | None = None
     slop: int | None = None

@@ -61,6 +61,8 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
     for name, fields in SECTIONS.items():
         if name in wanted:
             lines = [f"{field}:{value}\r\n" for field, value in fields(client.frontend).items()]
+            if name == "modules":
+                lines += _module_lines(client.frontend)
             texts.append(f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n{''.join(lines)}")
     return Verbatim("\r\n".join(texts).encode("utf-8", "surrogateescape"))
 
@@ -74,6 +76,13 @@ def modules(frontend: Frontend) -> Reply:
     """The active extensions, for MODULE LIST and HELLO."""
     active = [each.module for each in frontend.replica.machine_view.extensions.in_force]
     return [{b"name": name.encode(), b"ver": version, b"path": b"", b"args": []} for name, version in active]
+
+
+def _module_lines(frontend: Frontend) -> list[str]:
+    """These lines of INFO all have the same field name."""
+    active = [each.module for each in frontend.replica.machine_view.extensions.in_force]
+    constants = "api=1,filters=0,usedby=[],using=[],options=[]"
+    return [f"module:name={name},ver={version},{constants}\r\n" for name, version in active]
 
 
 def fields_of(frontend: Frontend, *sections: str) -> Fields:

@@ -42,12 +42,15 @@ class ProcedureHost(Protocol):
     user: bytes
     database: int
     wants_resp3: bool
+    search_default_dialect: int
     memory: ProcedureMemory
     commands: Mapping[bytes, Command]
     command_bytes_max: int
     result_bytes_max: int
 
     def now_ms(self) -> int: ...
+
+    def machine_version(self) -> int: ...
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None: ...
 
@@ -68,6 +71,9 @@ class ClientHandle:
         self.resp3: Final = host.wants_resp3
         """Whether the client uses RESP3."""
 
+        self.search_default_dialect: Final = host.search_default_dialect
+        """The setting `redis.search_default_dialect`."""
+
         self.local: Final = host.memory.local[extension]
         """A dict that all clients of this extension share on this member. It is lost at a restart."""
 
@@ -80,6 +86,11 @@ class ClientHandle:
         self._host = host
         self._extension, self._version = extension, version
         self._may_write = may_write
+
+    @property
+    def machine_version(self) -> int:
+        """`DatabaseHandle.machine_version`, as far as this member has applied the log."""
+        return self._host.machine_version()
 
     @property
     def now_ms(self) -> int:

@@ -185,6 +185,7 @@ class Extension:
             then use. The class needs ``to_rdb(self) -> (fields, encoding_version)`` and the class method
             ``from_rdb(cls, fields, encoding_version)``, which may raise `Refused`. Fields are bytes or unsigned
             integers. Imports prefer ``from_rdb_file``, if it exists, which need not be deterministic.
+        Its reply may also be a set of bytes.
         """
         return _decorate(cls, lambda each: self._add_type(each, name, redis_name))
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from raftkv.commands.command import LOCAL
 from raftkv.commands.documentation import arguments_in
-from raftkv.commands.replies import OK, Reply, wrong_arity
+from raftkv.commands.replies import OK, Reply, SetReply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
 from raftkv.machine.declared.returned_values import DEPTH_MAX, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
@@ -87,6 +87,8 @@ class DeclaredProcedure:
 
 def _reply_in_slices(result: Any, depth: int, converted: Iterator[int]) -> Steps[Any]:
     """Like `reply_of`, but yield now and then. `converted` counts the items of all lists and dicts."""
+    if type(result) is set:
+        return SetReply((yield from _reply_in_slices(sorted(result), depth, converted)))
     if depth == DEPTH_MAX or type(result) not in (list, dict):
         return reply_of(result, depth, takes_records=True)
     items = []

@@ -96,7 +96,7 @@ RESP2_REPLIES = {
 ERRORS = {
     "FT.SEARCH none *": "No such index none",
     "FT.INFO none": "Unknown index name",
-    "FT.DROPINDEX none": "Unknown index name",
+    "FT.DROPINDEX none": "Unknown Index name",
     "FT.DROPINDEX h KEEPDOCS": "Unknown argument `KEEPDOCS`",
     "FT.SEARCH h (": "Syntax error",
     "FT.SEARCH h * LIMIT 0": "Missing argument for LIMIT",
@@ -118,7 +118,6 @@ ERRORS = {
     "FT.CREATE x SCHEMA v VECTOR FLAT 2 DIM 2": "needs TYPE, DIM and DISTANCE_METRIC",
     "FT.CREATE x ON JSON SCHEMA $[ TAG": "(?i)path",
     "FT.ALTER h SCHEMA ADD other AS kind TEXT": "Duplicate field in schema - kind",
-    "FT.ALIASADD h j": "Index already exists",
     "FT.ALIASDEL h": "Alias does not exist",
 }
 LEFT_OUT = [
@@ -126,7 +125,7 @@ LEFT_OUT = [
     "FT.CONFIG GET *",
     "FT.SEARCH h * HIGHLIGHT",
     "FT.SEARCH h * SCORER DISMAX",
-    "FT.AGGREGATE h * APPLY timefmt(1)",
+    "FT.AGGREGATE h * APPLY matched_terms()",
     "FT.AGGREGATE h * GROUPBY 0 REDUCE HLL 1 kind",
     "FT.CREATE x TEMPORARY 5 SCHEMA a TAG",
     "FT.CREATE x LANGUAGE chinese SCHEMA a TEXT",

@@ -139,6 +139,6 @@ class Cursors:
     def close(self, cursor_id: int) -> _Cursor:
         cursor = self._all.get(cursor_id)
         if cursor is None or cursor.scope != self._scope:
-            raise error("Cursor not found: it has ended, has expired, or is on another member. Repeat FT.AGGREGATE")
+            raise error("Cursor not found")
         self._client.expire_local(cursor_id, 0)  # returns its memory to the budget
         return self._all.pop(cursor_id)

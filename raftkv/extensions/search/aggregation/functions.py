@@ -5,7 +5,9 @@ from __future__ import annotations
 import calendar
 import math
 import operator
+import re
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from raftkv.extensions.search.aggregation.values import Value, as_number, as_text, number_or_none
@@ -14,6 +16,12 @@ from raftkv.extensions.search.commands.arguments import error
 Operand: TypeAlias = float | bytes
 
 SPLIT_ITEMS_MAX: Final = 1000
+_FORMAT_ARGUMENTS_MAX: Final = 32
+_FORMAT_BYTES_MAX: Final = 1024
+_FORMATTED_BYTES_MAX: Final = 64 * 1024
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_is_time_format: Final = re.compile(rb"(?:[^%\0]|%[-_]?[A-Za-z%]){0,128}").fullmatch
+"""It excludes field widths, which could make a result huge."""
 _EARTH_RADIUS_M: Final = 6372797.560856
 _EPOCH_YEAR: Final = 1970
 _EPOCH_WEEKDAY: Final = 4
@@ -86,6 +94,49 @@ def _split(text: Operand, separators: Operand = b",", stripped: Operand = b" ") 
     return [item for item in items if item]
 
 
+def _substring(value: Operand, offset: Operand, count: Operand) -> Value:
+    """A negative offset counts from the end, and a negative count takes the rest."""
+    start, length = as_number(offset), as_number(count)
+    if not math.isfinite(start + length):
+        return None
+    rest = as_text(value)[int(start) :]
+    return rest if length < 0 else rest[: int(length)]
+
+
+def _format(template: Operand, *operands: Operand) -> Value:
+    text, values = as_text(template), [as_text(operand) for operand in reversed(operands)]
+    if len(text) > _FORMAT_BYTES_MAX or sum(map(len, values)) > _FORMATTED_BYTES_MAX:
+        raise error(f"format() takes at most {_FORMAT_BYTES_MAX} bytes of format and {_FORMATTED_BYTES_MAX} of values")
+
+    def substitute(specifier: re.Match[bytes]) -> bytes:
+        if specifier[0] == b"%%":
+            return b"%"
+        if specifier[0] != b"%s" or not values:
+            raise error("format() takes only %% and %s, and needs a value for each %s")
+        return values.pop()
+
+    return re.sub(rb"%.?", substitute, text)
+
+
+def _format_time(seconds: Operand, template: Operand = b"%FT%TZ") -> Value:
+    if not _is_time_format(as_text(template)):
+        raise error("timefmt() takes a format of at most 128 characters, without field widths")
+    try:
+        return (_EPOCH + timedelta(seconds=as_number(seconds))).strftime(as_text(template).decode()).encode()
+    except (OverflowError, ValueError):
+        return None
+
+
+def _parse_time(text: Operand, template: Operand) -> Value:
+    if not _is_time_format(as_text(template)) or len(as_text(text)) > _FORMAT_BYTES_MAX:
+        return None
+    expanded = as_text(template).replace(b"%F", b"%Y-%m-%d").replace(b"%T", b"%H:%M:%S")
+    try:
+        return float(calendar.timegm(datetime.strptime(as_text(text).decode(), expanded.decode()).utctimetuple()))
+    except (OverflowError, ValueError, re.error):
+        return None
+
+
 @_numeric
 def _haversine_m(*degrees: float) -> float:
     longitude_1, latitude_1, longitude_2, latitude_2 = map(math.radians, degrees)
@@ -134,6 +185,10 @@ FUNCTIONS: Final = {
     b"startswith": Function(lambda text, prefix: float(as_text(text).startswith(as_text(prefix))), (2,)),
     b"contains": Function(lambda text, part: float(as_text(text).count(as_text(part))), (2,)),
     b"split": Function(_split, (1, 2, 3)),
+    b"substr": Function(_substring, (3,)),
+    b"format": Function(_format, tuple(range(1, _FORMAT_ARGUMENTS_MAX + 1))),
+    b"timefmt": Function(_format_time, (1, 2)),
+    b"parsetime": Function(_parse_time, (2,)),
     b"year": Function(_numeric(lambda seconds: _EPOCH_YEAR + _month_of(seconds) // 12)),
     b"monthofyear": Function(_numeric(lambda seconds: _month_of(seconds) % 12)),
     b"dayofyear": Function(_numeric(lambda seconds: _days_since(_month_of(seconds) // 12 * 12, seconds))),

@@ -6,7 +6,7 @@ them and select keys. A second search, restricted to the keys of one page, then 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -16,13 +16,14 @@ import raftkv
 from raftkv.extensions.search.aggregation.cursors import PAGE_KEYS_MAX, Cursors, FinishedRows, PendingRows
 from raftkv.extensions.search.aggregation.plan import Plan
 from raftkv.extensions.search.aggregation.stages import Apply, Count, Filter, GroupBy, Limit, Stage
-from raftkv.extensions.search.aggregation.values import Memory, Row, loaded_number, size_of
+from raftkv.extensions.search.aggregation.values import Memory, Row, Scalar, first_match, loaded_number, size_of
 from raftkv.extensions.search.commands.arguments import error, shown
 from raftkv.extensions.search.commands.batches import Batches, Deadline, window
 from raftkv.extensions.search.commands.catalog import NamedIndex
 from raftkv.extensions.search.commands.options import check_field_list
 from raftkv.extensions.search.commands.shards import Matches, find_matches, find_page
-from raftkv.extensions.search.model import RESULT_TOO_LARGE, Hit, IndexDefinition, Reserve, SearchRequest
+from raftkv.extensions.search.language.words import lowered
+from raftkv.extensions.search.model import ARRAY_DIALECT, RESULT_TOO_LARGE, Hit, IndexDefinition, Reserve, SearchRequest
 
 _KEY: Final = b"__key"
 _SCORE: Final = b"__score"
@@ -35,6 +36,9 @@ _ONE_PASS_CURSOR_BYTES_MAX: Final = 32 << 20
 _ONE_PASS_SHARE: Final = 8
 """Values that may not be needed get one part in this many of the available memory."""
 _SELECTION_ATTEMPTS: Final = 2
+
+_Conversions = dict[bytes, Callable[[bytes], Scalar]]
+"""By property. The others stay as they were loaded."""
 
 
 def aggregate(client: raftkv.ClientHandle, index: NamedIndex, query: bytes, plan: Plan) -> raftkv.Steps[object]:
@@ -203,7 +207,7 @@ def _key_of(row: Row) -> bytes:
 
 
 class _Source:
-    """Decides what the shards load, and which of these values are numbers."""
+    """Decides what the shards load, and which types these values have."""
 
     def __init__(
         self, plan: Plan, definition: IndexDefinition, *, only_inputs: bool = False, with_key: bool = False
@@ -230,15 +234,14 @@ class _Source:
             load_all=self._loads_all,
             load=tuple((source, name) for source, name in self._loaded if source not in (_KEY, _SCORE)),
             with_scores=self._plan.adds_scores,
-            # Higher dialects would load each JSON value as the text of an array, which no stage can compute with.
-            **{**self._plan.options.request, "dialect": 2},
+            **{**self._plan.options.request, "dialect": ARRAY_DIALECT},  # so that JSON values keep their types
         )
 
     def rows(self, matches: Matches, batch_size: int) -> Batches[Row]:
         self._check_properties(matches.distances)
-        numeric = self._numeric_properties(matches.distances)
+        conversions = self._conversions(matches.distances)
         for hits in matches.hits(batch_size):
-            yield [self._row(hit, numeric) for hit in hits]
+            yield [self._row(hit, conversions) for hit in hits]
 
     def _check_properties(self, distances: list[bytes]) -> None:
         if self._plan.loads_all and self._definition.on == "HASH":
@@ -250,17 +253,33 @@ class _Source:
             if name not in known:
                 raise error(f"Property `{shown(name)}` not loaded nor in schema")
 
-    def _numeric_properties(self, distances: list[bytes]) -> set[bytes]:
-        sources = set(distances)
-        for field in self._definition.fields:
-            if field.kind == "NUMERIC":
-                sources |= {field.name, field.identifier}
-        return {name for source, name in self._loaded if source in sources}
+    def _conversions(self, distances: list[bytes]) -> _Conversions:
+        numeric = set(distances)
+        if self._definition.on == "JSON":
+            conversions = self._json_conversions()
+        else:
+            conversions = {}
+            for field in self._definition.fields:
+                if field.kind == "NUMERIC":
+                    numeric |= {field.name, field.identifier}
+                elif field.is_normalized and field.name in self._implicit and not self._plan.loads_all:
+                    conversions[field.name] = lowered
+        sources = {name: name for name in distances} | {name: source for source, name in self._loaded}
+        return conversions | {name: loaded_number for name, source in sources.items() if source in numeric}
 
-    def _row(self, hit: Hit, numeric: set[bytes]) -> Row:
+    def _json_conversions(self) -> _Conversions:
+        """Stages compute with a path's first match, in every dialect."""
+        names = {b"$", *(name for _, name in self._loaded)}
+        if self._plan.options.request["dialect"] >= ARRAY_DIALECT:
+            names &= {name for stage in self._plan.stages for name in stage.inputs}
+        return dict.fromkeys(names, first_match)
+
+    def _row(self, hit: Hit, conversions: _Conversions) -> Row:
         row: Row = dict.fromkeys(self._key_names, hit.key)
         if self._plan.adds_scores:
             row[_SCORE] = hit.score
         for name, text in hit.values.items():
-            row.setdefault(name, loaded_number(text) if name in numeric else text)
+            value = conversions[name](text) if name in conversions else text
+            if value is not None:
+                row.setdefault(name, value)
         return row

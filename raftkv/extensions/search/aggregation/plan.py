@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from random import Random
 from typing import Final
 
@@ -32,7 +31,7 @@ class Plan:
         self.cursor_idle_ms = IDLE_MS_MAX
         while arguments:
             self._read_option(arguments)
-        self._bound_sorts()
+        self._pair_sorts_with_limits()
         self.counter = self._add_counter()
 
     def _read_option(self, arguments: Arguments) -> None:
@@ -76,10 +75,20 @@ class Plan:
         if sum(each.cost for each in self.stages if isinstance(each, Apply | Filter)) > TOKENS_MAX:
             raise error(f"The expressions of an aggregation can have at most {TOKENS_MAX} tokens")
 
-    def _bound_sorts(self) -> None:
-        for stage, following in pairwise(self.stages):
-            if isinstance(stage, Sort) and isinstance(following, Limit):
-                stage.keep_at_most(following.places.stop)
+    def _pair_sorts_with_limits(self) -> None:
+        """As in Redis, adjacent SORTBY and LIMIT are one step that sorts first. A later LIMIT replaces MAX."""
+        place = 0
+        while place < len(self.stages):
+            match self.stages[place : place + 2]:
+                case [Sort() as sort, Limit() as limit]:
+                    sort.keep(limit.places.stop)
+                    place += 2
+                case [Limit() as limit, Sort() as sort]:
+                    sort.keep_at_most(limit.places.stop)
+                    self.stages[place : place + 2] = sort, limit
+                    place += 2
+                case _:
+                    place += 1
 
     def _add_counter(self) -> Count:
         """The total is the number of rows before the final SORTBY and LIMIT, so that clients can paginate."""

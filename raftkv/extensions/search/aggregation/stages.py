@@ -83,6 +83,9 @@ class Sort(Stage):
         self.inputs = [name for name, _ in keys]
         self.cost = 4 + len(keys)
 
+    def keep(self, count: int) -> None:
+        self._count = count
+
     def keep_at_most(self, count: int) -> None:
         self._count = count if self._count is None else min(self._count, count)
 

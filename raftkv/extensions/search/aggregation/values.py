@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
+import msgspec
+
 from raftkv.extensions.search.commands.arguments import error, parse_number, shown
 from raftkv.extensions.search.commands.replies import number_text
 
@@ -15,6 +17,8 @@ VALUE_OVERHEAD_BYTES: Final = 80
 Scalar: TypeAlias = float | bytes | None
 Value: TypeAlias = Scalar | list[Scalar]
 Row: TypeAlias = dict[bytes, Value]
+
+_decode_matches: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class _LoadedNumber(float):
@@ -31,6 +35,16 @@ def loaded_number(text: bytes) -> Scalar:
     number = _LoadedNumber(parsed)
     number.text = text
     return number
+
+
+def first_match(matches: bytes) -> Scalar:
+    """Return the first item of a JSON array. Booleans become numbers, and containers stay JSON text."""
+    text = bytes(_decode_matches(matches)[0])
+    if text.startswith(b'"'):
+        return msgspec.json.decode(text, type=str).encode()
+    if text in (b"true", b"false"):
+        return float(text == b"true")
+    return None if text == b"null" else loaded_number(text)
 
 
 def scalar(value: Value) -> Scalar:

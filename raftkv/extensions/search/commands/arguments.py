@@ -53,9 +53,10 @@ class Arguments:
     def __bool__(self) -> bool:
         return self._position < len(self._words)
 
-    def peek(self) -> str:
-        """Return the next argument as a keyword without consuming it, or "" at the end."""
-        return shown(self._words[self._position][:_SHOWN_BYTES_MAX].upper()) if self else ""
+    def peek(self, skipped: int = 0) -> str:
+        """Return a following argument as a keyword without consuming it, or "" at the end."""
+        position = self._position + skipped
+        return shown(self._words[position][:_SHOWN_BYTES_MAX].upper()) if position < len(self._words) else ""
 
     def accept(self, keyword: str) -> bool:
         """Consume the next argument if it is this keyword."""

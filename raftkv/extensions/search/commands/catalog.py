@@ -2,6 +2,9 @@
 
 The catalog maps ``index:NAME`` to a definition in MessagePack, and ``alias:NAME`` to the name of an index. Snapshots
 and backups contain it, so this layout must not change.
+
+A database that had indexes before `REVISED_SINCE` keeps dialect 2 as its default, also for new indexes. The entry
+``keeps-dialect-2`` remembers that when they are dropped, because libraries drop and recreate their indexes.
 """
 
 from __future__ import annotations
@@ -11,16 +14,23 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 import raftkv
 from raftkv.extensions.search.commands.arguments import error, shown
-from raftkv.extensions.search.model import INDEXES_MAX, IndexDefinition
+from raftkv.extensions.search.model import INDEXES_MAX, REVISED_SINCE, IndexDefinition
 
 NAME_BYTES_MAX: Final = 1024
 DEFINITION_BYTES_MAX: Final = 256 * 1024
 
 INDEX: Final = b"index:"
 _ALIAS: Final = b"alias:"
+_KEEPS_DIALECT_2: Final = b"keeps-dialect-2"
+
+# Redis's commands word this error differently, and client libraries compare the whole text.
+UNKNOWN: Final = "Unknown index name"
+UNKNOWN_CAPITALIZED: Final = "Unknown Index name"
+UNKNOWN_IN_QUERY: Final = "No such index {name}"
 
 
 class NamedIndex(NamedTuple):
@@ -46,16 +56,14 @@ def index_names(entries: Mapping[bytes, bytes]) -> list[bytes]:
 
 
 def find(
-    client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], name: bytes, *, to_query: bool = False
+    client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], name: bytes, unknown: str = UNKNOWN
 ) -> NamedIndex:
-    """Return the index with this name or alias, if the user may read all its keys.
-
-    Client libraries look for the two error texts, which differ between queries and other commands.
-    """
-    name = entries.get(_ALIAS + name, name)
+    """Return the index with this name or alias, if the user may read all its keys. An index hides an alias."""
+    if INDEX + name not in entries:
+        name = entries.get(_ALIAS + name, name)
     encoded = entries.get(INDEX + name)
     if encoded is None:
-        raise error(f"No such index {shown(name)}" if to_query else "Unknown index name")
+        raise error(unknown.format(name=shown(name)))
     index = NamedIndex(name, encoded)
     client.check_prefixes(index.definition.prefixes)
     return index
@@ -70,9 +78,18 @@ def find_again(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], earl
     return index
 
 
-def look_up(client: raftkv.ClientHandle, name: bytes, *, to_query: bool = False) -> raftkv.Steps[NamedIndex]:
+def look_up(client: raftkv.ClientHandle, name: bytes, unknown: str = UNKNOWN) -> raftkv.Steps[NamedIndex]:
     entries = yield from client.catalog()
-    return find(client, entries, name, to_query=to_query)
+    return find(client, entries, name, unknown)
+
+
+def revised(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], new: IndexDefinition) -> IndexDefinition:
+    """Give a new index the newest behavior that all members have, and its database's default dialect."""
+    others = [decode_definition(entries[INDEX + name]) for name in index_names(entries)[:1]]
+    if client.machine_version < REVISED_SINCE and not any(other.is_revised for other in others):
+        return new
+    keeps_dialect_2 = _KEEPS_DIALECT_2 in entries or any(other.default_dialect == 2 for other in others)
+    return replace(new, is_revised=True, default_dialect=2 if keeps_dialect_2 else 1)
 
 
 def add_index(entries: dict[bytes, bytes], name: bytes, definition: IndexDefinition) -> None:
@@ -93,6 +110,8 @@ def remove_index(entries: dict[bytes, bytes], index: NamedIndex) -> None:
     aliases = [entry for entry, target in entries.items() if entry.startswith(_ALIAS) and target == index.name]
     for entry in (index.entry, *aliases):
         del entries[entry]
+    if index.definition.default_dialect == 2:
+        entries[_KEEPS_DIALECT_2] = b"1"
 
 
 def is_alias(entries: Mapping[bytes, bytes], name: bytes) -> bool:
@@ -100,17 +119,22 @@ def is_alias(entries: Mapping[bytes, bytes], name: bytes) -> bool:
 
 
 def add_alias(client: raftkv.ClientHandle, entries: dict[bytes, bytes], alias: bytes, name: bytes) -> None:
-    if is_alias(entries, name):
-        raise error("Unknown index name: an alias cannot refer to another alias")
+    if INDEX + name not in entries:
+        raise error("Unknown index name (or name is an alias itself)")
     index = find(client, entries, name)
-    _check_new_name(entries, alias)
+    if INDEX + alias in entries and client.machine_version >= REVISED_SINCE:  # in 0.5.0, the alias would hide the index
+        find(client, entries, alias)  # checks the user's permissions
+    else:
+        _check_new_name(entries, alias)
+    if is_alias(entries, alias):
+        raise error("Alias already exists")
     entries[_ALIAS + alias] = index.name
 
 
 def remove_alias(client: raftkv.ClientHandle, entries: dict[bytes, bytes], alias: bytes) -> None:
     if not is_alias(entries, alias):
         raise error("Alias does not exist")
-    find(client, entries, alias)  # checks the user's permissions
+    find(client, entries, entries[_ALIAS + alias])  # checks the user's permissions
     del entries[_ALIAS + alias]
 
 

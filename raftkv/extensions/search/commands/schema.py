@@ -47,9 +47,9 @@ _FIELD_OPTIONS: Final[dict[FieldKind, set[str]]] = {
     "GEO": _SCALAR_OPTIONS,
     "VECTOR": {"INDEXMISSING"},
 }
+_OPTIONS_WITH_VALUE: Final = ("SEPARATOR", "WEIGHT", "PHONETIC")
 _LEFT_OUT: Final = frozenset(
-    """ASYNC FILTER INDEXALL LANGUAGE_FIELD NOFIELDS NOFREQS NOHL NOOFFSETS PAYLOAD_FIELD SCORE_FIELD SKIPINITIALSCAN
-    TEMPORARY""".split()  # noqa: SIM905
+    {"ASYNC", "FILTER", "INDEXALL", "LANGUAGE_FIELD", "PAYLOAD_FIELD", "SCORE_FIELD", "SKIPINITIALSCAN", "TEMPORARY"}
 )
 
 
@@ -70,6 +70,8 @@ def read_index_options(arguments: Arguments) -> IndexDefinition:
                 options["language"] = arguments.choice(option, LANGUAGES)
             case "MAXTEXTFIELDS":
                 options["max_text_fields"] = True
+            case "NOFIELDS" | "NOFREQS" | "NOHL" | "NOOFFSETS":
+                pass  # they only save memory in Redis
             case _:
                 raise unsupported(option) if option in _LEFT_OUT else arguments.unknown()
     return IndexDefinition((), **options)
@@ -107,6 +109,8 @@ def _read_field(arguments: Arguments, is_json: bool) -> Field:
     if kind == "TAG" and not is_json:
         options["separator"] = b","
     while arguments.peek() in _FIELD_OPTIONS[kind]:
+        if arguments.peek() in _OPTIONS_WITH_VALUE and arguments.peek(1) in ("AS", *_FIELD_OPTIONS):
+            break  # the name of the next field
         match option := arguments.keyword():
             case "SEPARATOR":
                 options["separator"] = _read_separator(arguments)
@@ -116,6 +120,8 @@ def _read_field(arguments: Arguments, is_json: bool) -> Field:
                 raise unsupported(option)
             case _:
                 options[FLAGS[option]] = True
+    if is_json and "sortable" in options:
+        options["unnormalized"] = True
     return Field(identifier, name, kind, **options)
 
 

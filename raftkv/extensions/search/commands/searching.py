@@ -77,6 +77,7 @@ class SearchCall:
                 self._options.read(option, arguments)
 
     def run(self, client: raftkv.ClientHandle, index: NamedIndex) -> raftkv.Steps[object]:
+        self._options.choose_dialect(client, index.definition)
         request = SearchRequest(
             query=self._query,
             result_bytes_max=client.result_bytes_max,

@@ -24,7 +24,7 @@ from raftkv.extensions.search.engine.vectors import Floats, InvalidValue
 from raftkv.extensions.search.language.literals import is_on_earth, number_in
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.schema import Schema
-from raftkv.extensions.search.language.words import PIECE_BYTES, lowered, tags_of, words_of
+from raftkv.extensions.search.language.words import PIECE_BYTES, indexed_tags, lowered, words_of
 from raftkv.extensions.search.model import Field
 
 SORTED_BYTES_MAX: Final = 256
@@ -63,6 +63,7 @@ class Column:
         self.field = field
         self.owners = array("H")
         self.present = array("H")  # the rows that have a value
+        self.nulls = array("H")  # the rows whose JSON path matches only null or an empty array
         self.sort_values: MutableSequence[Any] = array("d") if field.kind == "NUMERIC" else []  # parallel to present
         self.size = 0
 
@@ -82,6 +83,9 @@ class Column:
 
     def present_rows(self, row_count: int) -> Integers:
         return np.frombuffer(self.present[: bisect_left(self.present, row_count)], np.uint16)
+
+    def null_rows(self, row_count: int) -> Integers:
+        return np.frombuffer(self.nulls[: bisect_left(self.nulls, row_count)], np.uint16)
 
     def slots(self, rows: Integers) -> Integers:
         """Return each row's index in `sort_values`, or -1."""
@@ -103,23 +107,20 @@ class TermColumn(Column):
         self.terms = Terms(schema.definition.language if is_stemmed else None)
         self.weight = min(max(float(field.weight), 1 / WEIGHT_MAX), WEIGHT_MAX) if field.weight > 0 else 0.0
         self._stop_words = schema.stop_words
-        self._sorts_in_lower_case = field.sortable and not field.unnormalized and not field.case_sensitive
 
     def add(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
         first = self._string(values[0])[:SORTED_BYTES_MAX]
         self.present.append(row.number)
-        self.sort_values.append(lowered(first) if self._sorts_in_lower_case else first)
+        self.sort_values.append(lowered(first) if self.field.is_normalized else first)
         row.size += _STRING_OVERHEAD_BYTES + len(first)
         add = self._add_texts if self.field.kind == "TEXT" else self._add_tags
         return add(row, [] if self.field.no_index else values, pace)
 
     def _add_tags(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
-        field = self.field
         for value in map(self._string, values):
-            for piece in tags_of(value, field.separator):
-                trimmed = map(bytes.strip, piece if field.case_sensitive else map(lowered, piece))
-                self._append(row, list(trimmed if field.index_empty else filter(None, trimmed)))
-                if pace.spend(4 + len(piece) + min(len(value), PIECE_BYTES) / 100):
+            for tags in indexed_tags(value, self.field):
+                self._append(row, tags)
+                if pace.spend(4 + len(tags) + min(len(value), PIECE_BYTES) / 20):
                     yield
 
     def _add_texts(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
@@ -174,6 +175,10 @@ class PointColumn(Column):
     def add(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
         if self.field.kind == "NUMERIC":
             self.sort_values.append(_number(values[0]))
+        elif self.field.kind == "GEO" and self.field.sortable:
+            point = b"%r,%r" % struct.unpack("2d", _point(values[0]))
+            self.sort_values.append(point)
+            row.size += _STRING_OVERHEAD_BYTES + len(point)
         self.present.append(row.number)
         for value in values:
             entry = self._encoded(value)

@@ -15,7 +15,7 @@ from raftkv import KeyReader, Refused, Steps
 from raftkv.extensions.json import Document, Path, compile_path, to_text
 from raftkv.extensions.search.engine.vectors import InvalidValue
 from raftkv.extensions.search.language.pace import SlicePace
-from raftkv.extensions.search.model import RESULT_TOO_LARGE, Field
+from raftkv.extensions.search.model import ARRAY_DIALECT, RESULT_TOO_LARGE, IndexDefinition
 
 RESULT_BYTES_MAX: Final = 32 << 20
 VALUES_MAX: Final = 500_000
@@ -27,13 +27,11 @@ _HASH_FIELDS_MAX: Final = 10_000
 NO_FINGERPRINT: Final = 0
 _FINGERPRINTED_BYTES_MAX: Final = 8 << 20
 _BYTES_PER_US: Final = 100
-ARRAY_DIALECT: Final = 3
-"""From this dialect on, a JSON value is returned as the array of all matches."""
 
 
 class Extracted(Struct):
     values: list[list[Any]]
-    """The values of each field of the schema."""
+    """The values of each field of the schema. `[None]`: it has none, but is not missing."""
     fingerprint: int
 
 
@@ -49,9 +47,9 @@ def check_result_size(size: int) -> None:
 
 
 class Hashes:
-    def __init__(self, keys: KeyReader, fields: tuple[Field, ...]) -> None:
+    def __init__(self, keys: KeyReader, definition: IndexDefinition) -> None:
         self._keys = keys
-        self._identifiers = [field.identifier for field in fields]
+        self._identifiers = [field.identifier for field in definition.fields]
 
     def extract(self, key: bytes, pace: SlicePace) -> Steps[Extracted | None]:
         found = self._keys.hash(key, self._identifiers)
@@ -79,10 +77,11 @@ class Hashes:
 
 
 class JsonDocuments:
-    def __init__(self, keys: KeyReader, fields: tuple[Field, ...]) -> None:
+    def __init__(self, keys: KeyReader, definition: IndexDefinition) -> None:
         self._keys = keys
-        self._fields = [(field, _path_cost_us(field.identifier)) for field in fields]
-        self._paths: dict[bytes, Path | None] = dict.fromkeys(field.identifier for field in fields)
+        self._is_revised = definition.is_revised
+        self._fields = [(field, _path_cost_us(field.identifier)) for field in definition.fields]
+        self._paths: dict[bytes, Path | None] = dict.fromkeys(field.identifier for field in definition.fields)
 
     def extract(self, key: bytes, pace: SlicePace) -> Steps[Extracted | None]:
         document = self._keys.get(key, Document)
@@ -108,7 +107,8 @@ class JsonDocuments:
                     count += 1
                 if count > VALUES_MAX:
                     raise InvalidValue(f"at most {VALUES_MAX} indexed values")
-            values.append(found)
+            is_null = matches and not found and field.index_missing and self._is_revised
+            values.append([None] if is_null else found)
         return _extracted(values, count * len(document.packed))
 
     def load_all(self, key: bytes, pace: SlicePace) -> Steps[dict[bytes, bytes]]:
@@ -148,6 +148,8 @@ class JsonDocuments:
         path = self._paths.get(identifier)
         if path is None:
             path = compile_path(identifier)
+            if self._is_revised:
+                path = path.revised()
             if identifier in self._paths:
                 self._paths[identifier] = path
         return path

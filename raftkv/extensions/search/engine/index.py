@@ -32,7 +32,7 @@ _ADDRESSES_PER_SEGMENT: Final = 1 << 16
 class SearchIndex:
     def __init__(self, keys: KeyReader, definition: IndexDefinition) -> None:
         self.schema = Schema(definition)
-        self.documents = (JsonDocuments if definition.on == "JSON" else Hashes)(keys, definition.fields)
+        self.documents = (JsonDocuments if definition.on == "JSON" else Hashes)(keys, definition)
         self.segments: dict[int, IndexSegment] = {}
         self.counters = Statistics()
         self.open_searches = 0
@@ -100,6 +100,9 @@ class SearchIndex:
             if not values:
                 continue
             column = segment.columns.get(field.name) or segment.add_column(field, self.schema)
+            if values[0] is None:
+                column.nulls.append(row.number)
+                continue
             try:
                 yield from column.add(row, values, pace)
             except InvalidValue as error:

@@ -13,11 +13,11 @@ from typing import Final
 from msgspec import msgpack
 
 from raftkv import Refused, Steps
-from raftkv.extensions.search.engine.documents import ARRAY_DIALECT, RESULT_BYTES_MAX, check_result_size
+from raftkv.extensions.search.engine.documents import RESULT_BYTES_MAX, check_result_size
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.segment import IndexSegment
 from raftkv.extensions.search.language.pace import SlicePace
-from raftkv.extensions.search.model import Reserve, SearchRequest
+from raftkv.extensions.search.model import ARRAY_DIALECT, Reserve, SearchRequest
 
 _REMEMBERED_BYTES_MAX: Final = 4 * RESULT_BYTES_MAX
 _ENTRY_OVERHEAD_BYTES: Final = 100

@@ -117,6 +117,7 @@ class Matcher:
         found = within.copy()
         if column := self.segment.columns.get(field):
             found[column.present_rows(len(within))] = False
+            found[column.null_rows(len(within))] = False
         return found
 
     def _range(self, node: NumericFilter | GeoFilter, within: Mask) -> Steps[Mask]:

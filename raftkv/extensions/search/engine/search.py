@@ -49,7 +49,7 @@ def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Step
         field = index.schema.fields.get(request.sort_by)
         if field is None:
             raise Refused(f"Property `{shown(request.sort_by)}` not loaded nor in schema")
-        if field.kind in ("GEO", "VECTOR"):
+        if field.kind in ("GEO", "VECTOR") and not field.sortable:
             raise Refused(f"Sorting by the {field.kind} field `{shown(field.name)}` is not supported")
     index.open_searches += 1
     try:

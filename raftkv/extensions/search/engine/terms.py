@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from raftkv import Steps
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.patterns import BOUNDARY, TermPattern
-from raftkv.extensions.search.language.words import stem_of
+from raftkv.extensions.search.language.stems import stem_of
 
 PAGE_POSITIONS = 1 << 21
 PAGE_TERMS: Final = 80_000

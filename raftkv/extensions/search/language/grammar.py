@@ -1,4 +1,4 @@
-"""The syntax of a query, for all dialects, and the limits on its size.
+"""The syntax of a query, with the precedence of dialect 2, and the limits on its size.
 
 A query is decoded as Latin-1, so that any bytes are accepted and offsets count bytes. The lexer is contextual: tags and
 the arguments in brackets have their own terminals. Repeated groups are bounded, because a regular expression needs
@@ -8,14 +8,16 @@ memory for each repetition and cannot pause.
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Final
 
 from lark import Lark, Token, Tree, UnexpectedInput
 
 from raftkv import Refused, Steps
+from raftkv.extensions.search.language import dialect_1
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.words import TERM_BYTES_MAX, WORD_CHARACTER, decoded
-from raftkv.extensions.search.model import FIELDS_MAX
+from raftkv.extensions.search.model import FIELDS_MAX, ORIGINAL_GRAMMAR
 
 QUERY_BYTES_MAX: Final = 1024 * 1024
 TOKENS_MAX: Final = 10_000
@@ -25,6 +27,7 @@ NAME: Final = rf"(?:{WORD_CHARACTER}++|\\.){{1,128}}"
 
 _REPEATED: Final = f"{{0,{TERM_BYTES_MAX}}}"
 _TERM: Final = rf"\$?(?:{WORD_CHARACTER}|\\.)(?:{WORD_CHARACTER}++|\\.){_REPEATED}"
+_IN_DOUBLE_QUOTES: Final = rf'"(?:[^"\\]++|\\.){_REPEATED}"'
 _PUNCTUATION: Final = r"!#&+,.\/;<=>?^`"
 
 _GRAMMAR: Final = rf"""
@@ -52,7 +55,7 @@ attributes: _ATTRIBUTES ATTRIBUTE* "}}"
 
 WILDCARD.3: /w'[^']*+'/
 MISSING.3: /(?i:ismissing)\s*+\(\s*+@{NAME}\s*+\)/
-QUOTED.3: /"(?:[^"\\]++|\\.){_REPEATED}"|(?<!{WORD_CHARACTER})'(?:[^\\']++|\\.){_REPEATED}'/
+QUOTED.3: /{_IN_DOUBLE_QUOTES}|(?<!{WORD_CHARACTER})'(?:[^\\']++|\\.){_REPEATED}'/
 _KNN.2: /=>\s*+\[\s*+(?i:KNN)\s/
 _ATTRIBUTES.2: /=>\s*+\{{/
 FIELDS.2: /@{NAME}(?:\|@?{NAME}){{0,{FIELDS_MAX}}}\s*+:/
@@ -68,7 +71,17 @@ ATTRIBUTE.2: /\$\w++\s*+:\s*+[^\s;}}]++/
 %ignore /['{_PUNCTUATION}][\s{_PUNCTUATION}]*+/
 """
 
-_PARSER: Final = Lark(_GRAMMAR, start="query", parser="lalr", g_regex_flags=re.ASCII | re.DOTALL)
+_ADDITIONS: Final = rf"""
+%extend _tag: QUOTED_AFFIX
+QUOTED_AFFIX.4: /\*{_IN_DOUBLE_QUOTES}\*?|{_IN_DOUBLE_QUOTES}\*/
+%override WORD.2: /\*?{_TERM}\*?|-\d++(?:\.\d++)?/
+"""
+"""What `ORIGINAL_GRAMMAR` lacks. A minus before a digit is a sign, so `gpt-4` does not mean "gpt and not 4"."""
+
+_ORIGINAL_PARSER, _PARSER = (
+    Lark(text, start="query", parser="lalr", g_regex_flags=re.ASCII | re.DOTALL)
+    for text in (_GRAMMAR, _GRAMMAR + _ADDITIONS)
+)
 _TOKEN_COST_US: Final = 15
 
 
@@ -82,17 +95,52 @@ def check_limit(amount: int, limit: int, what: str) -> None:
         raise Refused(f"The query exceeds the limit of {limit} {what}")
 
 
-def syntax_of(query: bytes, pace: SlicePace) -> Steps[Tree[Token]]:
+def syntax_of(query: bytes, grammar: int, pace: SlicePace) -> Steps[Tree[Token]]:
+    """`grammar`: see `SearchRequest`."""
     check_limit(len(query), QUERY_BYTES_MAX, "bytes")
-    parser = _PARSER.parse_interactive(query.decode("latin-1"))
+    syntax, tokens = yield from _parse(_ORIGINAL_PARSER if grammar == ORIGINAL_GRAMMAR else _PARSER, query, pace)
+    if grammar != 1:
+        return syntax
+    units = dialect_1.units_of(tokens)
+    for unit in units:
+        if dialect_1.needs_dialect_2(unit):
+            return syntax
+        if pace.spend(2 * len(unit)):
+            yield
+    if (unquoted := dialect_1.without_single_quotes(query, units)) != query:
+        with suppress(Refused):  # what is valid only between quotes stays a phrase
+            syntax, tokens = yield from _parse(_PARSER, unquoted, pace)
+            units = dialect_1.units_of(tokens)
+    if not dialect_1.may_differ(units):
+        return syntax
+    return (yield from _regroup(units, pace))
+
+
+def _regroup(units: list[list[Token]], pace: SlicePace) -> Steps[Tree[Token]]:
+    parser = _PARSER.parse_interactive("")
+    try:
+        for token in dialect_1.parenthesized(units):
+            parser.feed_token(token)
+            if pace.spend(_TOKEN_COST_US):
+                yield
+        syntax: Tree[Token] = parser.feed_eof()  # type: ignore[no-untyped-call]
+    except UnexpectedInput:
+        raise Refused("Syntax error: the query needs DIALECT 2") from None
+    return syntax
+
+
+def _parse(grammar: Lark, query: bytes, pace: SlicePace) -> Steps[tuple[Tree[Token], list[Token]]]:
+    parser = grammar.parse_interactive(query.decode("latin-1"))
+    tokens = []
     token = None
     try:
-        for count, token in enumerate(parser.iter_parse(), 1):
-            check_limit(count, TOKENS_MAX, "tokens")
+        for token in parser.iter_parse():
+            tokens.append(token)
+            check_limit(len(tokens), TOKENS_MAX, "tokens")
             if pace.spend(_TOKEN_COST_US + len(token) / 20):
                 yield
         syntax: Tree[Token] = parser.feed_eof(token)  # type: ignore[no-untyped-call]
     except UnexpectedInput as error:
         offset = error.pos_in_stream or 0
         raise Refused(f"Syntax error at offset {offset} near {shown(query[offset:])}") from None
-    return syntax
+    return syntax, tokens

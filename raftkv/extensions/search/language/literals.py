@@ -1,4 +1,4 @@
-"""The terms, numbers and parameters of one query. A parameter's value is data: it is never parsed or unescaped."""
+"""The terms, numbers and parameters of one query. A parameter's value is data: it is never parsed."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from raftkv.extensions.search.language.words import TERM_BYTES_MAX, lowered, une
 _NUMBER_BYTES_MAX: Final = 512
 _NUMBER: Final = re.compile(rb"[-+]?(?:(?:\d++\.?\d*+|\.\d++)(?:e[-+]?\d++)?|inf|infinity)", re.IGNORECASE)
 _PARAMETER: Final = re.compile(rb"\$\w++")
+_ESCAPED_PUNCTUATION: Final = re.compile(rb"\\([^0-9A-Za-z\x80-\xff])")
+_WILDCARD_BYTES_MAX: Final = 128
 _FORMS: Final[dict[tuple[bool, bool], Form]] = {
     (False, False): "exact",
     (False, True): "prefix",
@@ -67,7 +69,7 @@ class Literals:
         check_limit(self._term_bytes, QUERY_BYTES_MAX, "bytes")
         return term
 
-    def pattern(self, text: bytes, *, case_sensitive: bool = False) -> TermPattern:
+    def pattern(self, text: bytes, *, case_sensitive: bool = False, unescapes_parameter: bool = False) -> TermPattern:
         """Read a word or an unquoted tag, with its asterisks."""
         trimmed = text.rstrip()
         text = text[: len(trimmed) + _ends_with_escape(trimmed)]
@@ -75,7 +77,20 @@ class Literals:
         if is_open_right:
             text = text[:-1]
         term = self.counted(self.value(text.removeprefix(b"*")))
+        if unescapes_parameter and _PARAMETER.fullmatch(text.removeprefix(b"*")):
+            term = b"".join(_ESCAPED_PUNCTUATION.split(term))
         return TermPattern(term if case_sensitive else lowered(term), _FORMS[text.startswith(b"*"), is_open_right])
+
+    def quoted_tag(self, text: bytes, *, case_sensitive: bool) -> TermPattern:
+        tag = self.counted(self.unescaped(text.strip(b"*")[1:-1]))
+        return TermPattern(tag if case_sensitive else lowered(tag), _FORMS[text.startswith(b"*"), text.endswith(b"*")])
+
+    def wildcard(self, text: bytes, *, case_sensitive: bool = False) -> TermPattern:
+        """Read `w'pattern'`."""
+        inner = text[2:-1]
+        pattern = self.counted(self.value(inner) if _PARAMETER.fullmatch(inner) else inner)
+        check_limit(len(pattern), _WILDCARD_BYTES_MAX, "bytes in a wildcard pattern")
+        return TermPattern(pattern if case_sensitive else lowered(pattern), "wildcard")
 
     def number(self, text: bytes) -> float:
         if text.startswith(b"-$"):

@@ -22,9 +22,17 @@ from raftkv.extensions.search.language.literals import Literals, expected, is_on
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.patterns import TermPattern
 from raftkv.extensions.search.language.schema import Schema
+from raftkv.extensions.search.language.stems import stem_of
 from raftkv.extensions.search.language.tree import NOTHING, Node
-from raftkv.extensions.search.language.words import lowered, stem_of, unescaped, words_of
-from raftkv.extensions.search.model import HITS_MAX, METERS_PER_UNIT, GeoFilter, NumericFilter, SearchRequest
+from raftkv.extensions.search.language.words import unescaped, words_of
+from raftkv.extensions.search.model import (
+    HITS_MAX,
+    METERS_PER_UNIT,
+    ORIGINAL_GRAMMAR,
+    GeoFilter,
+    NumericFilter,
+    SearchRequest,
+)
 
 DISTANCES_MAX: Final = 16
 ELEMENT_BYTES: Final = {"FLOAT16": 2, "BFLOAT16": 2, "FLOAT32": 4, "FLOAT64": 8}
@@ -32,7 +40,6 @@ ELEMENT_BYTES: Final = {"FLOAT16": 2, "BFLOAT16": 2, "FLOAT32": 4, "FLOAT64": 8}
 _NAME: Final = re.compile(NAME.encode(), re.DOTALL)
 _TUNING: Final = frozenset({b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", b"shard_k_ratio"})
 """Options of approximate vector search, which an exact search ignores."""
-_NO_WILDCARDS: Final = "Wildcard patterns (w'...') are not supported: use a*, *a or *a*"
 _NODE_COST_US: Final = 10
 
 
@@ -51,7 +58,7 @@ class _Scope(Struct, frozen=True):
 def parse(request: SearchRequest, schema: Schema, pace: SlicePace) -> Steps[tree.Query]:
     if not request.query or request.query.isspace():
         return tree.Query(NOTHING, set(), {}, None)
-    syntax = yield from syntax_of(request.query, pace)
+    syntax = yield from syntax_of(request.query, request.grammar, pace)
     return (yield from _Builder(request, schema, pace).query(syntax))
 
 
@@ -161,7 +168,7 @@ class _Builder:
                 arguments = _arguments(parts[0])
                 return self._brackets(scope.only_field(arguments[0]), arguments)
             case "wildcard":
-                raise Refused(_NO_WILDCARDS)
+                return self._word(self._literals.wildcard(_raw(parts[0])), scope)
             case _:
                 raise Refused("Syntax error: a KNN clause must apply to the whole query")
 
@@ -207,16 +214,18 @@ class _Builder:
             return NOTHING
         patterns = []
         for token in tokens:
-            if token.type == "WILDCARD":
-                raise Refused(_NO_WILDCARDS)
-            if token.type == "QUOTED":
-                tag = self._literals.counted(self._literals.unescaped(_raw(token)[1:-1]))
-                patterns.append(TermPattern(tag if field.case_sensitive else lowered(tag)))
-            else:
-                patterns.append(self._literals.pattern(_raw(token), case_sensitive=field.case_sensitive))
+            patterns.append(self._tag(token, field.case_sensitive))
             if self._pace.spend(_NODE_COST_US + len(token) / 10):
                 yield
         return tree.Tags(field.name, tuple(patterns))
+
+    def _tag(self, token: Token, case_sensitive: bool) -> TermPattern:
+        if token.type == "WILDCARD":
+            return self._literals.wildcard(_raw(token), case_sensitive=case_sensitive)
+        if token.type != "TAG":
+            return self._literals.quoted_tag(_raw(token), case_sensitive=case_sensitive)
+        unescapes = self._request.grammar != ORIGINAL_GRAMMAR
+        return self._literals.pattern(_raw(token), case_sensitive=case_sensitive, unescapes_parameter=unescapes)
 
     def _missing(self, name: bytes) -> Node:
         if name not in self._schema.fields:

@@ -1,7 +1,10 @@
-"""Which terms a query's word or tag stands for: `a`, `a*`, `*a`, `*a*` or `%a%`."""
+"""Which terms a query's word or tag stands for: `a`, `a*`, `*a`, `*a*`, `%a%` or `w'a?*'`."""
 
 from __future__ import annotations
 
+import fnmatch
+import re
+from functools import lru_cache
 from itertools import pairwise
 from typing import Final, Literal
 
@@ -12,7 +15,7 @@ from raftkv.extensions.search.language.words import decoded
 BOUNDARY: Final = b"\0"
 """Surrounds each term in a vocabulary."""
 
-Form = Literal["exact", "prefix", "suffix", "infix", "fuzzy"]
+Form = Literal["exact", "prefix", "suffix", "infix", "fuzzy", "wildcard"]
 
 
 class TermPattern(Struct, frozen=True):
@@ -31,6 +34,8 @@ class TermPattern(Struct, frozen=True):
             return [self.text + BOUNDARY]
         if self.form == "infix":
             return [self.text]
+        if self.form == "wildcard":
+            return [BOUNDARY + re.split(rb"[*?\\]", self.text)[0]]
         # One edit changes one part, so one of edits + 1 parts is unchanged.
         text = decoded(self.text)
         count = self.edits + 1
@@ -47,12 +52,27 @@ class TermPattern(Struct, frozen=True):
             return term.endswith(self.text)
         if self.form == "infix":
             return self.text in term
+        if self.form == "wildcard":
+            return _compile_wildcard(self.text).match(decoded(term)) is not None
         first, second = decoded(self.text), decoded(term)
         return len(set(first).difference(second)) <= self.edits and _is_within(first, second, self.edits)
 
     def cost_us(self, term: bytes) -> float:
         """Estimate what it costs to find and test a term."""
+        if self.form == "wildcard":
+            return 2 + len(self.text) * (1 + len(term) / 200)
         return (1.5 + len(term) / 50) * (1 + self.edits**2)
+
+
+@lru_cache(64)
+def _compile_wildcard(pattern: bytes) -> re.Pattern[str]:
+    """The expressions of `fnmatch` do not backtrack exponentially. It escapes with brackets instead of a backslash."""
+
+    def literal(match: re.Match[str]) -> str:
+        character = match[0][-1]
+        return f"[{character}]" if character in "*?[" else character
+
+    return re.compile(fnmatch.translate(re.sub(r"(?s)\\.|\[", literal, decoded(pattern))))
 
 
 def _is_within(first: str, second: str, edits: int) -> bool:

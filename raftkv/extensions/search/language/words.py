@@ -7,16 +7,11 @@ character. Long values are split piece by piece, so that the caller can pause. I
 from __future__ import annotations
 
 import re
-import sys
-from collections.abc import Callable, Iterator
-from functools import cache, lru_cache
+from collections.abc import Iterator
 from operator import itemgetter
 from typing import Final
 
-if sys.version_info < (3, 15):
-    from Stemmer import Stemmer
-else:  # PyStemmer has no wheel for it. This has the same algorithms in Python
-    from snowballstemmer import stemmer as Stemmer
+from raftkv.extensions.search.model import Field
 
 TERM_BYTES_MAX: Final = 4096
 """The longest term of a query."""
@@ -31,8 +26,6 @@ STOP_WORDS: Final = frozenset(
 
 WORD_CHARACTER: Final = r"[0-9A-Za-z_\x80-\xff]"
 
-_STEMMED_BYTES_MAX: Final = 64
-_CACHED_STEMS: Final = 10_000
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _WORD: Final = re.compile(rf"(?:{WORD_CHARACTER}++|\\.)+".encode(), re.DOTALL)
 _SEPARATORS: Final = bytes(code for code in range(128) if not re.match(rf"{WORD_CHARACTER}|\\", chr(code)))
@@ -86,18 +79,7 @@ def tags_of(value: bytes, separator: bytes) -> Iterator[list[bytes]]:
     yield (unfinished + value[start:]).split(separator)
 
 
-def stem_of(word: bytes, language: str) -> bytes:
-    if len(word) > _STEMMED_BYTES_MAX:
-        return word
-    try:
-        stem = _stemmer(language)(word.decode())
-    except UnicodeError:
-        return word
-    return stem.encode() or word
-
-
-@cache
-def _stemmer(language: str) -> Callable[[str], str]:
-    stemmer = Stemmer(language)
-    stemmer.maxCacheSize = 0  # PyStemmer's own cache costs more than it saves
-    return lru_cache(_CACHED_STEMS)(stemmer.stemWord)
+def indexed_tags(value: bytes, field: Field) -> Iterator[list[bytes]]:
+    for piece in tags_of(value, field.separator):
+        trimmed = map(bytes.strip, piece if field.case_sensitive else map(lowered, piece))
+        yield list(trimmed if field.index_empty else filter(None, trimmed))
