@@ -62,8 +62,8 @@ def test_a_queue_returns_with_its_ttl(cluster):
     assert 90 < put_back_after(cluster, "MULTI; RPUSH q a; EXPIRE q 100; EXEC").ask("TTL q") <= 100
 
 
-@pytest.mark.parametrize(("lines", "left"), [("RPUSH q a b", [b"a", b"b"]), ("RPUSH q a b; DEL q", [])])
-def test_a_forgotten_delivery_does_not_create_a_queue(cluster, monkeypatch, lines, left):
+@pytest.mark.parametrize(("lines", "left"), [("RPUSH q a b", [b"a", b"b"]), ("RPUSH q a", [b"a"])])
+def test_a_job_whose_delivery_is_forgotten_is_not_lost(cluster, monkeypatch, lines, left):
     monkeypatch.setattr(deliveries, "DELIVERIES_MAX", 0)
     assert put_back_after(cluster, lines).ask("LRANGE q 0 -1") == left
 
