@@ -131,8 +131,12 @@ def test_a_member_names_the_slot_of_a_prefix_that_has_become_whole():
 
 
 def test_a_member_does_not_know_that_a_script_reaches_a_copied_key():
-    """The script of member 3 locks the prefix for their round. A script on copies has only its declared keys."""
+    """The script of member 3 locks the prefix for their round. A script on copies has only its declared keys, so
+    the outdated transaction is refused whole."""
     simulation = with_outdated_member()
     outdated = multi(script(), "COPY app:count {one}copy")
     operations = in_one_round(simulation, outdated, multi("COPY one two", script(undeclared="app:other")))
-    assert answers(simulation, operations) == [[0, 0], [0, 1]]
+    refused, executed = answers(simulation, operations)
+    assert "CROSSSLOT The script uses the undeclared key 'app:count'" in str(refused)
+    assert executed == [0, 1]
+    assert read(simulation, "EXISTS app:count") == 0

@@ -201,6 +201,7 @@ def ask_as_client(address: str) -> Iterator[str]:
     import raftkv
 
     with raftkv.connect_sync([address]) as client:
+        client.call("DEL", "none")  # the first write follows the activation of the extensions
         for spec in client.call("COMMAND"):
             yield f"command {spec[0].decode()} {spec[1]}"
             yield from (f"command {each[0].decode()} {each[1]}" for each in spec[9])
