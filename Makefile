@@ -118,7 +118,8 @@ fuzz: programs env ## run many more random cases of Lua, JSON, search, ACLs, blo
 		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
 		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)" \
 		"tests.search.commands.test_fuzz 50000 $(SEED)" "tests.search.test_query_language 100000 $(SEED)" \
-		"tests.search.test_index_against_scan 500 $(SEED)" "tests.frontend.test_random_sessions 300 $(SEED)"
+		"tests.search.test_index_against_scan 500 $(SEED)" "tests.frontend.test_random_sessions 300 $(SEED)" \
+		"tests.frontend.test_random_watches 300 $(SEED)"
 
 test-monitoring: programs env ## check the dashboard in Chromium, and the Grafana queries in Prometheus
 	@type chromium prometheus >/dev/null || { echo "error: install chromium and prometheus" >&2; exit 1; }
