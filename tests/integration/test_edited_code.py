@@ -19,7 +19,15 @@ from tests.integration.test_archive import flags as archive_flags
 from tests.integration.test_archive import wait_written
 from tests.support.archives import restored, wait_archived
 from tests.support.code_as_text import edited
-from tests.support.edited_programs import BANK, BANK_VERSION_2, EDITS, HIGHER_FEE
+from tests.support.edited_programs import (
+    BANK,
+    BANK_VERSION_2,
+    EDITS,
+    HIGHER_FEE,
+    JOBS,
+    RENAME_DECLARATION,
+    RENAMED_OPTION,
+)
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -136,6 +144,21 @@ def test_a_restore_needs_the_previous_code(history_of, edit):
         code, output = history.restore(history.old)
     assert code == 0, output
     history.assert_acknowledged(history.new)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_undeclared_rename_of_an_option_is_refused(history_of, is_killed):
+    """The remedy is one of the EDITS."""
+    Path("old.py").write_text(JOBS.source)
+    Path("new.py").write_text(edited(JOBS.source, RENAMED_OPTION))
+    history = history_of(JOBS, is_killed=is_killed)
+    history.member.start(*history.new)
+    assert history.member.wait_exit(60) == 3
+    assert RENAME_DECLARATION in history.member.log_text().splitlines()[-1]
+    history.assert_acknowledged(history.old)
+    code, output = history.restore(history.new)
+    assert code != 0
+    assert RENAME_DECLARATION in output
 
 
 def test_a_restore_checks_the_entries_of_every_shard(tmp_path):

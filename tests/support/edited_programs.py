@@ -110,6 +110,9 @@ def pay(db: raftkv.DatabaseHandle, payer_key: bytes, payee_key: bytes, amount: i
     return transfer(db, payer_key, payee_key, amount, 2)
 """
 
+RENAMED_OPTION = {"limit": "capacity"}
+RENAME_DECLARATION = '@raftkv.renamed("limit", to="capacity")'
+
 _VERSION_2 = {"version = 1": "version = 2"}
 _NOTIFY = """"ready"
         self.notify(job)
@@ -130,7 +133,9 @@ EDITS = {
     "renamed command": Edit(JOBS, {"def submit": "def enqueue"}, "submit"),
     "required argument": Edit(JOBS, {"submit(self, job: str": "submit(self, job: str, owner: str"}, "submit"),
     "shorter lease": Edit(JOBS, {"600_000": "0"} | _VERSION_2, "take"),
-    "renamed option": Edit(JOBS, {"limit": "capacity"}, "submit"),
+    "declared rename of an option": Edit(
+        JOBS, RENAMED_OPTION | {"class Jobs": f"{RENAME_DECLARATION}\nclass Jobs"}, ""
+    ),
     "new effect": Edit(JOBS, {'"ready"\n': _NOTIFY} | _VERSION_2, "submit"),
     "new field and read": Edit(JOBS, {"    def __init__": _NEW_FIELD_AND_READ}, ""),
     "shorter hold": Edit(TICKETS, {"10 * 60 * 1000": "0"}, "hold"),
