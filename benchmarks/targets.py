@@ -42,6 +42,25 @@ class Verdict:
 
 RATE = "ops_per_second"
 LOADS_OF_50 = ("set", "get", "set-p16", "get-p16")
+APPLICATION_RATIOS_MIN = {
+    "transaction": 1.1,
+    "queue": 0.9,
+    "limiter": 0.9,
+    "lock": 0.9,
+    "watch": 0.7,
+    "watch-new": 0.6,
+    "mix": 0.8,
+}
+ENTRIES_MAX = {
+    "set": 0.025,
+    "transaction": 0.025,
+    "limiter": 0.025,
+    "lock": 0.05,
+    "queue": 0.075,
+    "watch": 0.05,
+    "watch-new": 0.05,
+}
+"""Per operation. If all 50 clients share each entry, a round trip that writes takes 0.02."""
 
 TARGETS = [
     Target("SET, 50 clients, to redis + WAIT 1", "set", RATE, 1.4, other="redis-wait"),
@@ -52,6 +71,14 @@ TARGETS = [
     Target("GET, -P 16, to redis with replicas", "get-p16", RATE, 1.0, other="redis-wait"),
     Target("GET, 50 clients, to a single redis", "get", RATE, 0.6, other="redis"),
     Target("GET, -P 16, to a single redis", "get-p16", RATE, 0.3, other="redis"),
+    *(
+        Target(f"{load}, to redis + WAIT 1", load, RATE, bound, other="redis-wait")
+        for load, bound in APPLICATION_RATIOS_MIN.items()
+    ),
+    *(
+        Target(f"{load}, log entries per operation", load, "entries_per_op", bound, at_least=False)
+        for load, bound in ENTRIES_MAX.items()
+    ),
     Target("SETBIT on a string of 100 MB, to a single redis", "setbit", RATE, 1 / 3, other="redis"),
     Target("SET p50, 1 client, to redis + WAIT 1", "set-c1", "p50_us", 1.2, at_least=False, other="redis-wait"),
     Target("failover, median, seconds", "failover", "seconds", 1.0, at_least=False),
