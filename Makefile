@@ -3,11 +3,18 @@
 # The virtual environment is in .venv. If you may not write to this checkout, because it belongs to another user, the
 # environment and all files that a run creates are in your cache directory instead. The environment is made anew when
 # pyproject.toml or the version of Python has changed.
+#
+# This file and .ci/make-env must work with the versions that macOS has: make 3.81 and bash 3.2.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
-PYTHON ?= python3
+# If no Python on PATH is suitable, .ci/make-env explains what is wrong with python3.
+ifndef PYTHON
+PYTHON := $(shell for python in python3 python3.{15..11} python; do \
+	$$python -S -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $$python && exit; done; echo python3)
+endif
+VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 OWN := $(shell [ -O . ] && [ -w . ] && { [ ! -e .venv ] || [ -O .venv ]; } && echo yes)
 CACHE := $(shell for cache in "$${XDG_CACHE_HOME:-$$HOME/.cache}/raftkv" "$${TMPDIR:-/tmp}/raftkv-$$(id -u)"; do \
 	mkdir -p "$$cache" 2>/dev/null && [ -O "$$cache" ] && [ -w "$$cache" ] && echo "$$cache" && exit; done; mktemp -d)
@@ -48,7 +55,7 @@ RUN_EACH = bash -c 'for each; do echo "python -m $$each"; "$$0" -m $$each || fai
 	[ -z "$$failed" ] || { printf "failed: python -m %s\n" "$${failed[@]}" >&2; exit 1; }' "$(VENV)/bin/python"
 
 # Tests with real members often wait, so they get more workers than there are cores.
-CORES ?= $(shell cores=$$(nproc); echo $$((cores < 6 ? cores : 6)))
+CORES ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 6 ? cores : 6)))
 WORKERS ?= $(shell echo $$(((3 * $(CORES) + 1) / 2)))
 PARALLEL = --dist worksteal -n
 ALONE = timed or deep and processes
@@ -62,20 +69,26 @@ INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
 
-.PHONY: help env programs programs-long run quick test test-long test-timed test-pure test-deep test-monitoring test-full-disks test-kubernetes faults fuzz image coverage applications differential hostile hostile-long sanitize try-pythons try-lowest lint verify fix docs package bench sim sim-long clean
+.PHONY: help env compiler programs programs-long run quick test test-standalone smoke test-long test-timed test-pure \
+	test-deep test-monitoring test-full-disks test-kubernetes faults fuzz coverage applications differential hostile \
+	hostile-long sanitize try-pythons try-lowest lint verify fix docs package wheels image chart check-tag push bench sim \
+	sim-long clean
 
 help: ## show this list
-	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 21
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
 env: ## make the virtual environment with everything for development
 	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)" dev
 
-# It precedes env in the lists of prerequisites, because env uses the compiler.
+# These precede env in the lists of prerequisites, because env uses the compiler.
+compiler:
+	@$(PROVIDE) cc
+
 programs: ## download the programs that the tests need and this machine lacks, such as Redis; needs no root
-	@$(PROVIDE) cc redis promtool openssl age
+	@$(PROVIDE) cc redis promtool openssl age $(if $(ARGS),|| echo "Continuing: tests that need them will fail." >&2)
 
 programs-long: programs
-	@$(PROVIDE) node helm minio
+	@$(PROVIDE) node helm minio actionlint
 
 run: ## start three members on this machine; then: redis-cli -p 7001
 	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)"
@@ -87,6 +100,13 @@ quick: programs env ## run the quick tests, in about a minute; or some of them: 
 
 test: programs env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
 	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
+
+test-standalone: compiler env ## run the tests of `make test` that need neither Redis nor other external tools
+	@$(PYTEST) $(PARALLEL) $(WORKERS) -m "not (long or redis or tools)" $(ARGS)
+
+smoke: compiler env ## check that a cluster works on this operating system
+	@$(PROVIDE) redis
+	@$(PYTEST) tests/integration/test_manual.py $(ARGS)
 
 test-long: programs $(if $(ARGS),,programs-long) env ## run the long tests: random runs, killed members, hostile clients
 	@$(PYTEST) $(PARALLEL) $(WORKERS) -m "long and not ($(ALONE)) and $(DEPTH)" $(ARGS)
@@ -208,8 +228,27 @@ package: ## make a wheel and a source package in dist/
 	@! compgen -G "$(DIST)/raftkv-*-none-any.whl" >/dev/null || \
 		echo "warning: this wheel is slower, because nothing could be compiled. Install gcc and python3-dev" >&2
 
+wheels: override VENV := $(VENV)-package
+wheels: ## make portable wheels in dist/wheels/ with cibuildwheel; on Linux, this needs Docker
+	@.ci/make-env "$(PYTHON)" "$(VENV)" package
+	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check cibuildwheel==4.4.0
+	@"$(VENV)/bin/python" -m cibuildwheel --output-dir "$(DIST)/wheels" $(ARGS)
+
 image: ## build the container image: make image IMAGE=registry.example.com/raftkv
-	$(DOCKER) build --tag "$(IMAGE):$$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)" --file deploy/Dockerfile .
+	$(DOCKER) build --tag "$(IMAGE):$(VERSION)" --file deploy/Dockerfile .
+
+chart: ## package the Helm chart in dist/chart/
+	@$(PROVIDE) helm
+	@helm package deploy/helm --destination "$(DIST)/chart"
+
+check-tag:
+	@[ "$$TAG" = "v$(VERSION)" ] || { echo "error: the tag of this version must be v$(VERSION), not '$$TAG'" >&2; exit 1; }
+
+push: ## build and publish the image and the chart: make push REGISTRY=registry.example.com/team
+	@[ -n "$(REGISTRY)" ] || { echo "error: nothing was published. Run: make push REGISTRY=HOST/NAMESPACE" >&2; exit 1; }
+	@$(MAKE) --no-print-directory image chart IMAGE="$(REGISTRY)/raftkv"
+	$(DOCKER) push "$(REGISTRY)/raftkv:$(VERSION)"
+	helm push "$(DIST)/chart/raftkv-$(VERSION).tgz" "oci://$(REGISTRY)/charts"
 
 bench: env ## measure raftkv beside redis-server and etcd; to publish the result: make bench ARGS=--update-docs
 	@.ci/make-env "$(PYTHON)" "$(VENV)" bench

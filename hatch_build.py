@@ -105,6 +105,8 @@ def build(source: Path, directory: Path, *options: str) -> Path:
     compiler += ["-ffp-contract=off", "-fPIC", "-shared", *options]
     if platform() == "linux_i686":  # the same for these processors, whose old instructions have 80 bits
         compiler += ["-msse2", "-mfpmath=sse"]
+    if sys.platform == "darwin":  # Python's symbols come from the process that loads the module
+        compiler += ["-undefined", "dynamic_lookup"]
     python = [f"-I{sysconfig.get_path('include')}", f"-DPy_LIMITED_API={LIMITED_API}", "-DCYTHON_LIMITED_API=1"]
     with tempfile.TemporaryDirectory(dir=directory) as scratch:  # an interrupted build must not leave half a module
         code, built = Path(scratch, f"{name}.c"), Path(scratch, module.name)

@@ -16,7 +16,7 @@ from tests.support import programs
 if TYPE_CHECKING:
     from tests.support.cluster import Client, Cluster
 
-pytest_plugins = ["tests.support.internal_errors"]
+pytest_plugins = ["tests.support.internal_errors", "tests.support.standalone"]
 
 # A slow machine is no failure: hypothesis would fail an example that takes longer than 200 ms.
 settings.register_profile("untimed", deadline=None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -21,6 +22,13 @@ case "$1 $2" in
 esac
 """
 
+NOT_ON_MACOS = {
+    "builtins of bash 4": r"\b(mapfile|readarray|coproc|wait -n|(declare|local) -[Agn])\b|\[\[ -v ",
+    "operators of bash 4": r"&>>|\|&|;;?&|\[-1\]|\$\{\w+(,|\^|@)",
+    "syntax of make 3.82": r"\.ONESHELL|\.SHELLFLAGS|\$\(file |^\w+ *(!|::)=|^undefine |: private ",
+    "GNU options": r"grep -\w*P|sed -i|readlink -f|stat -c|date -d",
+}
+
 
 def make(target: str, directory: Path) -> tuple[list[str], list[str]]:
     """Returns the lines of the output, and the calls of pip."""
@@ -29,7 +37,7 @@ def make(target: str, directory: Path) -> tuple[list[str], list[str]]:
     python.chmod(0o755)
     calls.write_text("", "utf-8")
     places = [f"PYTHON={python}", f"VENV={directory}/venv", f"DIST={directory}", f"DATA={directory}/data"]
-    env = {"PATH": os.environ["PATH"], "HOME": str(directory), "CALLS": str(calls)}
+    env = {"PATH": os.environ["PATH"], "HOME": str(directory), "CALLS": str(calls), "BASH_COMPAT": "3.2"}
     done = subprocess.run(["make", target, *places], cwd=ROOT, env=env, capture_output=True, text=True, check=False)
     return done.stderr.splitlines(), [line for line in calls.read_text("utf-8").splitlines() if "pip install" in line]
 
@@ -67,3 +75,16 @@ def test_the_environment_of_a_running_cluster_is_extended_and_not_deleted(tmp_pa
     _, [libraries, _] = make("env", tmp_path)
     assert "pytest" in libraries
     assert (tmp_path / "venv/in-use").exists()
+
+
+@pytest.mark.parametrize("name", ["Makefile", ".ci/make-env"])
+@pytest.mark.parametrize("kind", NOT_ON_MACOS)
+def test_run_uses_nothing_that_macos_lacks(name: str, kind: str) -> None:
+    assert not re.search(NOT_ON_MACOS[kind], (ROOT / name).read_text("utf-8"), re.MULTILINE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("target", "error"), [("push", "nothing was published"), ("check-tag", "must be v")])
+def test_publishing_needs_a_registry_and_the_tag_of_the_version(target: str, error: str, tmp_path: Path) -> None:
+    [said, _], _ = make(target, tmp_path)
+    assert error in said

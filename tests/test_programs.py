@@ -10,20 +10,22 @@ import pytest
 ROOT = Path(__file__).parents[1]
 PROVIDE = (sys.executable, "-m", "tests.support.programs")
 REDIS = ("redis-server", "redis-cli", "redis-benchmark", "redis-check-rdb")
+MICROMAMBA = 'until [ "$1" = --prefix ]; do shift; done; cp -r "$HOME/conda" "$2"'
 
 pytestmark = pytest.mark.slow
 
 
 class Host:
-    """A machine with make and a few core utilities."""
+    """A machine with make, Python and a few core utilities."""
 
     def __init__(self, home):
         self.home = home
         self.bin = home / "bin"
         self.launchers = home / ".cache/raftkv/programs/bin"
         self.bin.mkdir(parents=True)
-        for name in ("make", "mkdir", "cp", "grep", "id", "nproc", "cksum"):
+        for name in ("make", "mkdir", "cp", "grep", "id", "getconf", "cksum", "chmod"):
             (self.bin / name).symlink_to(shutil.which(name))
+        self.script("bin/python3", f'exec "{sys.executable}" "$@"')
 
     def script(self, name, text):
         path = self.home / name
@@ -50,12 +52,41 @@ def host(tmp_path):
     return Host(tmp_path / "a home")
 
 
-def test_make_stops_with_one_line_if_there_is_no_package_source(host):
-    done = host.run("make", "test", f"PYTHON={sys.executable}")
-    advice, of_make = done.stderr.splitlines()
-    assert advice.startswith("error: install")
-    assert all(name in advice for name in ("C compiler", "Redis 7.0", "promtool"))
+def test_without_a_package_source_make_prints_one_command_that_provides_everything(host):
+    host.script("bin/dnf", 'cp "$HOME/conda/bin/age" "$HOME/bin/cc"')
+    host.script("bin/sudo", '"$@"')
+    host.script("bin/curl", 'cp "$HOME/micromamba" "$3"')
+    host.script("micromamba", MICROMAMBA)
+    host.redis("conda/bin", "7.0.11")
+    for name in ("promtool", "openssl", "age", "age-keygen"):
+        host.script(f"conda/bin/{name}", "")
+
+    *missing, command, alternative, of_make = host.run("make", "test").stderr.splitlines()
+    assert all(name in "".join(missing) for name in ("C compiler", "Redis 7.0", "promtool"))
+    assert "make test-standalone" in alternative
     assert "programs] Error" in of_make
+
+    done = host.run("/bin/sh", "-c", command)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert host.run(host.launchers / "redis-server").stdout == "v=7.0.11\n"
+
+
+@pytest.mark.parametrize("target", [["quick", "ARGS=tests/raft"], ["test", "ARGS=tests/raft"], ["test-standalone"]])
+def test_some_tests_run_although_programs_are_missing(host, target):
+    host.script("bin/cc", "")
+    done = host.run("make", "--old-file=env", "PYTEST=echo pytest", *target)
+    assert done.stdout.splitlines()[-1].startswith("pytest")
+
+
+def test_make_finds_a_suitable_python(host):
+    host.script("bin/python3", "exit 1")
+    host.script("bin/python3.12", "")
+    assert '.ci/make-env "python3.12"' in host.run("make", "--dry-run", "run").stdout
+    assert '.ci/make-env "mine"' in host.run("make", "--dry-run", "run", "PYTHON=mine").stdout
+
+
+def test_a_test_without_a_mark_cannot_use_the_programs():
+    assert "needs the mark" in subprocess.getoutput("redis-server --version")
 
 
 def test_a_suitable_program_on_path_is_used(host):
@@ -79,6 +110,6 @@ def test_a_wrong_version_is_removed_and_conda_forge_is_tried(host):
     assert "another version" in host.run(*PROVIDE, "redis").stderr
     assert not list(host.launchers.iterdir())
     host.redis("conda/bin", "7.0.11")
-    host.script("bin/micromamba", 'until [ "$1" = --prefix ]; do shift; done; cp -r "$HOME/conda" "$2"')
+    host.script("bin/micromamba", MICROMAMBA)
     assert host.run(*PROVIDE, "redis").returncode == 0
     assert host.run(host.launchers / "redis-server").stdout == "v=7.0.11\n"

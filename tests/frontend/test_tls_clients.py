@@ -133,6 +133,7 @@ def test_a_client_with_a_certificate_is_served(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_usage", [True, False])
+@pytest.mark.tools
 def test_certificates_of_the_manual(
     tmp_path: Path, connect: Connect, monkeypatch: pytest.MonkeyPatch, has_usage: bool
 ) -> None:

@@ -39,6 +39,7 @@ def cli(member: Member, *args: str) -> str:
     return done.stdout.strip()
 
 
+@pytest.mark.redis
 def test_any_member_serves_it_to_redis_clients(bank: Cluster) -> None:
     first, second, third = bank
     assert cli(first, "deposit", "alice", "100") == "100"
@@ -54,6 +55,7 @@ def test_any_member_serves_it_to_redis_clients(bank: Cluster) -> None:
         ask(second, "GET", "alice")
 
 
+@pytest.mark.redis
 def test_the_command_table_is_the_class(bank: Cluster) -> None:
     member = bank.members[1]
     docs = cli(member, "command", "docs", "transfer")

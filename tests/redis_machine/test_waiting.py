@@ -39,6 +39,7 @@ def test_consumers_of_streams_are_served_as_by_a_redis_server(redis_port: int) -
 
 
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+@pytest.mark.redis
 def test_a_cluster_serves_readers_and_consumers_of_streams(redis_port: int, at: int) -> None:
     """The steps also have XREAD. Only the member that such a client is connected to knows that it waits."""
     _, served = play_all(range(6), lambda: ClusterSide(at), lambda: RealSide(redis_port), draw=draw_stream_step)

@@ -77,6 +77,7 @@ def test_a_member_that_begins_with_such_a_certificate_says_so(tmp_path: Path) ->
     assert log.seen == ["certificate_begins_later"]
 
 
+@pytest.mark.tools
 def test_reasons_why_files_cannot_be_used(tmp_path: Path) -> None:
     path = tmp_path / "a.pem"
     good = write(path, 10).tls

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import platform
 import shlex
 import shutil
 import sys
@@ -67,7 +68,18 @@ REQUIREMENTS = {
     "node": Requirement("Node.js 20+ with npm", "node npm", "node --version | grep '^v[2-9][0-9]'", conda="nodejs=22"),
     "helm": Requirement("helm", "helm", "helm version", conda="kubernetes-helm=4"),
     "minio": Requirement("minio", "minio", "minio --version", conda="minio-server"),
+    "actionlint": Requirement("actionlint", "actionlint", "actionlint --version", conda="actionlint"),
 }
+
+INSTALL_BUILD_TOOLS = {
+    "dnf": "sudo dnf install gcc python3-devel python3-pip",
+    "zypper": "sudo zypper install gcc python3-devel python3-pip",
+    "pacman": "sudo pacman -S --needed gcc python-pip",
+    "apk": "sudo apk add build-base python3-dev py3-pip",
+    "apt-get": "sudo apt-get install gcc python3-dev python3-venv",
+    "xcode-select": "xcode-select --install",
+}
+"""By package manager. These must match the machine's Python, so they cannot come from conda-forge."""
 
 
 def directory() -> Path:
@@ -83,13 +95,13 @@ def put_on_path() -> None:
 
 
 def provide(*names: str) -> None:
-    """Put these `REQUIREMENTS` on PATH. Raises SystemExit with one line that names all that must be installed."""
+    """Put these `REQUIREMENTS` on PATH. Raises SystemExit with all that is missing, and how to install it."""
     put_on_path()
     missing = [name for name in names if not _is_met(REQUIREMENTS[name])]
     if not missing:
         return
     (directory() / "bin").mkdir(parents=True, exist_ok=True)
-    failures = []
+    failures = {}
     with (directory() / "lock").open("w") as lock, tempfile.TemporaryDirectory() as scratch:
         fcntl.flock(lock, fcntl.LOCK_EX)
         apt = Apt(Path(scratch))
@@ -97,9 +109,35 @@ def provide(*names: str) -> None:
             try:
                 _install(REQUIREMENTS[name], directory() / name, apt)
             except Unavailable as error:
-                failures.append(f"{REQUIREMENTS[name].title} [{error}]")
+                failures[REQUIREMENTS[name]] = str(error)
     if failures:
-        raise SystemExit(f"error: install these programs, which could not be downloaded: {', '.join(failures)}")
+        raise SystemExit(_advice(failures))
+
+
+def _advice(failures: dict[Requirement, str]) -> str:
+    lines = ["error: these programs are missing, and could not be downloaded:"]
+    lines += [f"  {requirement.title} ({reason})" for requirement, reason in failures.items()]
+    steps = []
+    manager = next(filter(shutil.which, INSTALL_BUILD_TOOLS), None)
+    if manager and not all(requirement.conda for requirement in failures):
+        steps.append(INSTALL_BUILD_TOOLS[manager])
+    if not shutil.which("micromamba") and any(requirement.conda for requirement in failures):
+        steps += [_install_micromamba_command(), "make programs"]
+    if steps:
+        lines += ["To provide them, run:", "  " + " && ".join(steps)]
+    else:
+        lines.append("Install them on PATH, or try again.")
+    lines.append("`make test-standalone` runs the tests that need only Python and a C compiler.")
+    return "\n".join(lines)
+
+
+def _install_micromamba_command() -> str:
+    """It is only printed: the user decides whether to trust a source that the machine is not configured for."""
+    system = "osx" if sys.platform == "darwin" else "linux"
+    processor = platform.machine().removeprefix("x86_")
+    url = f"https://github.com/mamba-org/micromamba-releases/releases/latest/download/micromamba-{system}-{processor}"
+    program = shlex.quote(str(directory() / "bin" / "micromamba"))
+    return f"curl -fL -o {program} {url} && chmod +x {program}"
 
 
 def _is_met(requirement: Requirement) -> bool:

@@ -1,0 +1,11 @@
+name: Set up
+description: Installs Python and micromamba. The make targets install everything else.
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.11"
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
