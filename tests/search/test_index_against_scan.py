@@ -12,7 +12,17 @@ from typing import NamedTuple
 
 import pytest
 
-from raftkv.extensions.search.engine import columns, index, loading, proximity, ranking, scoring, segment, terms
+from raftkv.extensions.search.engine import (
+    columns,
+    index,
+    key_order,
+    loading,
+    proximity,
+    ranking,
+    scoring,
+    segment,
+    terms,
+)
 from raftkv.extensions.search.language import pace, patterns, words
 from tests.search.driver import Driver
 from tests.support.search_oracle import World, blob, distance
@@ -35,7 +45,6 @@ SIZES = [
 class Version(NamedTuple):
     document: dict
     stored: dict
-    sequence: int
 
 
 def is_close(a, b):
@@ -57,7 +66,7 @@ class Run:
         key = random.choice(self.keys)
         old = self.state.pop(key, None)
         document = world.document()
-        new = Version(document, world.rendered(document), self.writes)
+        new = Version(document, world.rendered(document))
         action = random.choice(["replace"] * 5 + ["touch", "touch", "delete", "invalid"])
         if old and (action == "touch" or {**new.stored, "stamp": old.stored["stamp"]} == old.stored):
             new = old
@@ -120,7 +129,7 @@ class Run:
         ):
             return False
         scores = self.world.scan(self.clause, {key: each.document for key, each in state.items()}, options["scorer"])
-        keys = sorted(scores.keys() & (options["in_keys"] or self.keys), key=lambda key: state[key].sequence)
+        keys = sorted(scores.keys() & (options["in_keys"] or self.keys), key=lambda key: (len(key), key))
         total, count = len(keys), options["count"]
         if len({hit.key for hit in hits}.intersection(keys)) != len(hits):
             return False
@@ -144,7 +153,7 @@ class Run:
             costs, reported = {key: -scores[key] for key in keys}, [-hit.score for hit in hits]
         # Rounding can swap near ties, so the costs are compared, and the order of exact ties.
         best = sorted(costs.values())[:count]
-        ranks = [(cost, state[hit.key].sequence) for cost, hit in zip(reported, hits, strict=True)]
+        ranks = [(cost, len(hit.key), hit.key) for cost, hit in zip(reported, hits, strict=True)]
         return (
             (result.total, len(hits)) == (total, len(best))
             and all(map(is_close, reported, best))
@@ -182,7 +191,8 @@ BUGS = {
     "changed values are loaded": (loading.HitLoader, "values", "elif segment.alive[row]:", "elif True:"),
     "searches miss other fields' changes": (index.SearchIndex, "_is_observed", "self.open_searches > 0 or ", ""),
     "compaction revives a key": (index.SearchIndex, "update", "compacts and self.locate(key) != old", "False"),
-    "compaction reorders": (index.SearchIndex, "update", "(is_same or compacts)", "is_same and not compacts"),
+    "longer keys come first": (key_order.KeyOrder, "ranks", "sorted(self._rows_by_length)", "self._rows_by_length"),
+    "dead rows count for the length": (segment.IndexSegment, "kill", "self.scaled_length -=", "_ ="),
     "a segment is freed under a search": (index.SearchIndex, "compact", " if not each.readers", ""),
     "an invalid document stays": (index.SearchIndex, "_add", "is_valid = False", "pass"),
     "dead rows count for the IDF": (scoring.Scoring, "count", "segment, alive, word", "segment, alive | True, word"),

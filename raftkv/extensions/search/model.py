@@ -147,7 +147,7 @@ class SearchRequest(Struct, frozen=True, omit_defaults=True):
 class Hit(Struct, array_like=True, gc=False):
     key: bytes
     row: int
-    """Grows with the order in which the member indexed its documents, and breaks ties."""
+    """Only members of 0.5.0 use it, to break ties."""
     score: float
     sort_value: float | bytes | None
     distance: float | None

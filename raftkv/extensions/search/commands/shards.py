@@ -38,7 +38,7 @@ class Matches:
         wanted = self._request.count
         if self._nearest is None:
             return batched(islice(self._merged(self._rank), wanted), batch_size, _count_values)
-        by_distance = self._merged(lambda hit: (*sort_key(hit.distance, False), hit.row))
+        by_distance = self._merged(lambda hit: (*sort_key(hit.distance, False), *_key_order(hit.key)))
         nearest = islice(by_distance, self._nearest)
         if self._request.sort_by is None:
             return batched(islice(nearest, wanted), batch_size, _count_values)
@@ -70,9 +70,14 @@ class Matches:
 
     def _rank(self, hit: Hit) -> tuple[Any, ...]:
         if self._request.sort_by is None:
-            return -hit.score, hit.row
+            return -hit.score, *_key_order(hit.key)
         descending = self._request.descending
-        return *sort_key(hit.sort_value, descending), -hit.row if descending else hit.row
+        return *sort_key(hit.sort_value, descending), *_key_order(hit.key, descending)
+
+
+def _key_order(key: bytes, descending: bool = False) -> tuple[int, object]:
+    """Break ties like `engine/key_order.py`."""
+    return (-len(key), sort_key(key, descending)) if descending else (len(key), key)
 
 
 def _count_values(hit: Hit) -> int:

@@ -4,6 +4,7 @@ view.py       what the server calls
 index.py      adds and removes documents, and compacts segments
 documents.py  reads the values of hashes and JSON documents
 segment.py    a bounded number of rows, and its snapshot
+key_order.py  the order of a segment's keys, which breaks ties
 columns.py    one field of a segment
 terms.py      the inverted index of a column
 vectors.py    vector encodings and distances

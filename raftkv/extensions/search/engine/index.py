@@ -73,8 +73,7 @@ class SearchIndex:
             if old and is_same and not self._is_observed(old[0]):
                 return
             self.counters.rows += 1
-            sequence = old[0].sequence[old[1]] if old and (is_same or compacts) else self.counters.rows
-            new = yield from self._add(self._segment_to_fill(compacts), key, document, sequence, pace)
+            new = yield from self._add(self._segment_to_fill(compacts), key, document, pace)
         if compacts and self.locate(key) != old:  # a write has overtaken the compaction
             if new:
                 self._kill(*new)
@@ -92,7 +91,7 @@ class SearchIndex:
         return self.open_searches > 0 or segment.number in self._wasteful
 
     def _add(
-        self, segment: IndexSegment, key: bytes, document: Extracted, sequence: int, pace: SlicePace
+        self, segment: IndexSegment, key: bytes, document: Extracted, pace: SlicePace
     ) -> Steps[tuple[IndexSegment, int] | None]:
         row = NewRow(len(segment.keys))
         is_valid = True
@@ -109,7 +108,7 @@ class SearchIndex:
                 self._count_failure(key, field.name + f": expected {error}".encode())
                 is_valid = False
                 break
-        segment.commit(row, key, sequence, document.fingerprint)
+        segment.commit(row, key, document.fingerprint)
         if is_valid:
             return segment, row.number
         self._kill(segment, row.number)

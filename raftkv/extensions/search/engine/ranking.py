@@ -1,6 +1,6 @@
 """Selects the best rows of each segment, and merges these sorted runs lazily.
 
-Rows are ordered by a value, then by their sequence number. Rows without a value come last in both directions. Runs are
+Rows are ordered by a value, then by key (`key_order.py`). Rows without a value come last in both directions. Runs are
 arrays, because a million Python objects would take too long to sort or to free.
 """
 
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice, repeat
+from itertools import chain, islice
 from typing import Any
 
 import numpy as np
@@ -23,8 +23,8 @@ STRINGS_PER_RUN = 4096
 SURPLUS_ROWS_MIN = 100
 """It is faster to sort fewer surplus rows than to discard them first."""
 
-_Run = Iterator[tuple[Any, int, IndexSegment, int]]
-"""Value, sequence number, segment and row."""
+_Run = Iterator[tuple[Any, int, bytes, IndexSegment, int]]
+"""Value, length of the key, key, segment and row."""
 
 
 class Ranking:
@@ -39,7 +39,7 @@ class Ranking:
 
     def add_without_value(self, segment: IndexSegment, rows: Integers) -> None:
         if len(rows):
-            self._runs_without_value.append(self._best(segment, rows, _sequence(segment, rows)))
+            self._runs_without_value.append(self._best(segment, rows, np.zeros(len(rows))))
 
     def add_by_field(self, segment: IndexSegment, rows: Integers, field: bytes, pace: SlicePace) -> Steps[None]:
         column = segment.columns.get(field)
@@ -63,27 +63,25 @@ class Ranking:
     def merged(self) -> Iterator[tuple[IndexSegment, int]]:
         with_value = heapq.merge(*self._runs, reverse=self._descending)
         without_value = heapq.merge(*self._runs_without_value, reverse=self._descending)
-        return (entry[2:] for entry in islice(chain(with_value, without_value), self._count))
+        return (entry[-2:] for entry in islice(chain(with_value, without_value), self._count))
 
     def _add_strings(self, segment: IndexSegment, rows: Integers, values: list[bytes]) -> None:
-        order = _sequence(segment, rows).argsort().tolist()
+        order = segment.key_order.ranks(rows).argsort().tolist()
         order.sort(key=values.__getitem__)
         best = (order[::-1] if self._descending else order)[: self._count]
         self._runs.append(_run(segment, rows[best], [values[at] for at in best]))
 
-    def _best(self, segment: IndexSegment, rows: Integers, values: Floats | Integers) -> _Run:
+    def _best(self, segment: IndexSegment, rows: Integers, values: Floats) -> _Run:
         if len(rows) > self._count + SURPLUS_ROWS_MIN:
             costs = -values if self._descending else values
             kept = (costs <= np.partition(costs, self._count)[self._count]).nonzero()[0]
             rows, values = rows[kept], values[kept]
-        order = np.lexsort((_sequence(segment, rows), values))
+        order = np.lexsort((segment.key_order.ranks(rows), values))
         best = (order[::-1] if self._descending else order)[: self._count]
         return _run(segment, rows[best], values[best].data)
 
 
-def _sequence(segment: IndexSegment, rows: Integers) -> Integers:
-    return np.frombuffer(segment.sequence, np.int64)[rows]
-
-
 def _run(segment: IndexSegment, rows: Integers, values: Iterable[Any]) -> _Run:
-    return zip(values, map(segment.sequence.__getitem__, rows.data), repeat(segment), rows.data, strict=False)
+    for value, row in zip(values, rows.data, strict=True):
+        key = segment.keys[row]
+        yield value, len(key), key, segment, row

@@ -15,7 +15,7 @@ import numpy as np
 
 from raftkv import Steps
 from raftkv.extensions.search.engine.columns import Mask, TermColumn
-from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
+from raftkv.extensions.search.engine.segment import LENGTH_SCALE, IndexSegment, Snapshot
 from raftkv.extensions.search.engine.terms import Integers
 from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language.pace import SlicePace
@@ -68,15 +68,13 @@ class Scoring:
         self._remembered: dict[tuple[int, Word], tuple[Integers, Floats]] = {}
 
     def count(self, snapshot: Snapshot, words: set[Word], pace: SlicePace) -> Steps[None]:
-        """Gather the statistics of all segments, which every score depends on."""
+        """Gather the statistics of all segments, which every score depends on. The snapshot must be of this slice."""
         documents = 0
-        length = 0.0
+        length = sum(segment.scaled_length for segment in snapshot) / LENGTH_SCALE
         room = REMEMBERED_ROWS_MAX
         containing = dict.fromkeys(words, 0)
         for segment, alive in snapshot.items():
             documents += int(np.count_nonzero(alive))
-            if self._is_bm25:
-                length += float(np.einsum("i,i", np.frombuffer(segment.lengths, count=len(alive)), alive))
             if pace.spend(5 + len(alive) / 1000):
                 yield
             for word in words:

@@ -203,7 +203,7 @@ class _Search:
         sort_by, nearest = self._request.sort_by, self._query.nearest
         return Hit(
             key=segment.keys[row],
-            row=segment.sequence[row],
+            row=0,
             score=0.0 if measures.scores is None else measures.scores.item(row),
             sort_value=None if sort_by is None else distances.get(sort_by, _sort_value(segment, row, sort_by)),
             distance=None if nearest is None else distances[nearest.distance_name],

@@ -12,6 +12,7 @@ import numpy as np
 
 from raftkv import Steps
 from raftkv.extensions.search.engine.columns import Mask, NewRow, PointColumn, TermColumn
+from raftkv.extensions.search.engine.key_order import KeyOrder
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.schema import Schema
 from raftkv.extensions.search.model import Field
@@ -19,6 +20,9 @@ from raftkv.extensions.search.model import Field
 ROWS_MAX = 65_535
 """Columns store row numbers in 16 bits."""
 BYTES_MAX: Final = 64 << 20
+
+LENGTH_SCALE: Final = 2.0**160
+"""Makes every weighted length an integer. A sum of floats would depend on the order in which a member has indexed."""
 
 _ROW_OVERHEAD_BYTES: Final = 130
 
@@ -29,9 +33,10 @@ class IndexSegment:
         self.columns: dict[bytes, TermColumn | PointColumn] = {}
         self.keys: list[bytes] = []
         self.alive = bytearray()
-        self.sequence = array("q")  # the order of writing, which compaction preserves
+        self.key_order = KeyOrder(self.keys)
         self.fingerprints = array("Q")
         self.lengths = array("d")
+        self.scaled_length = 0  # of the live rows
         self.highest_frequencies = array("d")
         self._sizes = array("q")
         self.size = 0
@@ -46,20 +51,22 @@ class IndexSegment:
         self.columns[field.name] = column
         return column
 
-    def commit(self, row: NewRow, key: bytes, sequence: int, fingerprint: int) -> None:
+    def commit(self, row: NewRow, key: bytes, fingerprint: int) -> None:
         """Make the row visible to later snapshots."""
         size = row.size + _ROW_OVERHEAD_BYTES
         self.keys.append(key)
         self.alive.append(True)
-        self.sequence.append(sequence)
+        self.key_order.add(row.number)
         self.fingerprints.append(fingerprint)
         self.lengths.append(row.length)
+        self.scaled_length += int(row.length * LENGTH_SCALE)
         self.highest_frequencies.append(row.highest_frequency or 1)
         self._sizes.append(size)
         self.size += size
 
     def kill(self, row: int) -> None:
         self.alive[row] = False
+        self.scaled_length -= int(self.lengths[row] * LENGTH_SCALE)
         self.dead_size += self._sizes[row]
 
     def snapshot(self) -> Mask:
