@@ -39,7 +39,8 @@ def test_only_keys_need_permissions(make_cluster):
     client = make_cluster(newest=True).connect()
     assert client.pipeline("ACL SETUSER ann on nopass ~a* +@json", "AUTH ann any") == [OK, OK]
     assert client.pipeline("JSON.MSET a1 $ 1 a2 $ 2", "JSON.MGET a1 a2 .") == [OK, [b"1", b"2"]]
-    for line in ("JSON.MSET a1 $ 1 b $ 2", "JSON.MGET a1 b ."):
+    for line in ("JSON.MSET a1 $ 1 b $ 2", "JSON.MGET a1 b .", "JSON.DEBUG MEMORY b"):
+        assert client.ask("JSON.DEBUG MEMORY a1") == 1
         assert client.ask(line).text.startswith("NOPERM")
 
 
@@ -138,3 +139,14 @@ def use_every_command(json, protocol):
     assert (json.objkeys("k", ".o"), json.objlen("k"), json.clear("k", "$.o")) == (["a"], 5, 1)
     assert (json.delete("k", "$.t"), json.forget("other")) == (1, 1)
     assert json.pipeline().get("k").get("none").execute() == [{"n": 2.5, "s": "éx", "l": [1], "o": {}}, None]
+
+
+@pytest.mark.parametrize("key", ["a", "b"])
+def test_debug_memory_tells_sizes_in_any_shard(sharded, key):
+    client = sharded.connect()
+    lines = [f"JSON.DEBUG MEMORY {key} {path}" for path in ("", "$.*", "space", "$.none")]
+    assert [ask(client, line) for line in lines] == [0, [], 0, []]
+    ask(client, f'JSON.SET {key} $ {{"space":[1,2],"n":7}}')
+    assert [ask(client, line) for line in lines] == [21, [5, 1], 5, []]
+    assert "does not exist" in ask(client, f"JSON.DEBUG MEMORY {key} .none").text
+    assert "JSON.DEBUG HELP" in ask(client, "JSON.DEBUG MEMORY").text

@@ -49,7 +49,7 @@ CASES = [
     {'SET k $ [{"a":true},{"b":1},{"a":1}]': OK, 'ARRINDEX k . {"a":1}': 2, "ARRINDEX x . 1": NO_KEY},
     {"ARRPOP k $..l": ["3", None], "ARRPOP k l -9": "1", "ARRPOP k l 9": "2", "ARRPOP k l": None},
     {"ARRTRIM k $..l 1 -1": [2, 0], "ARRTRIM k l 0 0": 1, "GET k l": "[2]", "ARRTRIM k l 5 9": 0},
-    {"RESP k": Error("not supported"), "DEBUG HELP": Error("not supported"), "GET k $[?(@=~'a')]": Error("supported")},
+    {"RESP k": Error("not supported")},
     {'SET k $ {"a-b":{"1a":{"a:b":{"é":{"\'":[5]}}}}}': OK, r"GET k $.a-b.1a.a:b.é['\''].[0]": "[5]"},
     {"GET k $.l[?(@>$.n&&(@==3||@==1))]": "[3]", "GET k $[?(@.l)].n": "[1.5]", "GET k $[?(@==1.0)]": "[1]"},
 ]

@@ -21,6 +21,7 @@ SCRIPT = (
         ("[1,2]", "JSON.SET $[-9] 0", b"[1,2]", b"[0,2]"),
         ("[{}]", "JSON.SET $[-9].a 0", b"[{}]", b'[{"a":0}]'),
         ("[]", "JSON.SET $[-9] 0", b"[]", b"[]"),
+        ('["Tea","milk"]', 'JSON.DEL $[?(@=~"(?i)^t")]', b'["Tea","milk"]', b'["milk"]'),
         ("[1,2]", "JSON.ARRTRIM $ 0 -9", b"[]", b"[1]"),
     ],
 )
@@ -28,3 +29,10 @@ def test_a_write_acts_as_in_the_version_of_its_entry(document, command, earlier,
     line = f"EVAL {SCRIPT} 1 k {document} {command}"
     assert reply_at_version(REVISED_SINCE - 1, line) == earlier
     assert reply_at_version(REVISED_SINCE, line) == revised
+
+
+def test_errors_are_those_of_the_version_of_the_entry():
+    missing = "EVAL redis.call('JSON.SET','k','$','1');return(redis.pcall('JSON.GET','k','.a').err) 0"
+    assert reply_at_version(REVISED_SINCE - 1, missing) == b"ERR Path '$.a' does not exist"
+    assert reply_at_version(REVISED_SINCE, missing) == b"ERR Path does not exist"
+    assert "=~ is not supported" in reply_at_version(REVISED_SINCE - 1, "JSON.DEL none $[?(@=~").text

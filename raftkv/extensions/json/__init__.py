@@ -7,6 +7,7 @@ cbor.py         the RDB form of Redis 8.8, for imports
 text.py         parses, measures and writes JSON text
 path_syntax.py  parses both path syntaxes
 paths.py        finds the matches of a path
+regex.py        matches the operator =~, whose patterns regex_syntax.py parses
 limits.py       limits, and the cost of a command
 
 A script can store any reply. So replies, error texts, limits and costs are part of the replicated behavior: once

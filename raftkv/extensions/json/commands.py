@@ -12,7 +12,9 @@ from contextlib import suppress
 from math import isfinite
 from typing import Any, Final
 
-from raftkv import OK, ByProtocol, DatabaseHandle, Extension, Refused
+import msgspec
+
+from raftkv import OK, ByProtocol, ClientHandle, DatabaseHandle, Extension, Refused, Steps
 from raftkv.extensions.json import limits
 from raftkv.extensions.json.document import Document
 from raftkv.extensions.json.editing import Draft
@@ -63,8 +65,7 @@ def _widest_allowance(db: DatabaseHandle) -> Allowance:
 def _path(text: bytes, allowance: Allowance) -> Path:
     """The cost is the same whether or not this member has cached the path."""
     allowance.spend(2 * min(len(text), limits.PATH_BYTES_MAX))
-    path = compile_path(text)
-    return path.revised() if allowance.is_revised else path
+    return compile_path(text, allowance.is_revised)
 
 
 def _no_match(path: Path, alternative: str = "") -> Refused:
@@ -125,7 +126,8 @@ def mset(db: DatabaseHandle, key: bytes, path: bytes, value: bytes, *more: bytes
         key, path, value = words[start : start + 3]
         document = _with_value(changed.get(key) or db.get(key, Document), path, value, allowance)
         if document is None:
-            raise _no_match(compile_path(path), ", and has no parent object. No key was changed")
+            compiled = compile_path(path, allowance.is_revised)
+            raise _no_match(compiled, ", and has no parent object. No key was changed")
         changed[key] = document
     for name, document in changed.items():
         db.put(name, document)
@@ -203,7 +205,7 @@ def _paths_and_layout(arguments: tuple[bytes, ...], allowance: Allowance) -> tup
 def _selected(root: Any, path: Path, is_legacy: bool, allowance: Allowance) -> Any:
     values = path.values(root, allowance)
     if is_legacy and not values:
-        raise _no_match(path)
+        raise Refused("ERR Path does not exist") if allowance.is_revised else _no_match(path)
     return values[0] if is_legacy else values
 
 
@@ -492,6 +494,27 @@ def arrtrim(db: DatabaseHandle, key: bytes, path: bytes, start: int, stop: int) 
     return _reply(draft, _edit_each(db, key, draft, (list,), trim))
 
 
+# Sizes
+
+
+@json.procedure(name="json.debug", syntax="subcommand=(memory=(MEMORY name [path])|HELP)", hides_command=True)
+def debug_memory(client: ClientHandle, subcommand: bytes, *arguments: bytes) -> Steps[object]:
+    """Returns the sizes in bytes of the JSON texts at a path."""
+    if subcommand.upper() == b"HELP":
+        return [b"MEMORY <key> [path] - returns sizes in bytes", b"HELP - lists the subcommands"]
+    if subcommand.upper() != b"MEMORY" or len(arguments) not in (1, 2):
+        raise Refused("ERR unknown subcommand or wrong number of arguments. Try JSON.DEBUG HELP")
+    key, path_text, *_ = *arguments, b"."
+    path = compile_path(path_text, is_revised=True)
+    matches = yield from client.call("JSON.GET", key, path.text)
+    if matches is None:
+        return 0 if path.is_legacy else []
+    sizes = [len(text) for text in msgspec.json.decode(matches, type=list[msgspec.Raw])]
+    if path.is_legacy and not sizes:
+        raise _no_match(path)
+    return sizes[0] if path.is_legacy else sizes
+
+
 # Not supported
 
 
@@ -503,5 +526,8 @@ def resp(_db: DatabaseHandle, _name: bytes, *_arguments: bytes) -> None:
 
 @json.read(keys=slice(0, 1))
 def debug(_db: DatabaseHandle, _subcommand: bytes, *_arguments: bytes) -> None:
-    """Not supported."""
+    """Not supported in scripts.
+
+    Logs record that its first argument is its key, so it cannot read the second. `debug_memory` answers clients.
+    """
     raise Refused("ERR JSON.DEBUG is not supported: use MEMORY USAGE")

@@ -15,6 +15,7 @@ DEPTH_MAX: Final = 128
 PATH_BYTES_MAX: Final = 4096
 PATH_STEPS_MAX: Final = 200_000
 FILTER_DEPTH_MAX: Final = 16
+REGEX_DEPTH_MAX: Final = 16
 REPLY_BYTES_MAX: Final = 64 << 20
 COMMAND_COST_MAX: Final = 2_000_000
 """It limits commands that repeat their work for many keys or paths. It grows with `values_max`."""
@@ -23,7 +24,8 @@ ERROR_POSITIONS_SINCE: Final = 14
 """A `DatabaseHandle.machine_version`."""
 
 REVISED_SINCE: Final = 14
-"""Another one, for `Path.is_revised`. It also changes JSON.MERGE with null, and JSON.ARRTRIM before the start."""
+"""Another one, for `Path.is_revised`. It also changes JSON.MERGE with null, JSON.ARRTRIM before the start, and an
+error of JSON.GET."""
 
 BYTES_PER_UNIT: Final = 64
 CONTAINERS_PER_UNIT: Final = 4

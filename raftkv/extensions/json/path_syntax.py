@@ -29,15 +29,15 @@ _INDEX: Final = re.compile(rb"-?[0-9]{1,19}")
 _SLICE: Final = re.compile(rb"(-?[0-9]{1,19})? *+: *+(-?[0-9]{1,19})? *+(?:: *+([1-9][0-9]{0,18})?)?")
 _STRING: Final = re.compile(rb""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""")
 _LITERAL: Final = re.compile(rb"true|false|null|-?[0-9][0-9.eE+-]*")
-_SIGN: Final = re.compile(rb"[=!<>]=|[<>]")
+_SIGN: Final = re.compile(rb"[=!<>]=|[<>]|=~")
 _SPACES: Final = re.compile(rb"[ \t\r\n]*")
 _ESCAPE_OR_QUOTE: Final = re.compile(rb'\\.|"')
 _AS_IN_JSON: Final = {b"\\'": b"'", b'"': b'\\"'}
 
 
 @lru_cache(256)
-def compile_path(text: bytes) -> Path:
-    """Raises Refused."""
+def compile_path(text: bytes, is_revised: bool = False) -> Path:
+    """`is_revised`: see `Path`. Raises Refused."""
     if len(text) > PATH_BYTES_MAX:
         raise Refused(f"ERR a JSON path can have at most {PATH_BYTES_MAX} bytes")
     full = _with_root(text)
@@ -45,9 +45,9 @@ def compile_path(text: bytes) -> Path:
         shown = full.decode()
     except UnicodeDecodeError:
         raise Refused("ERR invalid JSON path: it is not UTF-8") from None
-    selectors = _Parser(full, len(full) - len(text)).path()
+    selectors = _Parser(full, len(full) - len(text), is_revised).path()
     keys = tuple(each.keys[0] for each in selectors if isinstance(each, KeySelector) and len(each.keys) == 1)
-    return Path(shown, full != text, selectors, keys if len(keys) == len(selectors) else None)
+    return Path(shown, full != text, selectors, keys if len(keys) == len(selectors) else None, is_revised)
 
 
 def _with_root(text: bytes) -> bytes:
@@ -59,7 +59,8 @@ def _with_root(text: bytes) -> bytes:
 
 
 class _Parser:
-    def __init__(self, text: bytes, added_bytes: int) -> None:
+    def __init__(self, text: bytes, added_bytes: int, is_revised: bool) -> None:
+        self._is_revised = is_revised
         self._text = text
         self._added_bytes = added_bytes
         self._at = 1
@@ -130,7 +131,7 @@ class _Parser:
             return inner
         path = self._inner_path()
         first = path or self._constant()
-        if self._take(b"=~"):
+        if not self._is_revised and self._take(b"=~"):
             raise Refused("ERR the operator =~ is not supported in JSON paths")
         if sign := self._match(_SIGN):
             return partial(paths.compare, first, sign[0].decode(), self._inner_path() or self._constant())

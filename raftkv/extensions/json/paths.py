@@ -10,6 +10,7 @@ import msgspec
 
 from raftkv import Refused
 from raftkv.extensions.json.limits import PATH_STEPS_MAX, Allowance
+from raftkv.extensions.json.regex import Regex
 
 NUMBERS: Final = (int, float)
 CONTAINERS: Final = (dict, list)
@@ -37,6 +38,7 @@ class Traversal:
         self.root = root
         self.is_revised = is_revised
         self.steps = 0
+        self.regexes: dict[str, Regex] = {}
 
     def step(self, count: int) -> None:
         self.steps += count
@@ -49,6 +51,14 @@ class Traversal:
             self.step(1 + len(matches))
             matches = [found for match in matches for found in select(self, match)]
         return matches
+
+    def matches_regex(self, string: Any, pattern: Any) -> bool:
+        self.step(_steps_to_compare(pattern, pattern))  # to look it up
+        if type(string) is not str or type(pattern) is not str:
+            return False
+        if pattern not in self.regexes:
+            self.regexes[pattern] = Regex(pattern, self.step)
+        return self.regexes[pattern].is_found_in(string)
 
     def are_equal(self, left: Any, right: Any) -> bool:
         """Unlike in Python, true is not 1."""
@@ -88,8 +98,8 @@ class Path(msgspec.Struct, frozen=True):
     """text: as errors show it.
     is_legacy: whether it was written without ``$``.
     keys: its names and indexes, if it has no other selectors. Such a path is *static*.
-    is_revised: as in Redis, an index before an array's start means 0, and a comparison holds if it does for any values
-        of its operands. Log entries and search indexes of 0.5.0 need paths without these rules.
+    is_revised: as in Redis, an index before an array's start means 0, =~ exists, and a comparison holds if it does for
+        any values of its operands. Log entries and search indexes of 0.5.0 need paths without these rules.
     """
 
     text: str
@@ -97,9 +107,6 @@ class Path(msgspec.Struct, frozen=True):
     selectors: tuple[Selector, ...]
     keys: tuple[str | int, ...] | None
     is_revised: bool = False
-
-    def revised(self) -> Path:
-        return Path(self.text, self.is_legacy, self.selectors, self.keys, is_revised=True)
 
     @property
     def is_root(self) -> bool:
@@ -111,6 +118,7 @@ class Path(msgspec.Struct, frozen=True):
         try:
             return traversal.follow(self.selectors, root)
         finally:
+            traversal.regexes.clear()  # breaks a reference cycle
             if allowance is not None:
                 allowance.spend(traversal.steps)
 
@@ -201,6 +209,8 @@ def compare(first: Operand, sign: str, second: Operand, traversal: Traversal, cu
 
 def _holds(left: Any, sign: str, right: Any, traversal: Traversal) -> bool:
     """Both `==` and `!=` test for equality."""
+    if sign == "=~":
+        return traversal.matches_regex(left, right)
     if sign not in _ORDERINGS:
         return traversal.are_equal(left, right)
     traversal.step(_steps_to_compare(left, right))

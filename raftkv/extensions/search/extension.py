@@ -57,7 +57,8 @@ def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv
     arguments = Arguments(options)
     empty = schema.read_index_options(arguments)
     client.check_prefixes(empty.prefixes)
-    fields = yield from schema.read_fields(arguments, empty.on == "JSON")
+    empty = catalog.revised(client, (yield from client.catalog()), empty)
+    fields = yield from schema.read_fields(arguments, empty)
     definition = schema.with_fields(empty, fields)
 
     def add(entries: dict[bytes, bytes]) -> None:
@@ -74,7 +75,7 @@ def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.
     arguments.choice("FT.ALTER", ["SCHEMA"])
     arguments.choice("FT.ALTER", ["ADD"])
     found = yield from catalog.look_up(client, index)
-    fields = yield from schema.read_fields(arguments, found.definition.on == "JSON")
+    fields = yield from schema.read_fields(arguments, found.definition)
 
     def add_fields(entries: dict[bytes, bytes]) -> None:
         current = catalog.find_again(client, entries, found)

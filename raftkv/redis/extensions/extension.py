@@ -185,7 +185,6 @@ class Extension:
             then use. The class needs ``to_rdb(self) -> (fields, encoding_version)`` and the class method
             ``from_rdb(cls, fields, encoding_version)``, which may raise `Refused`. Fields are bytes or unsigned
             integers. Imports prefer ``from_rdb_file``, if it exists, which need not be deterministic.
-        Its reply may also be a set of bytes.
         """
         return _decorate(cls, lambda each: self._add_type(each, name, redis_name))
 
@@ -225,6 +224,7 @@ class Extension:
         imports: Sequence[str] = (),
         syntax: str = "",
         acl: Sequence[str] = (),
+        hides_command: bool = False,
     ) -> Callable[[Function], Function]: ...
 
     def procedure(
@@ -237,21 +237,31 @@ class Extension:
         imports: Sequence[str] = (),
         syntax: str = "",
         acl: Sequence[str] = (),
+        hides_command: bool = False,
     ) -> Any:
         """Declare a command without keys that runs at the client's member. The function takes a `ClientHandle`, and
-        then the command's arguments. It may be a generator, is not atomic, and need not be deterministic.
+        then the command's arguments. It may be a generator, is not atomic, and need not be deterministic. Its reply may
+        also be a set of bytes.
 
         name: as in `write`.
         acl: as in `write`, but they can change within a version.
         writes: whether it may change keys or the catalog.
         imports: modules to import in a thread before its first call.
         syntax: the arguments for COMMAND DOCS, if the function parses them itself: ``name [LIMIT count] [(ASC|DESC)]``.
+        hides_command: it answers clients in place of a read or write with its name, which remains for scripts and logs.
         """
 
         def add(each: Callable[..., Any]) -> None:
             full_name = self._new_name(each, name, list(self._procedures))
             self._procedures[full_name] = DeclaredProcedure(
-                each, full_name, self.version, _modules(imports), syntax, writes=writes, categories=_categories(acl)
+                each,
+                full_name,
+                self.version,
+                _modules(imports),
+                syntax,
+                writes=writes,
+                categories=_categories(acl),
+                hides_command=hides_command,
             )
 
         return _decorate(function, add)
@@ -361,7 +371,7 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
             _check_replacement(previous.commands[name], commands[name])
         commands = {**previous.commands, **commands}
         types = _inherited_types(extension, previous) | types
-    if both := commands.keys() & procedures.keys():
+    if both := commands.keys() & {name for name, each in procedures.items() if not each.hides_command}:
         raise DeclarationError(f"{extension!r} has {min(both)!r} both as a procedure and as a read or write")
     if not commands and not procedures:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")

@@ -36,10 +36,12 @@ class DeclaredProcedure:
         *,
         writes: bool,
         categories: tuple[str, ...],
+        hides_command: bool,
     ) -> None:
         """`since`: the version of the extension. Raises DeclarationError."""
         self._function, self._since, self._imports, self._writes = function, since, imports, writes
         self.python_module = function.__module__
+        self.hides_command = hides_command
         self._categories = categories
         self._signature = Signature.of(function, name, function.__name__)
         first = next(iter(inspect.signature(function).parameters), "")

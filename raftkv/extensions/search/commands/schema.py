@@ -77,11 +77,11 @@ def read_index_options(arguments: Arguments) -> IndexDefinition:
     return IndexDefinition((), **options)
 
 
-def read_fields(arguments: Arguments, is_json: bool) -> raftkv.Steps[list[Field]]:
-    fields = [_read_field(arguments, is_json)]
+def read_fields(arguments: Arguments, index: IndexDefinition) -> raftkv.Steps[list[Field]]:
+    fields = [_read_field(arguments, index)]
     while arguments:
         yield
-        fields.append(_read_field(arguments, is_json))
+        fields.append(_read_field(arguments, index))
     return fields
 
 
@@ -97,12 +97,13 @@ def with_fields(definition: IndexDefinition, added: list[Field]) -> IndexDefinit
     return replace(definition, fields=fields)
 
 
-def _read_field(arguments: Arguments, is_json: bool) -> Field:
+def _read_field(arguments: Arguments, index: IndexDefinition) -> Field:
+    is_json = index.on == "JSON"
     identifier = arguments.word("SCHEMA")
     name = arguments.alias(identifier)
     kind = arguments.choice(f"the type of field `{shown(name)}`", _FIELD_OPTIONS)
     if is_json:
-        compile_path(identifier)
+        compile_path(identifier, index.is_revised)
     options: dict[str, Any] = {}
     if kind == "VECTOR":
         options["vector"] = _read_vector(arguments)

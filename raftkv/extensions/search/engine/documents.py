@@ -147,9 +147,7 @@ class JsonDocuments:
         """The schema's paths are compiled at their first use, because all at once could take seconds."""
         path = self._paths.get(identifier)
         if path is None:
-            path = compile_path(identifier)
-            if self._is_revised:
-                path = path.revised()
+            path = compile_path(identifier, self._is_revised)
             if identifier in self._paths:
                 self._paths[identifier] = path
         return path
