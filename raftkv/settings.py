@@ -161,12 +161,12 @@ class ClientSettings:
         set_for="member",
     )
     query_result_bytes_max: int = _setting(
-        64 * MIB,
-        "Maximum size of the keys and values that FT.SEARCH or FT.AGGREGATE loads from one shard. A result from another"
-        " member must also fit into peer.frame_bytes_max.",
+        2 * GIB,
+        "Maximum size of the keys and values that FT.SEARCH or FT.AGGREGATE loads from one shard. The memory budget for"
+        " queries applies, too.",
         "bytes",
         ge=MIB,
-        le=2 * GIB,
+        le=16 * GIB,
         set_for="member",
     )
     query_buffer_bytes_max: int = _setting(

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.replies import Encoded, Excerpt, Reply
+from raftkv.machine.query_memory import Charge
 from raftkv.net.event_loop import Transport
 from raftkv.redis.engine.lazy_free import release_in_slices
 from raftkv.wire.resp_encode import encode_in_pieces
@@ -26,6 +27,7 @@ class HugeReplySender(msgspec.Struct, eq=False):
 
     size_bytes: the memory that the reply takes until then.
     on_sent: gets `messages`. They have to wait, because between two pieces they would destroy the reply.
+    charge: keeps the reply of a query in the budget for queries.
     """
 
     connection: Transport
@@ -35,6 +37,7 @@ class HugeReplySender(msgspec.Struct, eq=False):
     on_error: Callable[[Exception], None]
     messages: bytearray = bytearray()
     is_scheduled: bool = False
+    charge: Charge | None = None
 
     def go_on(self) -> None:
         """Send the next piece, if the client has taken the last one. Called at the beginning, and by the event loop."""

@@ -47,6 +47,7 @@ class _Run(OwnResponder):
 
     resp3 = True
     readonly = True
+    reply_bytes = 0
 
     def __init__(self, client: ClientState, spec: Command, argv: list[bytes]) -> None:
         self._frontend = frontend = client.frontend
@@ -95,7 +96,10 @@ class _Run(OwnResponder):
         if isinstance(reply, Error):
             self._frontend.meter.count_error(reply, 1)
         self._frontend.latency.procedures.pop(client, None)
-        return client.end_wait(reply)
+        client.end_wait(reply)
+        if client.huge_reply is not None:
+            client.huge_reply.charge = self.memory.budget.charge(self.reply_bytes)
+        return None
 
     def _run_slice(self) -> None:
         due_ms = self.now_ms() + SLICE_MS

@@ -52,6 +52,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     doubts_state, is_outvoted: whether this member's state may be wrong, so that the leader answers its clients; and
         whether it differs from that of a majority (`changes/comparison.py`).
     views_are_behind: whether writes have to wait for the views of extensions (`parts/view_upkeep.py`).
+    views_delay_move: the same for the next portion of a move.
     named_group: the number that errors name. 0: the cluster has one group.
     owner_check, other_groups: see `hooks.py`.
     executing: with several groups, the requests that the machine is executing.
@@ -80,6 +81,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     doubts_state: bool = False
     is_outvoted: bool = False
     views_are_behind: bool = False
+    views_delay_move: Callable[[], bool] = lambda: False
     named_group: int = 0
     owner_check: OwnerCheck | None = None
     other_groups: OtherGroups | None = None

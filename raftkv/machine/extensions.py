@@ -101,6 +101,10 @@ class Views(ABC):
         """Whether writes should wait."""
 
     @abstractmethod
+    def delays_move(self) -> bool:
+        """Whether the next portion of a move should wait, so that queries can finish."""
+
+    @abstractmethod
     def are_loaded(self) -> bool:
         """Whether each view of the catalogs is filled, or has failed."""
 

@@ -1,8 +1,11 @@
 """The memory budget that the queries and cursors of one member share. It is no part of the replicated state.
 
 Together they may hold as much as remains free below `maxmemory`, so a query fails long before a write does. A full
-member must still answer small queries. So there is an *allowance*, which queries always get, and which causes neither
-eviction nor -OOM for writes.
+member must still answer small queries. So there is an *allowance*, which queries always get. Their memory causes
+neither eviction nor -OOM for writes.
+
+Queries and abandoned builds also leave fragmented memory behind. As RSS exceeds its usual bound (`runtime/memory.py`),
+builds stop first, then queries, and only then do the data pay for it.
 """
 
 from __future__ import annotations
@@ -17,21 +20,54 @@ from raftkv.commands.refusals import Refused
 ALLOWANCE_SHARE: Final = 32
 """The allowance is one part in this many of `maxmemory`."""
 
+HOST_SHARE: Final = 4
+"""Without `maxmemory`, the budget is one part in this many of the memory of the machine or container."""
+
 ALLOWANCE_BYTES_MIN: Final = 1 << 20
 _MEASURE_INTERVAL_BYTES: Final = 64 * 1024
+
+_BUILD_SLACK: Final = 2
+_QUERY_SLACK: Final = 3
+_DATA_SLACK: Final = 5
+"""By how many allowances RSS may exceed its usual bound before builds, queries and the data are affected."""
 
 Reserve = Callable[[int], None]
 """Reserves so many more bytes, or raises `Refused`. A negative number releases them."""
 
 
-class QueryMemory:
-    """limit_bytes: `maxmemory`, or 0. used_bytes: what counts towards it, including the queries."""
+class Charge:
+    """Memory that counts towards the budget for as long as this object lives."""
 
-    def __init__(self, limit_bytes: Callable[[], int] = lambda: 0, used_bytes: Callable[[], int] = lambda: 0) -> None:
+    def __init__(self, memory: QueryMemory, size_bytes: int) -> None:
+        self._memory, self._size_bytes = memory, size_bytes
+        memory.reserved_bytes += size_bytes
+
+    def release(self, size_bytes: int) -> None:
+        self._size_bytes -= size_bytes
+        self._memory.reserved_bytes -= size_bytes
+
+    def __del__(self) -> None:
+        self.release(self._size_bytes)
+
+
+class QueryMemory:
+    """limit_bytes: `maxmemory`, or 0. used_bytes: what counts towards it, including the queries.
+    resident_room_bytes: how far RSS is below its usual bound. default_bytes: the budget without `maxmemory`.
+    """
+
+    def __init__(
+        self,
+        limit_bytes: Callable[[], int] = lambda: 0,
+        used_bytes: Callable[[], int] = lambda: 0,
+        resident_room_bytes: Callable[[], float] = lambda: inf,
+        default_bytes: float = inf,
+    ) -> None:
         self.reserved_bytes = 0
         self.unfinished_view_bytes: Callable[[], int] = lambda: 0
         self._limit_bytes = limit_bytes
         self._used_bytes = used_bytes
+        self._resident_room_bytes = resident_room_bytes
+        self._default_bytes = default_bytes
         self._unmeasured_bytes = 0
 
     @property
@@ -41,12 +77,17 @@ class QueryMemory:
     def _free_bytes(self) -> float:
         return (self._limit_bytes() - self._used_bytes()) if self._limit_bytes() else inf
 
-    def _budget_bytes(self) -> float:
-        """Eviction begins about one allowance below the limit."""
-        return max(self.allowance_bytes, self._free_bytes() - self.allowance_bytes)
-
     def available_bytes(self) -> float:
-        return self._budget_bytes() - self.reserved_bytes
+        if not self._limit_bytes():
+            return self._default_bytes - self.reserved_bytes
+        allowance_bytes = self.allowance_bytes
+        free_bytes = self._free_bytes() - allowance_bytes  # eviction begins about one allowance below the limit
+        resident_room_bytes = self._resident_room_bytes() + _QUERY_SLACK * allowance_bytes
+        return max(allowance_bytes - self.reserved_bytes, min(free_bytes - self.reserved_bytes, resident_room_bytes))
+
+    def is_scarce(self) -> bool:
+        """Whether a new query should wait for the running ones."""
+        return self.reserved_bytes > self.allowance_bytes // 2 and self.reserved_bytes > self.available_bytes()
 
     def is_overdrawn(self) -> bool:
         """Whether the data need memory that was free when it was reserved."""
@@ -57,12 +98,22 @@ class QueryMemory:
     def room_for_views(self) -> float:
         """How much a view that is being built may still grow. It may exceed the limit by one allowance, so that a full
         member can rebuild its views after a restart."""
-        return self._free_bytes() + self.reserved_bytes + self.allowance_bytes
+        room_bytes = self._free_bytes() + self.reserved_bytes + self.allowance_bytes
+        if not self._limit_bytes() or self.unfinished_view_bytes() <= self.allowance_bytes:
+            return room_bytes
+        return min(room_bytes, self._resident_room_bytes() + _BUILD_SLACK * self.allowance_bytes)
 
     def exempt_bytes(self) -> int:
         """The memory that must neither evict keys nor fail writes. Unfinished views may yet turn out too large."""
-        view_bytes = min(self.unfinished_view_bytes(), 4 * self.allowance_bytes)
-        return min(self.reserved_bytes, self.allowance_bytes) + view_bytes
+        return self.reserved_bytes + min(self.unfinished_view_bytes(), 4 * self.allowance_bytes)
+
+    def slack_bytes(self) -> int:
+        """By how much queries and builds may have raised RSS above its usual bound."""
+        return _DATA_SLACK * min(self.exempt_bytes(), self.allowance_bytes)
+
+    def charge(self, size_bytes: int) -> Charge:
+        """Count a finished result until it is sent. This is never refused."""
+        return Charge(self, size_bytes)
 
     @contextmanager
     def reservation(self) -> Iterator[Reserve]:
@@ -71,7 +122,7 @@ class QueryMemory:
         def reserve(size_bytes: int) -> None:
             nonlocal held_bytes
             if size_bytes > 0:
-                self._check(size_bytes)
+                self._check(size_bytes, held_bytes)
             held_bytes += size_bytes
             self.reserved_bytes += size_bytes
 
@@ -80,13 +131,15 @@ class QueryMemory:
         finally:
             self.reserved_bytes -= held_bytes
 
-    def _check(self, size_bytes: int) -> None:
+    def _check(self, size_bytes: int, held_bytes: int) -> None:
+        """Unless a query is alone, it must leave as much as it holds. So the largest ones fail first."""
         self._unmeasured_bytes += size_bytes
         if self._unmeasured_bytes < _MEASURE_INTERVAL_BYTES:
             return
-        if size_bytes > self.available_bytes():
+        margin_bytes = min(held_bytes, self.reserved_bytes - held_bytes)
+        if size_bytes + margin_bytes > self.available_bytes():
             raise Refused(
-                "OOM the query needs more memory than 'maxmemory' leaves for queries and cursors."
+                "OOM the query needs more memory than is left for queries and cursors (see 'maxmemory')."
                 " Ask for fewer rows or fields, close cursors, or try again later"
             )
         self._unmeasured_bytes = 0

@@ -9,14 +9,14 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftkv.machine.interface import obeys_maxmemory
-from raftkv.machine.query_memory import QueryMemory
+from raftkv.machine.query_memory import HOST_SHARE, QueryMemory
 from raftkv.net.event_loop import EventLoop
 from raftkv.runtime import clock
 from raftkv.runtime.audit import AuditTrail
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
 from raftkv.runtime.effect_runner import EffectStats
-from raftkv.runtime.memory import PROGRAM, MemoryGauge, resident_bytes
+from raftkv.runtime.memory import PROGRAM, MemoryGauge, available_bytes, resident_bytes
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
 from raftkv.runtime.user_code_health import UserCodeHealth
@@ -78,13 +78,19 @@ class Member:
         evictor = replica.machine.evictor
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes
-        self.query_memory = QueryMemory(lambda: self.settings.redis.memory_bytes_max, self._counted_bytes)
-        self.memory = MemoryGauge(
+        self.query_memory = QueryMemory(
+            lambda: self.settings.redis.memory_bytes_max,
+            self._counted_bytes,
+            lambda: self.memory.resident_room_bytes(self.now_ms()),
+            available_bytes() // HOST_SHARE,
+        )
+        self.memory: MemoryGauge = MemoryGauge(
             idle_blocks,
             lambda: replica.node.log.memory_bytes,
             data_bytes,
             self._uncounted_bytes,
             self.query_memory.exempt_bytes,
+            self.query_memory.slack_bytes,
         )
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all)
@@ -125,7 +131,7 @@ class Member:
     def _spare_bytes(self) -> int:
         limit_bytes = self.settings.redis.memory_bytes_max - self.memory.withheld_bytes
         margin_bytes = max(0, limit_bytes - PROGRAM.size_bytes) // SPARE_MARGIN
-        counted_bytes = self.memory.used_bytes() - self._uncounted_bytes()
+        counted_bytes = self.memory.used_bytes() - self._uncounted_bytes() - self.query_memory.reserved_bytes
         return limit_bytes - margin_bytes - counted_bytes
 
     def look_at_memory(self) -> None:

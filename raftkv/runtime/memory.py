@@ -196,12 +196,18 @@ class MemoryGauge:
         data_bytes: Callable[[], int] = resident_bytes,
         uncounted_bytes: Callable[[], int] = lambda: 0,
         exempt_bytes: Callable[[], int] = lambda: 0,
+        slack_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         """`uncounted_bytes` tells how much memory may be used on top of the limit. So does `exempt_bytes`, which
-        is also left out of `excess_bytes`. See `BlockEstimate` for the rest."""
+        is also left out of `excess_bytes`. `slack_bytes` tells how much RSS that may cost. See `BlockEstimate`
+        for the rest."""
         self._estimate = BlockEstimate(idle_blocks, log_bytes, data_bytes)
         self._uncounted_bytes = uncounted_bytes
         self._exempt_bytes = exempt_bytes
+        self._slack_bytes = slack_bytes
+        self._peak_slack_bytes = 0
+        """Since RSS was last clearly below the limit. Freed memory may stay resident."""
+
         self._resident_bytes = resident_bytes()
         self._tolerated_bytes = 0
         """RSS up to this withholds nothing: it is older than the limit, or data far above the limit have needed it."""
@@ -211,7 +217,7 @@ class MemoryGauge:
 
         self._trimmed_ms = self._trim_took_ms = 0
         self._looked_ms = 0
-        self._limit_bytes = 0
+        self._limit_bytes = self._bound_bytes = 0
         self.excess_bytes = 0
         """How much more than the limit was used or withheld when `look` last measured. Negative: less."""
 
@@ -232,20 +238,30 @@ class MemoryGauge:
         if not is_due and not (limit_bytes and resident_bytes() > self._resident_bytes + GROWTH_BYTES):
             return False
         if limit_bytes != self._limit_bytes:
-            self._tolerated_bytes = resident_bytes()
+            self._tolerated_bytes, self._peak_slack_bytes = resident_bytes(), 0
         self._limit_bytes, self._looked_ms = limit_bytes, now_ms
         resident = used = resident_bytes()
         if 0 < limit_bytes * NEARLY_FULL < resident or (_live_bytes is None and self._estimate.is_new_peak(resident)):
             used = self.used_bytes()
-        self._withhold(self._resident_bound(resident, used), now_ms)
+        if resident < limit_bytes * NEARLY_FULL:
+            self._peak_slack_bytes = 0
+        self._peak_slack_bytes = max(self._peak_slack_bytes, self._slack_bytes())
+        self._bound_bytes = self._resident_bound(resident, used - self._exempt_bytes())
+        self._withhold(self._bound_bytes + self._peak_slack_bytes, now_ms)
         self._resident_bytes = resident_bytes()
         self.excess_bytes = used - self._exempt_bytes() + self.withheld_bytes - limit_bytes if limit_bytes else 0
         self._note_full(now_ms)
         return True
 
+    def resident_room_bytes(self, now_ms: int) -> int:
+        """Return how far RSS is below its usual bound. Above it, free pages are returned to the system first."""
+        if resident_bytes() > self._bound_bytes and now_ms > self._trimmed_ms + 10 * self._trim_took_ms:
+            self._trim(now_ms)
+        return self._bound_bytes - resident_bytes()
+
     def _resident_bound(self, resident: int, used: int) -> int:
-        """Return how high RSS may be before anything is withheld."""
-        uncounted_bytes = self._uncounted_bytes() + self._exempt_bytes()
+        """Return how high RSS may usually be before anything is withheld."""
+        uncounted_bytes = self._uncounted_bytes()
         needed_bytes = int(max(self._limit_bytes, used - uncounted_bytes) * RESIDENT_RATIO)
         if needed_bytes > self._limit_bytes * (1 + FAR_ABOVE_SHARE):
             self._tolerated_bytes = max(self._tolerated_bytes, needed_bytes)

@@ -18,6 +18,8 @@ from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request
 from raftkv.group.retries import Retries
 from raftkv.redis.engine.versions import CROSS_SLOT_SINCE
+from raftkv.sharding.entries import is_change
+from raftkv.sharding.moves.entries import Arrive
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.scripts.calls import lacks_script
 from raftkv.sharding.scripts.entries import shares_scripts
@@ -108,6 +110,9 @@ class Ownership:
     def _may_execute(self, request: Request) -> bool:
         table = self.table
         if table is None or not self._own_placement.is_for(self.number, request):
+            return False
+        begins_portion = table.move is not None and table.arrival is None and is_change(request.commands[0], Arrive)
+        if begins_portion and self._group.views_delay_move():
             return False
         return not (shares_scripts(table) and lacks_script(keyspace_of(self._state).scripts, request))
 

@@ -26,6 +26,7 @@ class HarnessHost:
     database = 0
     wants_resp3 = True
     search_default_dialect = 0
+    reply_bytes = 0
     load_modules = staticmethod(import_modules)
 
     def __init__(self, commands: Mapping[bytes, Command], now_ms: Callable[[], int]) -> None:

@@ -203,19 +203,27 @@ def unobserved(method):
     """Return a method of `Database` whose changes the views miss."""
 
     def mutant(db, *arguments):
-        on_change, db.on_change = db.on_change, None
+        observers = db.on_change, db.on_handover
+        db.observe(None)
         result = method(db, *arguments)
-        db.observe(on_change)
+        db.observe(*observers)
         return result
 
     return mutant
 
 
+def one_way_handover(reports_leaving, handover=Database.handover):
+    return lambda db, keys: handover(db, [key for key in keys if (key in db.values) == reports_leaving])
+
+
 @pytest.mark.long
 @pytest.mark.deep
-@pytest.mark.parametrize("method", ["take_out", "put_in", "remove", "clear", "sweep"])
+@pytest.mark.parametrize("method", ["give_up", "take_over", "remove", "clear", "sweep"])
 def test_a_change_that_views_miss_is_found(make_cluster, monkeypatch, method):
-    monkeypatch.setattr(Database, method, unobserved(getattr(Database, method)))
+    if method in ("give_up", "take_over"):
+        monkeypatch.setattr(Database, "handover", one_way_handover(reports_leaving=method == "take_over"))
+    else:
+        monkeypatch.setattr(Database, method, unobserved(getattr(Database, method)))
 
     def run_all():
         for seed in range(1, 9):

@@ -1,18 +1,22 @@
 """Queries load only the values that they need, and neither they nor an index build take memory from the data."""
 
+from itertools import count
+
 import pytest
 
-import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
+import raftkv.extensions.search.engine.view
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.aggregation import pipeline as aggregation
 from raftkv.frontend.health_watch import own_report
+from raftkv.group.settings import GroupSettings
 from raftkv.health.problems import assess
 from raftkv.machine import query_memory
-from raftkv.redis.extensions.views import live
+from raftkv.redis.extensions.views import transfer
+from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.runtime import memory
-from tests.frontend.test_groups import ask, pipeline, says, wait
+from tests.frontend.test_groups import ask, pipeline, says
 from tests.support.moving import SPREAD
-from tests.support.views import use_shortest_slices, views_at
+from tests.support.views import use_shortest_slices
 
 MIB = 1 << 20
 LIMIT = 1 << 40
@@ -153,23 +157,59 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     assert ask(client, ALL)[0] == DOCUMENTS
 
 
-def test_writes_do_not_wait_for_the_indexing_of_moved_keys(cluster, client, monkeypatch):
+def test_the_largest_query_fails_first():
+    budget = query_memory.QueryMemory(default_bytes=10 * MIB)
+    with budget.reservation() as large, budget.reservation() as small, budget.reservation() as other:
+        large(5 * MIB)
+        other(3 * MIB)
+        with pytest.raises(raftkv.Refused):
+            large(MIB)
+        small(MIB)
+
+
+def test_the_fragmentation_that_a_build_leaves_fails_no_write(cluster, client, monkeypatch):
+    budget, gauge = cluster.frontend.query_memory, cluster.frontend.memory
+    monkeypatch.setattr(gauge, "used_bytes", lambda: 0.7 * LIMIT)
+    ask(client, f"CONFIG SET maxmemory {LIMIT}")
+
+    def measure(*, resident, build):
+        monkeypatch.setattr(memory, "resident_bytes", lambda: int(resident * LIMIT))
+        budget.unfinished_view_bytes = lambda: int(build * LIMIT)
+        cluster.advance(1000, 100)
+        assert ask(client, "SET k v") == OK
+
+    measure(resident=0.9, build=0.1)
+    measure(resident=1.12, build=0.2)
+    assert budget.room_for_views() < 0
+    measure(resident=1.15, build=0)
+    assert budget.available_bytes() == budget.allowance_bytes
+
+
+def test_a_reply_counts_until_its_client_has_read_it(cluster, client):
+    fill(client)
+    pipeline(client, CREATE, "FT.SEARCH i *")
+    client.send(ALL.encode().split())
+    cluster.advance(200)
+    assert cluster.frontend.query_memory.reserved_bytes > DOCUMENTS * len(TEXT)
+    client.close()
+    cluster.advance(200)
+    assert cluster.frontend.query_memory.reserved_bytes == 0
+
+
+@pytest.mark.parametrize("lost_answer", [None, 0, 3])
+def test_a_result_may_exceed_a_message(cluster, client, monkeypatch, lost_answer):
     cluster.add_group(2, [2])
-    fill(client, "short")
-    pipeline(client, "RAFT.GROUP MOVE 0 2 PREFIX q:", "SET q:count 0", CREATE, ALL)
-    use_shortest_slices(monkeypatch)
-    monkeypatch.setattr(live, "MOVED_KEYS_MIN", 100)
-    [target] = views_at(cluster, 2)
-    writer, update, indexed = cluster.connect(at=2), target.view.update, []
+    fill(client)
+    pipeline(client, SPREAD, CREATE)
+    monkeypatch.setattr(GroupSettings, "message_bytes_max", 200_000)
+    monkeypatch.setattr(transfer, "ANSWER_BYTES", 100_000)
+    execute, answers = ViewQueries.execute, count()
 
-    def write_at_first_update(key):
-        if not indexed:
-            writer.post([b"HSET", b"q:doc", b"n", b"1"])
-        indexed.append(key)
-        return update(key)
+    def execute_again(self, db, argv):
+        reply = execute(self, db, argv)
+        return execute(self, db, argv) if len(reply) > len(TEXT) and next(answers) == lost_answer else reply
 
-    monkeypatch.setattr(target.view, "update", write_at_first_update)
-    assert ask(client, "RAFT.GROUP MOVE 0 2 PREFIX doc:") == OK
-    assert wait(writer) == 1
-    assert ask(client, ALL)[0] == DOCUMENTS + 1
-    assert indexed.index(b"q:doc") < DOCUMENTS / 2
+    monkeypatch.setattr(ViewQueries, "execute", execute_again)
+    line = "FT.AGGREGATE i * LOAD 1 text APPLY @n+strlen(@text) AS size GROUPBY 0 REDUCE SUM 1 @size AS sum"
+    assert ask(client, line) == [1, [b"sum", b"%d" % sum(n + len(TEXT) for n in range(DOCUMENTS))]]
+    assert cluster.frontend.query_memory.reserved_bytes == 0

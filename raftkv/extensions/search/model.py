@@ -139,6 +139,8 @@ class SearchRequest(Struct, frozen=True, omit_defaults=True):
     """Only the hits in these ranges (start, stop) need values. KNN queries and members of 0.5.0 load all."""
     result_bytes_max: int = 32 << 20
     """Members of 0.5.0 neither send nor read it."""
+    accepts_parts: bool = False
+    """Whether the result may come in parts: its pages, and then the `Result` without them."""
 
     def loads_rank(self, rank: int) -> bool:
         return self.loaded_ranks is None or any(start <= rank < stop for start, stop in self.loaded_ranks)
@@ -173,6 +175,12 @@ class Result(Struct):
     def hits(self) -> Iterator[Hit]:
         for page in self.pages:
             yield from _decode_page(page)
+
+    def take_hits(self) -> Iterator[Hit]:
+        """Like `hits`, but free each page after its use."""
+        pages, self.pages = self.pages[::-1], []
+        while pages:
+            yield from _decode_page(pages.pop())
 
 
 class Statistics(Struct):

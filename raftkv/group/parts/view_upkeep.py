@@ -16,6 +16,7 @@ class ViewUpkeep(Part):
         self._views = views
         self._look_due_ms = 0
         views.wake = self.wake
+        group.views_delay_move = views.delays_move
 
     def wake(self) -> None:
         if self not in self.group.awake:

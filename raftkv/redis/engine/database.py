@@ -39,6 +39,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from contextlib import contextmanager
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
@@ -484,6 +485,7 @@ class Database:
         "number",
         "old_contents",
         "on_change",
+        "on_handover",
         "overdue",
         "unchanged_since",
         "unpacked_keys",
@@ -534,6 +536,7 @@ class Database:
         self.hashes = HashQueue()
         self.catalog = EMPTY_CATALOG
         self.on_change: Callable[[bytes], None] | None = None
+        self.on_handover: Callable[[list[bytes]], None] | None = None
         self.overdue = False
         self.index: KeyIndex | None = None
         self.old_contents: OldContents | None = None
@@ -571,7 +574,7 @@ class Database:
 
     def exchange(self, other: Database) -> None:
         """Like `swap_with`, but no key counts as changed, and the catalogs stay."""
-        self.on_change = other.on_change = None
+        self.on_change = other.on_change = self.on_handover = other.on_handover = None
         self.changed = other.changed = None
         self.unchanged_since, other.unchanged_since = {}, {}
         for slot in (
@@ -853,12 +856,27 @@ class Database:
         """Return all keys that the database has now, overdue ones too. Commands may change it meanwhile."""
         return iter(self.values.frozen_view() if type(self.values) is HashTable else list(self.values))
 
-    def observe(self, on_change: Callable[[bytes], None] | None) -> None:
-        """Call this function before a key may change, arrive or leave. It is dropped when all keys are replaced."""
-        self.on_change = on_change
+    def observe(
+        self, on_change: Callable[[bytes], None] | None, on_handover: Callable[[list[bytes]], None] | None = None
+    ) -> None:
+        """Call `on_change` before a key may change, and `on_handover` with the keys that arrive from another group or
+        leave for one. Both are dropped when all keys are replaced."""
+        self.on_change, self.on_handover = on_change, on_handover
         self.update_has_observers()
 
     # Moves to another group
+
+    @contextmanager
+    def handover(self, keys: list[bytes]) -> Iterator[None]:
+        """Only these keys arrive or leave in the block. Reporting each by itself would take longer than moving it."""
+        on_change, on_handover = self.on_change, self.on_handover
+        if on_handover is not None:
+            on_handover(keys)
+        self.observe(None)
+        try:
+            yield
+        finally:
+            self.observe(on_change, on_handover)
 
     def note_changes(self, changed: _Changed) -> _Changed:
         """From now on, put each key that may change into `changed`, and return that. If the whole contents are

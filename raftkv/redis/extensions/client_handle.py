@@ -36,7 +36,7 @@ class Submit(NamedTuple):
 
 
 class ProcedureHost(Protocol):
-    """client_id: unique in the cluster. commands: those of the machine."""
+    """client_id: unique in the cluster. commands: those of the machine. reply_bytes: set when the procedure ends."""
 
     client_id: str
     user: bytes
@@ -47,6 +47,7 @@ class ProcedureHost(Protocol):
     commands: Mapping[bytes, Command]
     command_bytes_max: int
     result_bytes_max: int
+    reply_bytes: int
 
     def now_ms(self) -> int: ...
 
@@ -154,21 +155,35 @@ class ClientHandle:
         timeout_ms: raise `Refused` after this time, with LOADING if a view is still being built. 0: no limit.
         partial: do not wait for a view to be built. Use this only for statistics.
         """
+        shards = yield from self.query_parts(name, definition, request, timeout_ms=timeout_ms, partial=partial)
+        return [b"".join(parts) for parts in shards]
+
+    def query_parts(
+        self, name: bytes, definition: bytes, request: bytes, *, timeout_ms: int = 5000, partial: bool = False
+    ) -> Steps[list[list[bytes]]]:
+        """Like `query`, but return each shard's result in the parts that `View.query` has returned."""
         view = ViewId(self._extension, self._version, name, definition)
         query = ViewQuery(view, self._host.client_id, request, partial, {})
-        results: dict[int, bytes] = {}
+        with self.query_memory() as reserve:
+            return (yield from self._ask_shards(query, timeout_ms, reserve))
+
+    def _ask_shards(
+        self, query: ViewQuery, timeout_ms: int, reserve: Callable[[int], None]
+    ) -> Steps[list[list[bytes]]]:
+        results: dict[int, list[bytes]] = {}
         due_ms = self.now_ms + timeout_ms
         while True:
             reply = yield Submit(READ, [QUERY_VIEW, msgspec.msgpack.encode(query)])
             answers = [decode_answer(each) for each in (reply if isinstance(reply, list) else [reply])]
-            results |= {each.group: each.result for each in answers if each.result is not None}
+            for each in answers:
+                reserve(each.add_to(results.setdefault(each.group, [])))
             query.progress = {each.group: each.progress for each in answers}
             states = {each.progress.state for each in answers}
             if states == {"done"}:
                 return [results[each.group] for each in answers]
             if timeout_ms and self.now_ms >= due_ms:
                 failure = VIEW_LOADING if "loading" in states else QUERY_TIMED_OUT
-                raise Refused(failure.format(name=printable(name), timeout_ms=timeout_ms))
+                raise Refused(failure.format(name=printable(query.view.name), timeout_ms=timeout_ms))
             if "running" not in states:
                 yield PAUSE
 

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import inspect
 import typing
-from collections.abc import Callable, Generator, Iterator
-from itertools import count
+from collections.abc import Callable, Generator
 from typing import Any, Final
 
 from raftkv.commands.command import LOCAL
@@ -23,6 +22,14 @@ from raftkv.redis.extensions.views.interface import Steps
 from raftkv.redis.types.module.value import MODULE
 
 _SLICE_ITEMS: Final = 512
+_ITEM_BYTES: Final = 64
+
+
+class _Converted:
+    """Counts the items of all lists and dicts of a reply."""
+
+    items = 0
+    string_bytes = 0
 
 
 class DeclaredProcedure:
@@ -56,7 +63,7 @@ class DeclaredProcedure:
 
     def spec(self, extension: str, version: int) -> Spec:
         def start(host: ProcedureHost, argv: list[bytes]) -> Steps[Reply]:
-            return self._run(ClientHandle(host, extension, version, self._writes), argv)
+            return self._run(host, ClientHandle(host, extension, version, self._writes), argv)
 
         command = Specs(MODULE, acl=" ".join((extension, *self._categories)), in_redis=False)
         add = command(
@@ -72,7 +79,7 @@ class DeclaredProcedure:
         add(start)
         return command.specs[0]
 
-    def _run(self, client: ClientHandle, argv: list[bytes]) -> Steps[Reply]:
+    def _run(self, host: ProcedureHost, client: ClientHandle, argv: list[bytes]) -> Steps[Reply]:
         if not self._signature.fits(len(argv)):
             return wrong_arity(self._signature.name)
         arguments, options = self._signature.convert(argv)
@@ -80,23 +87,30 @@ class DeclaredProcedure:
         result = self._function(client, *arguments, **options)
         if isinstance(result, Generator):
             result = yield from result
-        reply: Reply = OK if result is None else (yield from _reply_in_slices(result, 0, count(1)))
+        converted = _Converted()
+        reply: Reply = OK if result is None else (yield from _reply_in_slices(result, 0, converted))
+        host.reply_bytes = converted.string_bytes + _ITEM_BYTES * converted.items
         releasing = release_in_slices(result)
         del result
         yield from releasing
         return reply
 
 
-def _reply_in_slices(result: Any, depth: int, converted: Iterator[int]) -> Steps[Any]:
-    """Like `reply_of`, but yield now and then. `converted` counts the items of all lists and dicts."""
+def _reply_in_slices(result: Any, depth: int, converted: _Converted) -> Steps[Any]:
+    """Like `reply_of`, but yield now and then."""
     if type(result) is set:
         return SetReply((yield from _reply_in_slices(sorted(result), depth, converted)))
     if depth == DEPTH_MAX or type(result) not in (list, dict):
         return reply_of(result, depth, takes_records=True)
     items = []
     for item in result.values() if type(result) is dict else result:
-        items.append(item if type(item) is bytes else (yield from _reply_in_slices(item, depth + 1, converted)))
-        if next(converted) % _SLICE_ITEMS == 0:
+        if type(item) is bytes:
+            converted.string_bytes += len(item)
+            items.append(item)
+        else:
+            items.append((yield from _reply_in_slices(item, depth + 1, converted)))
+        converted.items += 1
+        if converted.items % _SLICE_ITEMS == 0:
             yield
     if type(result) is list:
         return items

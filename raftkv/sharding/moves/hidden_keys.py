@@ -40,7 +40,7 @@ def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
     if hidden.catalog.entries:
         database.catalog = hidden.catalog
     if database.values:
-        _carry(list(hidden.values), hidden, database)
+        _carry(hidden.values, hidden, database)
     else:
         database.exchange(hidden)
     hidden.clear()
@@ -53,9 +53,13 @@ def drop(keyspace: Keyspace, number: int, gone: Share) -> None:
     database.forget_unchanged()
     if CATALOG_KEY in gone:
         database.catalog = EMPTY_CATALOG
-    for key in [key for key in database.values if key in gone]:
-        database.take_out(key)
+    keys = [key for key in database.values if key in gone]
+    with database.handover(keys):
+        for key in keys:
+            database.take_out(key)
 
 
 def _carry(names: Iterable[bytes], source: Database, target: Database) -> None:
-    target.put_all_in(*source.take_all_out(names))
+    keys = list(names)
+    with source.handover(keys), target.handover(keys):
+        target.put_all_in(*source.take_all_out(keys))

@@ -54,7 +54,7 @@ ROUNDS_MAX: Final = 8
 """After so many rounds, the last one need not be short."""
 
 INDEXED_PORTION_KEYS: Final = 512
-"""In a database with views, writes in both groups wait until these have seen the keys of a portion."""
+"""In a database with views, queries and the next portion wait until these have seen the keys of a portion."""
 
 _FORCE: Final = "With FORCE, the move goes on, and clients wait longer"
 
@@ -192,6 +192,8 @@ class Mover:
 
     def _copy(self, portions: Portions) -> Steps:
         """Copy the next portion, and give it up."""
+        while self._group.views_delay_move():
+            yield WAIT
         self._attempt = attempt = (self.move.id, self.term, next(self._attempts))
         yield from self._send(Arrive(self.move.id, Arrival(self._version + 1, attempt, attempt), self._unchecked_mb))
         self._unchecked_mb = 0

@@ -6,7 +6,7 @@ import math
 from typing import Final
 
 import raftkv
-from raftkv.extensions.search.aggregation.values import size_of
+from raftkv.extensions.search.aggregation.values import VALUE_OVERHEAD_BYTES
 from raftkv.extensions.search.commands.arguments import Arguments, error, parse_number, shown
 from raftkv.extensions.search.commands.batches import Deadline, window
 from raftkv.extensions.search.commands.catalog import NamedIndex
@@ -95,7 +95,7 @@ class SearchCall:
         with client.query_memory() as reserve:
 
             def add(hit: Hit) -> None:
-                reserve(_HIT_OVERHEAD_BYTES + size_of(hit.values.values()))
+                reserve(_HIT_OVERHEAD_BYTES + VALUE_OVERHEAD_BYTES * len(hit.values))  # the values replace their page
                 results.extend(self._reply_items(hit, client.resp3))
 
             reserve(matches.size_bytes)

@@ -34,7 +34,7 @@ class Matches:
             self.total = min(self.total, self._nearest)
 
     def hits(self, batch_size: int) -> Batches[Hit]:
-        """Yield the best hits of all shards in the order of the request."""
+        """Yield the best hits of all shards in the order of the request. This works only once."""
         wanted = self._request.count
         if self._nearest is None:
             return batched(islice(self._merged(self._rank), wanted), batch_size, _count_values)
@@ -66,7 +66,7 @@ class Matches:
         return [] if is_complete else list(ranks.values())
 
     def _merged(self, key: Callable[[Hit], tuple[Any, ...]]) -> Iterator[Hit]:
-        return iter(heapq.merge(*(result.hits() for result in self._results), key=key))
+        return iter(heapq.merge(*(result.take_hits() for result in self._results), key=key))
 
     def _rank(self, hit: Hit) -> tuple[Any, ...]:
         if self._request.sort_by is None:
@@ -87,12 +87,14 @@ def _count_values(hit: Hit) -> int:
 def find_matches(
     client: raftkv.ClientHandle, index: NamedIndex, request: SearchRequest, timeout_ms: int
 ) -> raftkv.Steps[Matches]:
-    encoded = msgspec.msgpack.encode(request)
-    first, *others = yield from client.query(index.entry, index.encoded, encoded, timeout_ms=timeout_ms)
-    results = [_decode_result(first)]
-    for part in others:
-        yield
-        results.append(_decode_result(part))
+    encoded = msgspec.msgpack.encode(replace(request, accepts_parts=True))
+    shards = yield from client.query_parts(index.entry, index.encoded, encoded, timeout_ms=timeout_ms)
+    results: list[Result] = []
+    for *pages, last in shards:
+        if results:
+            yield
+        results.append(_decode_result(last))
+        results[-1].pages += map(memoryview, pages)
     return Matches(request, results)
 
 

@@ -40,7 +40,7 @@ _PAGE_BYTES: Final = 16 * 1024
 _encode: Final = msgpack.Encoder().encode
 
 
-def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Steps[bytes]:
+def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Steps[bytes | list[bytes]]:
     check_limit(len(request.in_keys or ()), IN_KEYS_MAX, "keys in INKEYS")
     check_limit(len(request.load), TOKENS_MAX, "returned fields")
     pace = SlicePace()
@@ -72,7 +72,7 @@ class _Pages:
     def __init__(self, bytes_max: int, reserve: Reserve) -> None:
         self._bytes_max = bytes_max
         self._reserve = reserve
-        self._pages: list[memoryview] = []
+        self._pages: list[bytes] = []
         self._open: list[Raw] = []
         self._size = self._size_of_pages = 0
 
@@ -88,17 +88,20 @@ class _Pages:
         if self._size - self._size_of_pages >= _PAGE_BYTES:
             self._close_page()
 
-    def finish(self) -> list[memoryview]:
+    def finish(self, result: Result, *, in_parts: bool) -> bytes | list[bytes]:
         if self._open:
             self._close_page()
-        return self._pages
+        if in_parts and len(self._pages) > 1:
+            return [*self._pages, _encode(result)]
+        result.pages += map(memoryview, self._pages)
+        return _encode(result)
 
     def discard(self) -> None:
         self._reserve(-self._size_of_pages)
 
     def _close_page(self) -> None:
         self._reserve(self._size - self._size_of_pages)
-        self._pages.append(memoryview(_encode(self._open)))
+        self._pages.append(_encode(self._open))
         self._open, self._size_of_pages = [], self._size
 
 
@@ -119,7 +122,7 @@ class _Search:
         if query.nearest is not None:
             self._count, self._order_by, self._descending = query.nearest.count, query.nearest.distance_name, False
 
-    def run(self) -> Steps[bytes]:
+    def run(self) -> Steps[bytes | list[bytes]]:
         runners_up = 0
         while True:
             with self._index.snapshot() as snapshot:
@@ -130,7 +133,7 @@ class _Search:
             yield from self._catch_up({segment.number: len(alive) for segment, alive in snapshot.items()})
             runners_up = min(4 * runners_up + 64, _ALL)
 
-    def _attempt(self, snapshot: Snapshot, runners_up: int) -> Steps[bytes | None]:
+    def _attempt(self, snapshot: Snapshot, runners_up: int) -> Steps[bytes | list[bytes] | None]:
         scoring = None
         if self._count and (self._request.with_scores or self._order_by is None):
             scoring = Scoring(self._request.scorer, self._index.schema.definition.score)
@@ -160,10 +163,10 @@ class _Search:
         if not is_complete:
             pages.discard()
             return None
-        result = Result(total, pages.finish(), distances=list(self._query.distances))
+        result = Result(total, [], distances=list(self._query.distances))
         if self._query.nearest is not None:
             result.total, result.nearest = count, self._count
-        return _encode(result)
+        return pages.finish(result, in_parts=self._request.accepts_parts)
 
     def _rank(self, matcher: Matcher, alive: Mask, ranking: Ranking) -> Steps[_Measures]:
         segment, order_by = matcher.segment, self._order_by

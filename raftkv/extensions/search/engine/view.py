@@ -34,7 +34,7 @@ class IndexView(View):
     def update(self, key: bytes) -> Steps[None] | None:
         return _advanced(self._index.update(key, SlicePace()))
 
-    def query(self, request: bytes) -> Steps[bytes]:
+    def query(self, request: bytes) -> Steps[bytes | list[bytes]]:
         """Answer a `SearchRequest` with a `Result`, and an empty request with `Statistics`, all in MessagePack."""
         if not request:
             return (yield from self._statistics())

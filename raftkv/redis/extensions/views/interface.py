@@ -34,9 +34,12 @@ class View(ABC):
         maintenance of this view runs until it ends."""
 
     @abstractmethod
-    def query(self, request: bytes) -> Steps[bytes]:
+    def query(self, request: bytes) -> Steps[bytes | list[bytes]]:
         """Answer `ClientHandle.query`, or raise `Refused`. The view is up to date whenever the generator runs, but is
-        updated during its yields. So the result must be correct for the state after the last yield."""
+        updated during its yields. So the result must be correct for the state after the last yield.
+
+        Return a large result as a list of parts, which are sent about a megabyte at a time.
+        """
 
     def maintain(self) -> bool:
         """Do about a millisecond of background work after updates, such as compaction. Return whether more is left."""

@@ -27,6 +27,9 @@ BACKLOG_KEYS_MAX: Final = 64
 LINGER_MS: Final = 5000
 """Some clients drop and create their index at each start. An abandoned query is kept for as long."""
 
+MOVE_PAUSE_MS_MAX: Final = 2000
+"""How long views may delay the next portion of a move."""
+
 RETRY_MS_MAX: Final = 60_000
 
 
@@ -60,7 +63,8 @@ class _DatabaseViews:
         self.slots: dict[ViewId, ViewSlot] = {}
         self._on_backlog = on_backlog
         self._by_prefix: _PrefixTables | None = None
-        db.observe(self._on_change)
+        self._pause_end_ms: int | None = 0
+        db.observe(self._on_change, self._on_handover)
 
     @property
     def is_valid(self) -> bool:
@@ -78,6 +82,18 @@ class _DatabaseViews:
                 if not live.backlog:
                     self._on_backlog(slot)
                 live.backlog[key] = None
+
+    def _on_handover(self, keys: list[bytes]) -> None:
+        self._pause_end_ms = None
+        for slot in self.slots.values():
+            if slot.live is not None:
+                slot.live.moved.extend(keys)
+                self._on_backlog(slot)
+
+    def delays_move(self, now_ms: int) -> bool:
+        if self._pause_end_ms is None:
+            self._pause_end_ms = now_ms + MOVE_PAUSE_MS_MAX
+        return now_ms < self._pause_end_ms and any(slot.live and slot.live.awaits_pause for slot in self.slots.values())
 
     def _prefix_tables(self) -> _PrefixTables:
         tables: _PrefixTables = {}
@@ -276,6 +292,9 @@ class ViewKeeper(Views):
     @property
     def is_behind(self) -> bool:
         return sum(len(slot.live.backlog) for slot in self._busy if slot.live is not None) > BACKLOG_KEYS_MAX
+
+    def delays_move(self) -> bool:
+        return any(views.delays_move(self.now_ms) for views in self._databases.values())
 
     def are_loaded(self) -> bool:
         self.on_tick(self.now_ms)

@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftkv.redis.engine.database import Database
 from raftkv.redis.extensions.views.interface import KeyReader, Steps, View
+from raftkv.redis.extensions.views.transfer import ResultTransfer
 
 PAGE_KEYS: Final = 256
 """While a view is filled, this many existing keys alternate with the backlog."""
 
-MOVED_KEYS_MIN: Final = 1024
-"""Writes wait for a smaller handover. That paces a move of many portions, so that queries can run between them."""
+MOVED_KEYS_MAX: Final = 1024
+"""With more moved keys to see, a view counts as loading."""
 
 HasTime = Callable[[], bool]
 
 
-class OpenQuery(NamedTuple):
-    steps: Steps[bytes]
+@dataclass
+class OpenQuery:
+    """owner_version: when its steps began. is_restarted: a handover has interrupted it before."""
+
+    steps: Steps[bytes | list[bytes]]
     asked_ms: int
+    owner_version: int
+    is_restarted: bool
+    transfer: ResultTransfer | None = None
 
 
 def owner_version_of(db: Database) -> int:
@@ -38,8 +46,8 @@ class LiveView:
         self.backlog: OrderedDict[bytes, None] = OrderedDict()
         """Keys that may have changed, the oldest first."""
 
-        self.moved: OrderedDict[bytes, None] = OrderedDict()
-        """The keys of a large handover between shards. Queries wait for them, but writes do not."""
+        self.moved: deque[bytes] = deque()
+        """Keys that have moved between shards, with any prefix. Queries wait for them, but writes do not."""
 
         self.queries: dict[tuple[str, bytes], OpenQuery] = {}
         """By client and request."""
@@ -51,7 +59,6 @@ class LiveView:
         self.needs_maintenance = False
         self.has_keys = False
         self._db = db
-        self._owner_version = owner_version_of(db)
         self._steps: Iterator[None] | None = self._fill(db, reader)
 
     @property
@@ -60,11 +67,19 @@ class LiveView:
 
     @property
     def is_loading(self) -> bool:
-        return not self.is_filled or bool(self.moved)
+        return not self.is_filled or len(self.moved) > MOVED_KEYS_MAX
+
+    @property
+    def awaits_pause(self) -> bool:
+        """Whether queries could only finish if the next handover waits."""
+        if self.is_loading:
+            return False
+        version = owner_version_of(self._db)
+        is_interrupted = any(each.is_restarted or each.owner_version != version for each in self.queries.values())
+        return is_interrupted or bool(self.moved)
 
     def catch_up(self, has_time: HasTime) -> None:
         """Take at least one step, unless the view is current. Raises what the view raises."""
-        self._set_moved_keys_aside()
         while not self.is_current:
             self.needs_maintenance = True
             self._steps = self._steps or self._update_changed()
@@ -72,12 +87,6 @@ class LiveView:
                 if not has_time():
                     return
             self._steps = None
-
-    def _set_moved_keys_aside(self) -> None:
-        version = owner_version_of(self._db)
-        if version != self._owner_version and len(self.backlog) >= MOVED_KEYS_MIN and not self.moved:
-            self.moved, self.backlog = self.backlog, self.moved
-        self._owner_version = version
 
     def maintain(self, has_time: HasTime) -> None:
         while self.needs_maintenance and not self.is_updating:
@@ -105,11 +114,13 @@ class LiveView:
         for position in range(max(len(self.backlog), len(self.moved))):
             if position:
                 yield
-            for keys in (self.backlog, self.moved):
-                if not keys:
-                    continue
-                key, _ = keys.popitem(last=False)
+            if self.backlog:
+                key, _ = self.backlog.popitem(last=False)
                 if (steps := self.view.update(key)) is not None:
+                    yield from self._finish_update(steps)
+            if self.moved:
+                key = self.moved.popleft()
+                if key.startswith(self.prefixes) and (steps := self.view.update(key)) is not None:
                     yield from self._finish_update(steps)
 
     def _finish_update(self, steps: Steps[None]) -> Iterator[None]:

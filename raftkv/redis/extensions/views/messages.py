@@ -27,11 +27,14 @@ QueryState = Literal["loading", "waiting", "running", "done"]
 class ShardProgress(msgspec.Struct, array_like=True, frozen=True):
     """owner_version: `DatabaseOwner.version` in this shard. A result is valid only for the keys that it owned then.
     transactions: those that were prepared at the first read, and still are. They may have been acknowledged.
+    parts_sent, parts_digest: see `ResultTransfer`. If the client's member has other parts, the query starts again.
     """
 
     owner_version: int
     transactions: list[int]
     state: QueryState
+    parts_sent: int = 0
+    parts_digest: int = 0
 
 
 class ViewQuery(msgspec.Struct, array_like=True):
@@ -45,11 +48,24 @@ class ViewQuery(msgspec.Struct, array_like=True):
 
 
 class ShardAnswer(msgspec.Struct, array_like=True):
-    """result: None unless the query has ended in this read."""
+    """result: None unless the query has ended in this read. parts: the next ones of a result in parts, instead."""
 
     group: int
     progress: ShardProgress
     result: bytes | None = None
+    parts: list[bytes] = []
+
+    def add_to(self, received: list[bytes]) -> int:
+        """Update the parts that were received from this shard, and return by how many bytes they have grown."""
+        if self.result is not None:
+            start, parts = 0, [self.result]
+        elif self.progress.state == "done" and not self.parts:
+            return 0  # it has ended in an earlier read
+        else:
+            start, parts = self.progress.parts_sent - len(self.parts), self.parts
+        growth_bytes = sum(map(len, parts)) - sum(map(len, received[start:]))
+        received[start:] = parts
+        return growth_bytes
 
 
 decode_query: Final = msgspec.msgpack.Decoder(ViewQuery).decode

@@ -13,10 +13,16 @@ from raftkv.redis.engine.locks import EVERYTHING
 from raftkv.redis.extensions.views.keeper import ViewKeeper
 from raftkv.redis.extensions.views.live import HasTime, LiveView, OpenQuery, owner_version_of
 from raftkv.redis.extensions.views.messages import QueryState, ShardAnswer, ShardProgress, ViewQuery, decode_query
+from raftkv.redis.extensions.views.transfer import ResultTransfer
 
 SLICE_NS: Final = 8_000_000
 ROUND_NS: Final = 30_000_000
 """The time for one query, and for all queries of a read round together with the updates that they wait for."""
+
+ACTIVE_MS: Final = 500
+"""A query that nobody has asked for since then may be abandoned, so others do not wait for it."""
+
+_Outcome = bytes | ShardAnswer | QueryState
 
 
 class ViewQueries:
@@ -41,11 +47,14 @@ class ViewQueries:
         outcome = "waiting" if must_wait else self._advance(db, query)
         if isinstance(outcome, bytes):
             answer = ShardAnswer(keyspace.group, ShardProgress(owner_version, [], "done"), outcome)
+        elif isinstance(outcome, ShardAnswer):
+            answer = outcome
         else:
-            answer = ShardAnswer(keyspace.group, ShardProgress(owner_version, transactions, outcome))
+            received = (0, 0) if known is None else (known.parts_sent, known.parts_digest)
+            answer = ShardAnswer(keyspace.group, ShardProgress(owner_version, transactions, outcome, *received))
         return msgspec.msgpack.encode(answer)
 
-    def _advance(self, db: Database, query: ViewQuery) -> bytes | QueryState:
+    def _advance(self, db: Database, query: ViewQuery) -> _Outcome:
         keeper = self._keeper
         if db.keyspace.budget is not self._round:  # each round has its own
             self._round, self._round_has_time, self._has_run = db.keyspace.budget, keeper.timer(ROUND_NS), False
@@ -72,27 +81,66 @@ class ViewQueries:
             return self._run_slice(db, live, query)
         return "loading" if live.is_loading else "running"
 
-    def _run_slice(self, db: Database, live: LiveView, query: ViewQuery) -> bytes | QueryState:
-        """Only the first unfinished query of a round gets a full slice, so that short ones need not wait for long."""
+    def _run_slice(self, db: Database, live: LiveView, query: ViewQuery) -> _Outcome:
         name = query.client, query.request
-        has_time = self._keeper.timer(SLICE_NS // 8 if self._has_run else SLICE_NS)
+        if name not in live.queries and not query.is_partial and self._must_queue(live):
+            return "waiting"
         refusal = None
         with db.keyspace.meter.contained(f"a query of the extension {query.view.extension}"):
             try:
-                steps = live.queries.pop(name).steps if name in live.queries else live.view.query(query.request)
-                next(steps)
-                while has_time():
-                    next(steps)
-            except StopIteration as end:
-                if type(end.value) is not bytes:
-                    raise TypeError(f"{type(live.view).__name__}.query must return bytes") from None
-                return end.value
+                running = self._resumed(db, live, query)
+                outcome = self._compute(running) if running.transfer is None else "running"
             except Refused as refused:
                 refusal = refused.reply
             else:
-                live.queries[name], self._has_run = OpenQuery(steps, self._keeper.now_ms), True
-                return "running"
+                if running.transfer is not None:
+                    outcome = _next_parts(db, running.transfer)
+                if outcome == "running" or (running.transfer is not None and running.transfer.parts):
+                    live.queries[name] = running
+                return outcome
         raise _failed(query) if refusal is None else Refused(refusal)
+
+    def _must_queue(self, live: LiveView) -> bool:
+        """Queries share one thread, so running more at once would only make them fail for lack of memory."""
+        recent_ms = self._keeper.now_ms - ACTIVE_MS
+        return any(each.asked_ms >= recent_ms for each in live.queries.values()) and self._keeper.memory.is_scarce()
+
+    def _resumed(self, db: Database, live: LiveView, query: ViewQuery) -> OpenQuery:
+        """Start again after a handover, because the query may have seen keys that another shard now reports, too."""
+        running = live.queries.pop((query.client, query.request), None)
+        version, known = owner_version_of(db), query.progress.get(db.keyspace.group)
+        is_interrupted = running is not None and running.owner_version != version
+        if running is None or is_interrupted or _has_lost_parts(running.transfer, known):
+            return OpenQuery(live.view.query(query.request), self._keeper.now_ms, version, is_interrupted)
+        running.asked_ms = self._keeper.now_ms
+        return running
+
+    def _compute(self, running: OpenQuery) -> _Outcome:
+        """Only the first unfinished query of a round gets a full slice, so that short ones need not wait for long."""
+        has_time = self._keeper.timer(SLICE_NS // 8 if self._has_run else SLICE_NS)
+        try:
+            next(running.steps)
+            while has_time():
+                next(running.steps)
+        except StopIteration as end:
+            if type(end.value) is bytes:
+                return end.value
+            if type(end.value) is not list or not {bytes}.issuperset(map(type, end.value)):
+                raise TypeError("View.query must return bytes, or a list of bytes") from None
+            running.transfer = ResultTransfer(end.value or [b""], self._keeper.memory)
+        self._has_run = True
+        return "running"
+
+
+def _has_lost_parts(transfer: ResultTransfer | None, known: ShardProgress | None) -> bool:
+    return transfer is not None and (known is None or known.parts_digest != transfer.digest)
+
+
+def _next_parts(db: Database, transfer: ResultTransfer) -> ShardAnswer:
+    parts = transfer.take()
+    state: QueryState = "running" if transfer.parts else "done"
+    progress = ShardProgress(owner_version_of(db), [], state, transfer.sent, transfer.digest)
+    return ShardAnswer(db.keyspace.group, progress, parts=parts)
 
 
 def _failed(query: ViewQuery) -> Refused:
