@@ -99,6 +99,8 @@ class Patterns:
         simple = dict.fromkeys(each for each in every if each.endswith(b"*") and not _has_special(each[:-1]))
         others = [steady_matcher(each) for each in every if each not in literal and each not in simple]
         self._literal, self._prefixes, self._others = literal, tuple(each[:-1] for each in simple), others
+        self.prefixes = tuple(filter(None, self._prefixes))
+        """Each name that begins with one of these fits."""
 
     def fit(self, name: bytes) -> bool:
         """Hot."""
@@ -202,36 +204,66 @@ class Rights:
         self._checks: dict[bytes, Check] = {}
         """Name of a command, as clients write it -> how to decide quickly."""
 
+        self._key_prefixes: dict[bytes, tuple[bytes, ...]] = {}
+        """The same for a command with one key -> it passes if its key has one of these prefixes."""
+
+        self._script_keys: dict[bytes, list[Patterns]] = {}
+        """The same for a script -> it is allowed if all its keys fit one of these."""
+
     # ---- quickly
 
     def passes(self, argv: list[bytes]) -> bool:
         """Whether a command is certainly allowed in every database, and needs no preparation either. Hot. If the answer
         is no, ask `denial`."""
+        prefixes = self._key_prefixes.get(argv[0])
+        if prefixes and len(argv) > 1 and argv[1].startswith(prefixes):
+            return True
         check = self._checks.get(argv[0])
         if check is None:
             check = self._prepare(argv[0])
         return self.denial(argv) is None if check is _completely else check(argv)
+
+    def all_pass(self, commands: list[list[bytes]]) -> bool:
+        for argv in commands:  # noqa: SIM110 (`all` takes longer)
+            if not self.passes(argv):
+                return False
+        return True
+
+    def allows(self, argv: list[bytes], db: int) -> bool:
+        """Whether there is no `denial`. Quick for common commands and for scripts."""
+        for patterns in self._script_keys.get(argv[0], ()):
+            if _declared_keys_fit(argv, patterns):
+                return True
+        return self.passes(argv) or self.denial(argv, db) is None
 
     def _prepare(self, name: bytes) -> Check:
         spec = self._find(name)
         if spec is None:
             return _never
         check = self._quick_check(spec)
-        if name in (spec.name.encode(), spec.name.upper().encode()):  # a client can write a name in very many ways
-            self._checks[name] = check
+        if name not in (spec.name.encode(), spec.name.upper().encode()):  # a client can write a name in very many ways
+            return check
+        self._checks[name] = check
+        patterns = [scope.keys[_need_of(spec)] for scope in self._scopes_allowing(spec)]
+        if spec.name in SCRIPTS:
+            self._script_keys[name] = patterns
+        elif spec.keys[:2] == (1, 1) and check not in (_never, _completely):
+            self._key_prefixes[name] = tuple(prefix for each in patterns for prefix in each.prefixes)
         return check
+
+    def _scopes_allowing(self, spec: Command) -> list[_Scope]:
+        """Return the selectors that allow a command in every database."""
+        return [scope for scope in self._scopes if scope.databases is None and scope.allows(spec, None) is True]
 
     def _quick_check(self, spec: Command) -> Check:
         if spec.name in SCRIPTS or spec.is_system:
             return _never
         if spec.subcommands or spec.name in _PUBLISHING | _SUBSCRIBING | _SORTING or "movablekeys" in spec.flags:
             return _completely
-        scopes = [scope for scope in self._scopes if scope.databases is None and scope.allows(spec, None) is True]
+        scopes = self._scopes_allowing(spec)
         if any(scope.has_all_keys or not spec.keys[0] for scope in scopes):
             return _always
-        needs = {_need(key_spec["flags"]) for key_spec in spec.key_specs}
-        need = needs.pop() if len(needs) == 1 else BOTH
-        fits = [scope.keys[need].fit for scope in scopes]
+        fits = [scope.keys[_need_of(spec)].fit for scope in scopes]
         if spec.name == "set":
             writable = [scope.keys[WRITE].fit for scope in scopes]
             return lambda argv: len(argv) > 1 and _fits_any(argv[1], fits if _also_reads(argv) else writable)
@@ -339,6 +371,18 @@ def _need(flags: Iterable[str]) -> int:
     for flag in flags:
         need |= _ACCESS.get(flag, 0)
     return need
+
+
+def _need_of(spec: Command) -> int:
+    """Return the right that is enough for each key of a command."""
+    needs = {_need(key_spec["flags"]) for key_spec in spec.key_specs}
+    return needs.pop() if len(needs) == 1 else BOTH
+
+
+def _declared_keys_fit(argv: list[bytes], patterns: Patterns) -> bool:
+    """Whether a script has a valid number of keys, and all of them fit."""
+    count = parse_integer(argv[2]) if len(argv) > 2 else None
+    return count is not None and count >= 0 and all(map(patterns.fit, argv[3 : 3 + count]))
 
 
 def _fits_any(key: bytes, fits: Sequence[Callable[[bytes], bool]]) -> bool:

@@ -97,7 +97,8 @@ def _denial(client: ClientState, rights: Rights, spec: Command, argv: list[bytes
     """Why the user of `client` may not send `argv`. The commands of a transaction are looked at once more at EXEC, if
     the rules have changed since they were queued."""
     transaction = client.transaction
-    denial = rights.denial(argv, client.db if transaction is None else transaction.db)
+    db = client.db if transaction is None else transaction.db
+    denial = None if rights.allows(argv, db) else rights.denial(argv, db)
     if denial is not None:
         note_refusal(client, denial)
         return denial.error

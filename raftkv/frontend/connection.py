@@ -10,9 +10,9 @@ A pipeline goes one way as a whole:
 - Otherwise, if there is any linearizable read, all reads wait for one read round.
 - Otherwise there are only dirty reads, which are answered from the local state at once.
 
-A pipeline with other commands, such as the connection's own, is taken apart by `dispatcher.py`. Single commands and
-short pipelines take `fast_path.py`, together with those of other clients. A reply that is too long to be encoded at
-once leaves by `huge_replies.py`.
+A pipeline with other commands, such as the connection's own, is taken apart by `dispatcher.py`. Single commands, short
+pipelines and whole transactions take `fast_path.py`, together with those of other clients. A reply that is too long to
+be encoded at once leaves by `huge_replies.py`.
 
 As with Redis, a client may send for a long time before it reads any reply. Its replies then fill the socket, and it
 would wait for us to receive while we wait for it to receive. So while replies are stuck, the connection goes on
@@ -31,9 +31,10 @@ from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import may_be_for_other_group, moved, redirects_to_groups
+from raftkv.frontend.client_batch import FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
-from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath, FastPathClient
+from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
@@ -252,7 +253,7 @@ class ClientConnection(FastPathClient):
             lowest is not None  # no command needs the dispatcher
             and self.special in ("", "tracking")  # nor does the client
             # The user may certainly send them all.
-            and (self.account.rights is None or all(map(self.account.rights.passes, commands)))
+            and (self.account.rights is None or self.account.rights.all_pass(commands))
             and (self.db or not may_be_for_other_group(frontend, commands))  # none gets -MOVED
             and not may_be_for_node(frontend, commands)
             # Last, because this notes the keys as read.
@@ -325,6 +326,9 @@ class ClientConnection(FastPathClient):
         )
 
     # ---- replies back, from the Raft group (`Responder`)
+
+    def await_replies(self, slots: ReplySlots) -> None:
+        self._slots = slots
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         """Send the machine's replies, and between them the replies that were known before."""

@@ -49,7 +49,7 @@ from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.frontend.transaction import QUEUED, exec_abort, must_go_alone, queue, whole_transaction
+from raftkv.frontend.transaction import QUEUED, exec_abort, exec_request, must_go_alone, queue, whole_transaction
 from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
@@ -220,11 +220,18 @@ class Dispatcher(msgspec.Struct, eq=False):
 
     def _take_transaction(self, commands: list[list[bytes]]) -> None:
         """Deal with a whole transaction at once. If that is not possible, the MULTI stays the next command."""
-        whole = whole_transaction(self.client, commands, self.position)
-        if whole is None:  # looking for an EXEC again at each MULTI could take long
-            self.may_have_transactions = False
+        client, frontend = self.client, self.client.frontend
+        self.may_have_transactions = False  # looking for an EXEC again at each MULTI could take long
+        if frontend.watching or client.special or client.watched:  # an EXEC with watches may have to go alone
             return
-        count, request = whole
+        queued = whole_transaction(client, commands, self.position, PIPELINE_COST_MAX)
+        if queued is None:
+            return
+        request, count = exec_request(client, queued), len(queued.commands)
+        if len(request.argv[1]) > frontend.commands.bytes_max:
+            return
+        self.may_have_transactions = True
+        frontend.stats.commands += count
         self.own_commands.append(commands[self.position])
         self.own_replies.append(OK)
         self.slots += [OK, *repeat(QUEUED, count)]

@@ -17,6 +17,7 @@ from itertools import chain, islice, repeat
 from operator import itemgetter
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
@@ -28,7 +29,7 @@ from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_se
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
-from raftkv.frontend.table import lowest_kind
+from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.machine.provisional_watches import LocalWatch
@@ -82,36 +83,47 @@ def _limit_refusal(frontend: Frontend, transaction: Transaction, size_bytes: int
 
 
 _ENDS: Final = {b"MULTI": [b"EXEC"], b"multi": [b"exec"]}
+_name_of: Final = itemgetter(0)
 
 
-def whole_transaction(client: ClientState, commands: list[list[bytes]], start: int) -> tuple[int, ForMachine] | None:
-    """Take a transaction that has come as a whole, as most libraries send it: MULTI, short commands for the machine,
-    and EXEC. Returns how many commands are between the two, and the request to the machine. None: the transaction is
-    not like this, so its commands must be looked at one by one.
+def whole_transaction(
+    client: ClientState, commands: list[list[bytes]], start: int, cost_max: int
+) -> PreparedCommands | None:
+    """Check a transaction that has come as a whole, as most libraries send it: MULTI at position `start`, commands for
+    the machine, and EXEC. Returns the commands between the two. None: they must be looked at one by one. Hot.
 
-    start: the position of MULTI, which this client may send now.
+    The client must not be `special`, and no part may be watching all commands.
     """
-    frontend, settings = client.frontend, client.frontend.settings.client
+    frontend, multi = client.frontend, commands[start]
+    settings, rights = frontend.settings.client, client.account.rights
     try:
-        queued = commands[start + 1 : commands.index(_ENDS[commands[start][0]], start)]
+        stop = commands.index(_ENDS[multi[0]], start)
     except (KeyError, ValueError):
         return None
-    lowest = None if frontend.watching or client.special else lowest_kind(queued, frontend.commands.short_kinds)
+    queued = commands[start + 1 : stop]
     if (
-        lowest is None  # the client is special, or a command needs the dispatcher or may take long
-        or not frontend.commands.checked_in_multi.isdisjoint(map(itemgetter(0), queued))  # MULTI may refuse one
+        len(multi) > 1
+        or multi[0] not in frontend.commands  # the machine has no transactions
+        or not frontend.commands.checked_in_multi.isdisjoint(map(_name_of, queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
-        or client.watched  # EXEC needs the stamps
-        or client.account.rights is not None  # a command may be forbidden
         or frontend.replica.memory_is_full  # nothing may be queued
         or settings.routing == "redirect"  # a command may get MOVED
     ):
         return None
-    argv = exec_command(queued, dict.fromkeys(range(len(queued)), client.db) if client.db else {}, [])
-    if len(argv[1]) > frontend.commands.bytes_max:
+    if rights is not None and not (rights.allows(multi, client.db) and rights.allows(commands[stop], client.db)):
         return None
-    frontend.stats.commands += len(queued)
-    return len(queued), ForMachine(KINDS[lowest], argv, _exec_reply)
+    return prepare(client, queued, cost_max)
+
+
+def exec_request(client: ClientState, queued: PreparedCommands) -> ForMachine:
+    """Make the request for a `whole_transaction`. It takes over the client's watches. Hot."""
+    kind, commands = KINDS[queued.kind], queued.commands
+    databases = dict.fromkeys(range(len(commands)), client.db) if client.db else {}
+    if not client.watched:
+        return ForMachine(kind, exec_command(commands, databases, []), _exec_reply, queued.cost)
+    watches = _take_watches(client, kind)
+    client.exec_watches, client.local_watches = client.local_watches, []
+    return ForMachine(watches.kind, exec_command(commands, databases, watches.stamps), watches.on_reply, queued.cost)
 
 
 # ---- WATCH
@@ -159,6 +171,39 @@ def outcome_unknown(argv: list[bytes], error: Error) -> Error:
 
 
 # ---- EXEC
+
+
+class _ExecWatches(msgspec.Struct, gc=False):
+    """The watches of an EXEC. kind: that of its request. are_kept: whether it leaves their release to this member."""
+
+    client: ClientState
+    kind: Kind
+    watched: list[WatchStamp]
+    are_kept: bool
+
+    @property
+    def stamps(self) -> list[WatchStamp]:
+        return keeping_watches(self.watched) if self.are_kept else self.watched
+
+    def release(self, reply: Reply) -> None:
+        """`reply`: the machine's, or the failure."""
+        if self.are_kept or _was_not_executed(reply):
+            self.client.frontend.ended_watches.release(self.watched)
+
+    def on_reply(self, reply: Reply) -> Reply:
+        self.release(reply)
+        return _exec_reply(reply)
+
+
+def _take_watches(client: ClientState, kind: Kind) -> _ExecWatches:
+    """`kind`: that of the queued commands."""
+    watched = client.take_watches()
+    is_provisional = bool(client.local_watches)
+    if is_provisional:
+        kind = WRITE  # a read could precede the entry that logs the watches
+    ended = client.frontend.ended_watches
+    are_kept = bool(watched) and ended.should_release(kind, watched, may_be_repeated=is_provisional)
+    return _ExecWatches(client, kind, watched, are_kept)
 
 
 def _plan(client: ClientState, transaction: Transaction) -> tuple[Kind, list[list[bytes]], dict[int, int], int]:
@@ -226,48 +271,33 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     frontend = client.frontend
     frontend.stats.commands += len(transaction.queue)
     kind, commands, databases, cost = _plan(client, transaction)
-    watched = client.take_watches()
-    if not commands and not watched:
+    watches = _take_watches(client, kind)
+    if not commands and not watches.watched:
         replies: list[Reply] = []
         for spec, argv in transaction.queue:  # HELLO changes the protocol of its reply and of the later ones
             reply = _own_reply(client, spec, argv)
             replies.append(Encoded(encode(reply, client.resp3)))
         client.end_transaction()
         return replies
-    is_provisional = bool(client.local_watches)
-    if is_provisional:
-        kind = WRITE  # a read could precede the entry that logs the watches
-    keeps = watched and frontend.ended_watches.should_release(kind, watched, may_be_repeated=is_provisional)
-    kept = watched if keeps else []
-    stamps = keeping_watches(watched) if kept else watched
+    stamps = watches.stamps
     limited = list(map(client.account.limited, commands))
     if is_for_replica := _is_for_replica(client, transaction):
         envelopes = map(decode_envelope, limited)
         limited = [replace(each, is_at_replica=is_writing_script(each.argv)).encode() for each in envelopes]
     argv = _for_own_shard(client, transaction, limited, stamps) or exec_command(limited, databases, stamps)
     if len(argv[1]) > frontend.commands.bytes_max:
-        frontend.ended_watches.release(watched)
+        frontend.ended_watches.release(watches.watched)
         client.end_transaction()
         return exec_abort(too_large(frontend.commands.bytes_max))
     if not commands:  # the machine cannot tell it from a release of watches
         frontend.meter.add_calls([argv])
-
-    def release_watches(reply: Reply) -> None:
-        if watched:
-            client.frontend.ended_watches.release(watched if _was_not_executed(reply) else kept)
-
     client.exec_watches, client.local_watches = client.local_watches, []
     if transaction.own_commands or is_for_replica:
-        request = TransactionRequest(client, transaction, release_watches)
+        request = TransactionRequest(client, transaction, watches.release)
         request.may_redirect = not is_for_replica
-        return request.submit(kind, argv, len(argv[1]))
+        return request.submit(watches.kind, argv, len(argv[1]))
     client.end_transaction()
-
-    def on_reply(reply: Reply) -> Reply:
-        release_watches(reply)
-        return _exec_reply(reply)
-
-    return ForMachine(kind, argv, on_reply, cost)
+    return ForMachine(watches.kind, argv, watches.on_reply, cost)
 
 
 def _was_not_executed(reply: Reply) -> bool:
@@ -283,6 +313,8 @@ def exec_abort(refusal: Error) -> Error:
 
 def _exec_reply(reply: Reply) -> Reply:
     """EXEC's reply, made from the machine's reply."""
+    if isinstance(reply, list):
+        return reply
     reply = error_in(reply) or reply
     if not isinstance(reply, Error) or may_have_run(reply):
         return reply

@@ -90,7 +90,7 @@ class TlsSocket:
         """Whether OpenSSL may have more data, for which the socket will not report an event."""
 
         self._silent_bytes = 0
-        self._encrypted = memoryview(b"")
+        self._encrypted: bytes | memoryview = b""
         """What the socket did not take yet."""
 
         self._owed_bytes = 0
@@ -222,11 +222,12 @@ class TlsSocket:
 
     def _send_encrypted(self) -> None:
         """Send what OpenSSL has written, as far as the socket takes it."""
-        encrypted = self._encrypted or memoryview(self._outgoing.read())
-        if encrypted:
-            with contextlib.suppress(BlockingIOError):
-                encrypted = encrypted[self._sock.send(encrypted) :]
-            self._encrypted = encrypted
+        encrypted = self._encrypted or self._outgoing.read()
+        try:
+            sent = self._sock.send(encrypted) if encrypted else 0
+        except BlockingIOError:
+            sent = 0
+        self._encrypted = memoryview(encrypted)[sent:] if sent < len(encrypted) else b""
 
     def fileno(self) -> int:
         return self._sock.fileno()

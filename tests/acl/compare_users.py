@@ -168,6 +168,8 @@ def differences(redis: RespConnection, random: Random, commands: int) -> Iterato
             yield f"{given}\n  {argv}\n  here:  {ours}\n  redis: {theirs}"
         if rights.passes(argv) and rights.denial(argv) is not None:
             yield f"{given}\n  {argv} passes, although: {rights.denial(argv)}"
+        if rights.allows(argv, 0) != (rights.denial(argv, 0) is None):
+            yield f"{given}\n  {argv}: the quick check differs from {rights.denial(argv, 0)}"
 
 
 def compare(first: int, rounds: int, seed: int, commands: int = 40) -> list[str]:

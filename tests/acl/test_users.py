@@ -34,6 +34,8 @@ def allowed(rules: str, command: str) -> bool:
     found = rights(rules)
     is_allowed = found.denial(argv) is None
     assert is_allowed or not found.passes(argv)
+    for _ in range(2):  # the first call prepares the quickest check
+        assert found.allows(argv, 0) == (found.denial(argv, 0) is None)
     return is_allowed
 
 

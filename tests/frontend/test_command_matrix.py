@@ -36,6 +36,8 @@ QUICK_WAYS = [{"mixed case"}, {"restricted", "script"}, {"undeclared"}, {"cross-
 WAYS = [
     *({each} for each in TRAITS),
     *PAIRS,
+    *({"multi", "whole", each} for each in ("restricted", "follower", "publishing", *sorted(SHARDED))),
+    {"multi", "whole", "restricted", "script", "other shard"},
     {"restricted", "script", "once", "follower"},
     {"restricted", "publishing", "noloop", "multi", "other shard"},
     {"restricted", "publishing", "noloop", "multi", "cross-shard", "follower"},

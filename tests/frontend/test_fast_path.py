@@ -110,8 +110,9 @@ def test_short_pipelines_and_single_commands_become_one_request(desk: Desk, clus
     assert clients[3].connection.last_command == b"set"
 
 
-def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster) -> None:
+def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """They have a command of the connection, a long one, or one that does not exist."""
+    monkeypatch.setattr(fast_path, "COST_MAX", -1)
     clients = idle(cluster, 3)
     pipeline(clients[0], "get a", "ping")
     pipeline(clients[1], "get b", "getrange b 0 1")

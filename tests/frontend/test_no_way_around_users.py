@@ -40,7 +40,7 @@ def attempts(random: Random, session: int, number: int) -> list[list[bytes]]:
     argv = command(random)
     while argv[0] in LOGINS:
         argv = command(random)
-    way = random.randrange(6)
+    way = random.randrange(8)
     if way == 0:
         return [script_of(argv)]
     if way == 1:
@@ -49,6 +49,10 @@ def attempts(random: Random, session: int, number: int) -> list[list[bytes]]:
         return [[b"RAFT.ONCE", b"%d" % session, b"%d" % number, *argv]]
     if way == 3:
         return [[b"GET", b"a"], argv, [b"GET", b"a"]]
+    if way == 4:
+        return [[b"MULTI"], argv, [b"EXEC"]]
+    if way == 5:
+        return [[b"MULTI"], script_of(argv), [b"EXEC"]]
     return [argv]
 
 

@@ -297,7 +297,12 @@ MUTANTS = {
         "pass",
         test_a_failed_speculation_leaves_no_watch,
     ),
-    "a read precedes the guard": (transaction.execute, "kind = WRITE", "pass", test_a_transaction_that_only_reads),
+    "a read precedes the guard": (
+        transaction._take_watches,
+        "kind = WRITE",
+        "pass",
+        test_a_transaction_that_only_reads,
+    ),
     "a change is missed": (Database.touch, "self.lost_watches.pop(key, None)", "pass", NOTICES, "SET a 1"),
     "a flush is missed": (Database.clear, "self._spoil_lost_watches(self)", "pass", NOTICES, "FLUSHALL"),
     "a swap is missed": (Database.swap_with, "other._spoil_lost_watches(self, other)", "pass", NOTICES, "SWAPDB 1 0"),

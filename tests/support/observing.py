@@ -82,7 +82,10 @@ class Observation:
         if "once" in self.way and line in WRITES:
             self._sequence += 1
             sent = f"RAFT.ONCE {self._session} {self._sequence} {sent}"
-        if "multi" in self.way:
+        if "whole" in self.way:
+            self._sender.send([b"MULTI"], [self.key(word).encode() for word in sent.split()], [b"EXEC"])
+            [reply] = [self.receive(self._sender) for _ in range(3)][-1]
+        elif "multi" in self.way:
             [reply] = [self.ask(self._sender, each) for each in ("MULTI", sent, "EXEC")][-1]
         else:
             reply = self.ask(self._sender, sent)

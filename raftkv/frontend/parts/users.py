@@ -36,6 +36,8 @@ from raftkv.runtime.shared_settings import SharedSettings
 LOG_MAX: Final = 10_000
 """ACL LOG never remembers more denials, whatever `acllog-max-len` says."""
 
+_SCRIPT_NAMES: Final = frozenset(map(str.encode, SCRIPTS))
+
 _COMPARED_MAX: Final = 10
 _TOGETHER_MS: Final = 60_000
 """A new denial only raises the count of an equal entry of ACL LOG. This entry must be one of the newest ten, and at
@@ -317,4 +319,4 @@ class Accounts(FrontendPart[AccountHolder]):
 
 
 def _is_script(argv: list[bytes]) -> bool:
-    return argv[0].lower().decode("latin-1") in SCRIPTS
+    return argv[0].lower() in _SCRIPT_NAMES

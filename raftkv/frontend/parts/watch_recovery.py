@@ -70,7 +70,11 @@ class WatchRecovery(FrontendPart[ExecutingClient]):
 
     def submit(self, request: Request, local: list[LocalWatch]) -> None:
         """Submit a request whose only command is an EXEC with these watches."""
-        _RecoveringExec(self, request, local).begin()
+        self.member.replica.router.submit(replace(request, responder=self.responder_for(request, local)))
+
+    def responder_for(self, request: Request, local: list[LocalWatch]) -> Responder:
+        """Like `submit`, for an EXEC that is already in flight. Returns who has to get its outcome."""
+        return _RecoveringExec(self, request, local)
 
     def catch_up(self, stamp: int, then: Callable[[], None]) -> None:
         if self.watches.has_reached(stamp):
@@ -101,10 +105,7 @@ class _RecoveringExec:
         self._local = local
         self._lost: list[LocalWatch] = []
         self._logged: list[WatchStamp] = []
-        self._next: Callable[[list[Reply]], None] | None = None
-
-    def begin(self) -> None:
-        self._submit(replace(self._request, responder=self), self._on_first_reply)
+        self._next: Callable[[list[Reply]], None] | None = self._on_first_reply
 
     def _submit(self, request: Request, then: Callable[[list[Reply]], None]) -> None:
         self._next = then

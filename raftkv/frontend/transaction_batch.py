@@ -1,0 +1,103 @@
+"""The WATCHes, or the whole transactions, of many clients in one request (`fast_path.py`).
+
+Each client has one internal command in the batch::
+
+    sent       MULTI   INCR a    EXPIRE a 60   EXEC
+    command                                    EXEC <INCR a, EXPIRE a 60>
+    replies    +OK     +QUEUED   +QUEUED       the state machine's array
+
+Only success is handled here. After an error or an aborted EXEC, and if the request is split, the client is *detached*:
+it continues as if the dispatcher had submitted its command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+
+from raftkv.commands.replies import OK, Encoded, Reply
+from raftkv.frontend.client_batch import ClientBatch, FastPathClient, SharedBatch
+from raftkv.frontend.dispatcher import AWAITED, ReplySlots
+from raftkv.frontend.no_reply import ForMachine
+from raftkv.frontend.transaction import QUEUED
+from raftkv.group.request import Request, Responder, between
+from raftkv.machine.provisional_watches import LocalWatch
+from raftkv.wire.resp_encode import encode_together
+from raftkv.wire.resp_values import error_in, is_null
+
+
+@cache
+def _replies_before(count: int) -> Encoded:
+    """Return the replies to MULTI and the queued commands, which are `count` together. A WATCH has none."""
+    return Encoded(encode_together([OK, *[QUEUED] * (count - 1)] if count else [], False))
+
+
+class TransactionBatch(SharedBatch, eq=False):
+    """requests, first_replies: for each client, its command and the replies that precede the reply to it.
+    local_watches: position -> the provisional watches of that EXEC.
+    detached: position -> the responder of a detached client.
+    """
+
+    requests: list[ForMachine] = []
+    first_replies: list[Encoded] = []
+    local_watches: dict[int, list[LocalWatch]] = {}
+    detached: dict[int, Responder] = {}
+
+    def add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> None:
+        """Add the internal command for the `sent_count` commands of one more client. Hot."""
+        if client.exec_watches:
+            self.local_watches[len(self.clients)] = client.exec_watches
+            client.exec_watches = []
+        self.add(client, [request.argv])
+        self.requests.append(request)
+        self.first_replies.append(_replies_before(sent_count - 1))
+        self.size_bytes += sum(map(len, request.argv))
+        self.cost += request.cost
+
+    def on_read_ahead(self, replies: list[Reply], start: int, stop: int) -> None:
+        """Nothing can be prepared, because translating a reply releases watches."""
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        """Hot."""
+        succeeded = ClientBatch(self.event_loop, self.resp3, self.readonly)
+        shown: list[Reply] = []
+        for position, reply in enumerate(replies[start:stop]):
+            if position in self.detached or not _is_success(reply):
+                self._detach(position).on_replies([reply], 0, 1)
+                continue
+            client = self.clients[position]
+            if position in self.local_watches:
+                client.frontend.watch_recovery.discard(self.local_watches[position])
+            succeeded.clients.append(client)
+            shown += self.first_replies[position], self.requests[position].translate(reply)
+        succeeded.counts = [2] * len(succeeded.clients)
+        succeeded.on_replies(shown, 0, len(shown))
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.on_replies([*map(Encoded, replies)], 0, len(replies))
+
+    def each(self) -> Iterator[tuple[Responder, int]]:
+        for position in range(len(self.clients)):
+            yield self._detach(position), 1
+
+    def _detach(self, position: int) -> Responder:
+        if position not in self.detached:
+            self.detached[position] = self._own_responder(position)
+        return self.detached[position]
+
+    def _own_responder(self, position: int) -> Responder:
+        client, request = self.clients[position], self.requests[position]
+        slots = ReplySlots()
+        slots += self.first_replies[position], AWAITED
+        slots.translations[0] = request.translate
+        client.await_replies(slots)
+        if position not in self.local_watches:
+            return client
+        databases = between(position, position + 1, self.databases)
+        size_bytes = sum(map(len, request.argv))
+        alone = Request(request.kind, [request.argv], databases, size_bytes, client, [client], cost=request.cost)
+        return client.frontend.watch_recovery.responder_for(alone, self.local_watches[position])
+
+
+def _is_success(reply: Reply) -> bool:
+    return isinstance(reply, (list, int)) or not (is_null(reply) or error_in(reply) is not None)
