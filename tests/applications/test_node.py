@@ -92,6 +92,14 @@ def test_rate_limiter(scripts: Path, running: Members, members: list[Member], ow
         assert answered <= visitor["counted"] <= answered + visitor["uncertain"] + account["interruptions"]
 
 
+@pytest.mark.parametrize("own", [1, 0], ids=["follower", "leader"])
+@pytest.mark.parametrize("library", ["langchain", "redis_om", "langgraph"])
+def test_json_and_search(scripts: Path, running: Members, members: list[Member], library: str, own: int) -> None:
+    """The script itself checks that it finds all that it has written."""
+    account = execute(scripts, f"{library}.mjs", members[own].port, failover=running.fail_over)
+    assert own == 0 or not account["errors"]
+
+
 def test_locks(scripts: Path, running: Members, members: list[Member]) -> None:
     account = execute(scripts, "redlock.mjs", ports_of(members[-3:]), failover=running.fail_over)
     assert account["wrong"] == 0

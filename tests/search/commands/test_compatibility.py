@@ -134,6 +134,13 @@ def test_error_lines(harness, line, text):
     assert str(caught.value) == text
 
 
+def test_a_dot_in_the_name_of_a_field_needs_no_escape():
+    harness = Harness()
+    call(harness, "FT.CREATE i SCHEMA metadata.topic TAG")
+    call(harness, "HSET a metadata.topic tea")
+    assert found(harness, "i @metadata.topic:{tea}") == found(harness, r"i '@metadata\.topic:{tea}'") == "a"
+
+
 def test_null_is_not_missing(harness):
     assert found(harness, "j ismissing(@o)") == "g"
 

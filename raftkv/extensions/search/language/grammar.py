@@ -24,6 +24,8 @@ TOKENS_MAX: Final = 10_000
 LEVELS_MAX: Final = 128
 
 NAME: Final = rf"(?:{WORD_CHARACTER}++|\\.){{1,128}}"
+DOTTED_NAME: Final = rf"(?:{WORD_CHARACTER}++|\\.|\.){{1,128}}"
+"""LangChain.js does not escape the dot in `@metadata.topic:`."""
 
 _REPEATED: Final = f"{{0,{TERM_BYTES_MAX}}}"
 _TERM: Final = rf"\$?(?:{WORD_CHARACTER}|\\.)(?:{WORD_CHARACTER}++|\\.){_REPEATED}"
@@ -74,6 +76,7 @@ ATTRIBUTE.2: /\$\w++\s*+:\s*+[^\s;}}]++/
 _ADDITIONS: Final = rf"""
 %extend _tag: QUOTED_AFFIX
 QUOTED_AFFIX.4: /\*{_IN_DOUBLE_QUOTES}\*?|{_IN_DOUBLE_QUOTES}\*/
+%override FIELDS.2: /@{DOTTED_NAME}(?:\|@?{DOTTED_NAME}){{0,{FIELDS_MAX}}}\s*+:/
 %override WORD.2: /\*?{_TERM}\*?|-\d++(?:\.\d++)?/
 """
 """What `ORIGINAL_GRAMMAR` lacks. A minus before a digit is a sign, so `gpt-4` does not mean "gpt and not 4"."""

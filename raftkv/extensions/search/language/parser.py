@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftkv import Refused, Steps
 from raftkv.extensions.search.language import tree
-from raftkv.extensions.search.language.grammar import LEVELS_MAX, NAME, check_limit, shown, syntax_of
+from raftkv.extensions.search.language.grammar import DOTTED_NAME, LEVELS_MAX, NAME, check_limit, shown, syntax_of
 from raftkv.extensions.search.language.literals import Literals, expected, is_on_earth
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.patterns import TermPattern
@@ -38,6 +38,7 @@ DISTANCES_MAX: Final = 16
 ELEMENT_BYTES: Final = {"FLOAT16": 2, "BFLOAT16": 2, "FLOAT32": 4, "FLOAT64": 8}
 
 _NAME: Final = re.compile(NAME.encode(), re.DOTALL)
+_DOTTED_NAME: Final = re.compile(DOTTED_NAME.encode(), re.DOTALL)
 _TUNING: Final = frozenset({b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", b"shard_k_ratio"})
 """Options of approximate vector search, which an exact search ignores."""
 _NODE_COST_US: Final = 10
@@ -142,7 +143,7 @@ class _Builder:
                 child = yield from self._node(parts[0], scope, level + 1)
                 return self._attributed(child, _attributes(parts[1])) if child else None
             case "scoped":
-                names = [self._literals.counted(unescaped(name)) for name in _NAME.findall(_raw(parts[0]))]
+                names = [self._literals.counted(unescaped(name)) for name in _DOTTED_NAME.findall(_raw(parts[0]))]
                 inner = _Scope(scope.text_fields.intersection(names), names[0] if len(names) == 1 else None)
                 return (yield from self._node(parts[1], inner, level + 1))
             case "phrase":
