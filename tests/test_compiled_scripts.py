@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from itertools import product
 from operator import length_hint
 from pathlib import Path
 
@@ -14,7 +15,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftkv import compiled
-from raftkv.lua.values import LuaError, OutOfSteps, Runtime, Table
+from raftkv.lua.values import RULES, RULES_OF_VERSION_10, LuaError, OutOfSteps, Runtime, Table
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
@@ -96,3 +97,29 @@ def test_unpack(text: bytes) -> None:
     python, native = compiled.NATIVE_VERSIONS["_unpack"]
     for each in (text, text[:-1], text + b"\x01"):
         assert unpacked(native, each) == unpacked(python, each)
+
+
+OPERANDS = [b"", b"job:", b"x" * 63, b"x" * 128, b"x" * 129, None, True]
+OPERANDS += [0.0, -0.0, -3.0, 17.0, 0.5, 1e14 - 1, 1e14, float("inf"), float("nan")]
+
+
+def evaluated(operator, arguments, steps_max, rules, bytes_left):
+    runtime = Runtime()
+    runtime.begin(steps_max, 0, rules)
+    runtime._bytes_left = bytes_left
+    try:
+        result = described(operator(runtime, *arguments))
+    except (LuaError, OutOfSteps) as error:
+        result = repr(error)
+    return result, length_hint(runtime.steps), runtime._bytes_left
+
+
+@pytest.mark.parametrize("name", ["concatenate", "construct"])
+@pytest.mark.parametrize("count", [2, 7, 8, 16, 17])
+def test_operators_take_the_same_steps_and_memory(name: str, count: int) -> None:
+    python, native = compiled.NATIVE_VERSIONS[name]
+    for first, other in product(OPERANDS, repeat=2):
+        values = [first] + [other] * (count - 1)
+        arguments = [values] if name == "construct" else [("",) * count, *values]
+        for limits in product((0, 1, 100), (RULES, RULES_OF_VERSION_10), (50, 10_000)):
+            assert evaluated(native, arguments, *limits) == evaluated(python, arguments, *limits)

@@ -14,7 +14,7 @@ from cpython.dict cimport PyDict_Next
 from cpython.float cimport PyFloat_AsDouble
 from cpython.list cimport PyList_GetSlice
 from cpython.long cimport PyLong_AsUnsignedLongLongMask
-from cpython.object cimport PyObject
+from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t
@@ -427,9 +427,22 @@ cpdef get(db, list argv):
     return python["get"](db, argv)
 
 
+cdef inline object _call(handler, db, argv):
+    """In the limited API, an ordinary call would put the arguments into a tuple."""
+    return PyObject_CallFunctionObjArgs(handler, <PyObject *>db, <PyObject *>argv, NULL)
+
+
+cdef object _set_with_options = None  # the function in types/string/commands.py
+
+
 cpdef set_(db, list argv):
+    global _set_with_options
+    if len(argv) > 3:
+        if _set_with_options is None:
+            _set_with_options = python["set_"].__globals__["_set_with_options"]
+        return _call(_set_with_options, db, argv)
     values = _writable(db)
-    if values is None or len(argv) != 3 or argv[1] in db.expires or argv[1] in db.watched:
+    if values is None or argv[1] in db.expires or argv[1] in db.watched:
         return python["set_"](db, argv)
     values[argv[1]] = argv[2]
     return OK
@@ -590,7 +603,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
                 executed = len(replies) - at
                 if executed:
                     continue
-            replies.append(handler(database, argv))
+            replies.append(set_(database, argv) if handler is _set else _call(handler, database, argv))
         except Exception as error:
             replies.append(keyspace.contain(argv, error))
         if budget.units > defer_after:

@@ -7,10 +7,12 @@ that reaches a limit would end at different places on different members (`tests/
 
 from cpython.bytes cimport PyBytes_AsString, PyBytes_FromStringAndSize, PyBytes_Size
 from cpython.float cimport PyFloat_AsDouble
-from cpython.object cimport PyObject
+from cpython.long cimport PyLong_AsDouble
+from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
 from cpython.ref cimport Py_XDECREF
 from libc.math cimport fabs
 from libc.stdint cimport int64_t, uint64_t
+from libc.string cimport memcpy
 
 cdef extern from "Python.h":
     PyObject *PyIter_Next(object)
@@ -22,17 +24,18 @@ python = {}
 # ---- names of the Python modules, which import this one
 
 cdef object Table = None, OK = None
-cdef Py_ssize_t BYTES_PER_STEP, FEW_STEPS, TABLE_BYTES, FIELD_BYTES
+cdef Py_ssize_t BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
 cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
 
 
 cdef int _import_lua() except -1:
-    global Table, BYTES_PER_STEP, FEW_STEPS, TABLE_BYTES, FIELD_BYTES
+    global Table, BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
     if Table is None:
-        from raftkv.lua import values
+        from raftkv.lua import operations, values
 
         BYTES_PER_STEP, FEW_STEPS = values.BYTES_PER_STEP, values._FEW_STEPS
         TABLE_BYTES, FIELD_BYTES = values.TABLE_BYTES, values.FIELD_BYTES
+        FEW_ITEMS, TEXT_BYTES = operations._FEW, values.TEXT_BYTES
         Table = values.Table
     return 0
 
@@ -47,6 +50,11 @@ cdef int _import_scripting() except -1:
         LONG_BYTES, REPLY_DEPTH_MAX = conversions.LONG_BYTES, conversions.REPLY_DEPTH_MAX
         OK = library.OK
     return 0
+
+
+cdef inline object _call(function, first, second):
+    """In the limited API, an ordinary call would put the arguments into a tuple."""
+    return PyObject_CallFunctionObjArgs(function, <PyObject *>first, <PyObject *>second, NULL)
 
 
 # ---- steps, memory and arrays (lua/values.py)
@@ -76,14 +84,14 @@ cdef int _allocate(runtime, int64_t size) except -1:
     return 0
 
 
-def array(values):
+cpdef array(values):
     cdef double place = 0
     cdef dict fields = {}
     _import_lua()
     for value in values:
         place += 1
         fields[place] = value
-    return Table(fields, len(fields))
+    return _call(Table, fields, len(fields))
 
 
 # ---- redis.call (redis/scripting/library.py)
@@ -139,27 +147,29 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
     if not length:
         return python["execute"](caller, argv, steps, is_seen)
     _import_scripting()
-    runtime = caller.runtime
     if size < 0:
-        argv = _as_args(runtime, argv)
+        argv = _as_args(caller.runtime, argv)
         size = _total_bytes(argv)
     _take(steps, COMMAND_STEPS)
     if size >= BYTES_PER_STEP:
+        runtime = caller.runtime
         _spend(runtime, size // <int64_t>runtime.rules.copied_bytes)
     found = (<dict>caller.allowed).get(argv[0])
     handler, arity, _, least, for_word = <tuple>(caller.permitted(argv) if found is None else found)
     if length != arity and (arity > 0 or length < -arity):
         caller.permitted(argv)  # it raises the error
     if for_word:
-        _take(runtime.steps, least + for_word * max(0, length - FREE_WORDS))
+        _take(steps, least + for_word * max(0, length - FREE_WORDS))
     try:
-        reply = handler(caller.database, argv)
+        reply = _call(handler, caller.database, argv)
     except Exception as error:
         reply = caller.reply_to_failed(argv, error)
     if (type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES) or (reply is OK and not is_seen):
         return reply
-    if type(reply) is int or type(reply) is list or reply is None:
-        return _lua_value(reply, caller.resp3, runtime)
+    if type(reply) is int:
+        return PyLong_AsDouble(reply)
+    if type(reply) is list or type(reply) is dict or reply is None:
+        return _lua_value(reply, caller.resp3, caller.runtime)
     return caller.value_of(reply)
 
 
@@ -174,6 +184,9 @@ cdef object _lua_value(reply, bint resp3, runtime):
         return None if resp3 else False
     if type(reply) is list:
         return _list(reply, len(<list>reply), resp3, runtime)
+    if type(reply) is dict and not resp3:
+        items = [item for pair in reply.items() for item in pair]
+        return _list(items, len(items), resp3, runtime)
     return python["_list"].__globals__["lua_value"](reply, resp3, runtime)
 
 
@@ -188,13 +201,17 @@ cpdef _list(items, Py_ssize_t count, bint resp3, runtime):
     for item in items:
         place += 1
         fields[place] = _lua_value(item, resp3, runtime)
-    return Table(fields, len(fields))
+    return _call(Table, fields, len(fields))
 
 
 cpdef reply_of(value, bint resp3, runtime, Py_ssize_t depth=0):
     _import_scripting()
-    if type(value) is bytes and PyBytes_Size(value) < BYTES_PER_STEP:
+    if type(value) is bytes:
+        if PyBytes_Size(value) >= BYTES_PER_STEP:
+            runtime.spend_bytes(PyBytes_Size(value))
         return value
+    if value is None:
+        return None
     if type(value) is float and _is_whole(PyFloat_AsDouble(value)):
         return <int64_t>PyFloat_AsDouble(value)
     fields = value.hash if type(value) is Table else None
@@ -205,6 +222,42 @@ cpdef reply_of(value, bint resp3, runtime, Py_ssize_t depth=0):
         _spend(runtime, 1)
         items.append(reply_of(item, resp3, runtime, depth + 1))
     return items
+
+
+# ---- operators (lua/operations.py)
+
+cdef double DIGITS_END = 1e14  # from here on, `to_text` writes an exponent
+
+
+def concatenate(*arguments):
+    """Only for a short result of strings, or of a few strings and positive integers."""
+    cdef char joined[256]
+    cdef Py_ssize_t at, size = 0, count = len(arguments) - 2
+    cdef bint has_numbers = False
+    _import_lua()
+    for at in range(count):
+        value = arguments[2 + at]
+        if type(value) is float and count < 8 and 0 < <double>value < DIGITS_END and _is_whole(value):
+            value, has_numbers = _whole_text(value), True
+        if type(value) is not bytes or PyBytes_Size(value) > <Py_ssize_t>sizeof(joined) - size:
+            return python["concatenate"](*arguments)
+        memcpy(joined + size, PyBytes_AsString(value), PyBytes_Size(value))
+        size += PyBytes_Size(value)
+    runtime = arguments[0]
+    if has_numbers and runtime.rules.counts_all:
+        _spend(runtime, 1)
+    if size >= BYTES_PER_STEP:
+        runtime.spend_reading(size)
+    _allocate(runtime, TEXT_BYTES + size)
+    return PyBytes_FromStringAndSize(joined, size)
+
+
+def construct(runtime, items, /):
+    _import_lua()
+    if len(items) > FEW_ITEMS or None in items:
+        return python["construct"](runtime, items)
+    _allocate(runtime, TABLE_BYTES + len(items) * FIELD_BYTES)
+    return array(items)
 
 
 # ---- cmsgpack.unpack (lua/msgpack.py)

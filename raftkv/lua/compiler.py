@@ -110,6 +110,10 @@ finally:
 """The statements around the body of each function."""
 _FIRST_STEP, _CHECK_DEPTH, _TRY = _FRAME.body
 _ONE_STEP = ast.parse("for _ in steps: break\nelse: raise OutOfSteps").body[0]
+_INLINE_STEPS = {1: _ONE_STEP} | {
+    steps: ast.fix_missing_locations(ast.If(ast.Constant(True), [_ONE_STEP] * steps, [])) for steps in (2, 3, 4)
+}
+"""For so few steps, this is faster than a call of `spend`."""
 _MAKES_GENERATOR = ast.parse("if False: yield").body[0]
 
 
@@ -331,8 +335,8 @@ class _Writer:
     def _spend(self) -> ast.stmt:
         """Return the statement that takes the steps for a long block, and forget its operations."""
         steps, self._operations = divmod(self._operations, _OPERATIONS_PER_STEP)
-        if steps == 1:
-            return _ONE_STEP
+        if steps in _INLINE_STEPS:
+            return _INLINE_STEPS[steps]
         return ast.Expr(self._call("spend", self._constant(steps)), lineno=self._place, col_offset=0)
 
     def _block(self, block: list[tree.Statement]) -> None:

@@ -165,6 +165,8 @@ def _namespace(runtime: Runtime, known: dict[str, Value]) -> dict[str, Any]:
         "OutOfSteps": OutOfSteps,
         "NO_FIELDS": {},
         "allocate": runtime.allocate,
+        "concatenate": operations.concatenate,
+        "construct": operations.construct,
         "first": first,
         "float": float,
         "function": FunctionType,

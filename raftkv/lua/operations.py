@@ -17,6 +17,7 @@ from operator import add, length_hint, mul, sub
 from types import FunctionType
 from typing import Any, Final
 
+from raftkv.compiled import has_compiled
 from raftkv.lua import elementary
 from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import (
@@ -300,6 +301,7 @@ _ARITHMETIC: Final[dict[str, Callable[[float, float], float]]] = {
 # ---- strings and lengths
 
 
+@has_compiled
 def concatenate(runtime: Runtime, names: tuple[str, ...], *values: Value) -> Value:
     """Join the operands of `a .. b .. c`. Takes the steps for the length of the result."""
     size = 0
@@ -360,12 +362,14 @@ def length(value: Value, name: str = "") -> float:
 
 def equals(runtime: Runtime, left: Value, right: Value) -> bool:
     """Return `left == right`."""
-    if left.__class__ is not right.__class__:  # In Python, True equals 1.0.
+    kind = type(left)
+    if kind is not type(right):  # In Python, True equals 1.0.
         return False
-    if left.__class__ is bytes and len(left) >= LONG and len(left) == len(right):
+    if kind is bytes and len(left) >= LONG and len(left) == len(right):
         runtime.spend(len(left) // LONG)
-    if left.__class__ is not Table or left is right:
-        return bool(left == right)
+    if kind is not Table or left is right:
+        are_equal: bool = left == right
+        return are_equal
     handler = metamethod(left, b"__eq")
     if handler is None or handler is not metamethod(right, b"__eq"):
         return False
@@ -531,6 +535,7 @@ def argument_table(runtime: Runtime, values: tuple[Value, ...]) -> Table:
     return table
 
 
+@has_compiled
 def construct(runtime: Runtime, items: list[Value]) -> Table:
     """Return a table with the elements 1, 2, 3 ..."""
     size = len(items)

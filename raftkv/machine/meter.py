@@ -20,7 +20,7 @@ Each command of a client counts once in the cluster, under its own name:
 from __future__ import annotations
 
 import operator
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
@@ -161,15 +161,17 @@ class CommandFigures:
     durations: one for each time that it, or a part of it, was executed and timed here.
     extra_calls: the calls without a duration, minus the durations that are no call.
     failed: how often the reply was an error. rejected: how often it was refused before it could begin.
+    script_calls, script_failures: those of the present batch. A speculative read may still be dropped.
     """
 
-    __slots__ = ("durations", "extra_calls", "failed", "rejected")
+    __slots__ = ("durations", "extra_calls", "failed", "rejected", "script_calls", "script_failures")
 
     def __init__(self) -> None:
         self.durations = Durations()
         self.failed = 0
         self.rejected = 0
         self.extra_calls = 0
+        self.script_calls = self.script_failures = 0
 
     @property
     def calls(self) -> int:
@@ -204,7 +206,7 @@ class Meter:
     on_slow_elsewhere: the same for a command that another group has executed, and with its client here, or None.
     others, parts: the `id` of each command in the present batch that another member counts, and that is a part.
     counts_script: whether the calls of the running script count here.
-    script_calls, script_failures: those of the present batch. A speculative read may still be dropped.
+    called_by_scripts: the figures that have `script_calls`.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
     key_sampler: while hot keys are sampled, it gets commands, their databases, and whether they are in the log.
@@ -237,8 +239,7 @@ class Meter:
         """The commands that contain the running one, the outermost first."""
 
         self.counts_script = False
-        self.script_calls = defaultdict[CommandFigures, int](int)
-        self.script_failures = defaultdict[CommandFigures, int](int)
+        self.called_by_scripts: list[CommandFigures] = []
         self._hidden = CommandFigures()
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
@@ -294,7 +295,9 @@ class Meter:
 
     def is_part(self, argv: list[bytes]) -> bool:
         """Whether the running command belongs to a cross-shard request."""
-        outermost = self.outermost(argv)
+        return self._is_part(self.outermost(argv))
+
+    def _is_part(self, outermost: list[bytes]) -> bool:
         return outermost[0] == GROUPS or id(outermost) in self.parts
 
     def add_calls(self, commands: Sequence[list[bytes]], times: int = 1) -> None:
@@ -326,7 +329,7 @@ class Meter:
         long, self._long = self._long, mark[0]
         if self._inside[0]:
             self._count_inside()
-        if self.script_calls and not self._around:
+        if self.called_by_scripts and not self._around:
             self._end_scripts(is_dropped=not commands)
         if self.parts:
             self.add_calls([argv for argv in commands if id(argv) in self.parts], -1)
@@ -343,12 +346,12 @@ class Meter:
             return  # an empty command, from a faulty member. It must not stop the members that find it in the log
 
     def _end_scripts(self, *, is_dropped: bool) -> None:
-        if not is_dropped:
-            for figures, count in self.script_calls.items():
-                figures.extra_calls += count
-                figures.failed += self.script_failures[figures]
-        self.script_calls.clear()
-        self.script_failures.clear()
+        for figures in self.called_by_scripts:
+            if not is_dropped:
+                figures.extra_calls += figures.script_calls
+                figures.failed += figures.script_failures
+            figures.script_calls = figures.script_failures = 0
+        self.called_by_scripts.clear()
 
     def begin_transaction(self) -> Mark | None:
         """Like `begin`, for the commands inside the one that was entered. None: they do not count here."""
@@ -359,7 +362,7 @@ class Meter:
         those of all transactions in a log entry are counted together, by the `end` of the commands around them."""
         if mark is None:
             return None
-        if self._around and self.is_part(self._around[0]):
+        if self._around and self._is_part(self._around[0]):
             self.add_calls(commands, -1)
         duration_ns = self._clock_ns() - mark[1]
         if self._long or duration_ns >= self.slow_ns_min:
@@ -426,6 +429,8 @@ class Meter:
         """Return the figures of the command `argv`."""
         argv = unwrap(argv)
         spelled = name_in_effects(argv) or argv[0]
+        if spelled in self.known:
+            return self.known[spelled]
         spec = self._specs.get(spelled) or self._specs.get(spelled.lower())
         if self._specs and spec is None:
             return self._hidden

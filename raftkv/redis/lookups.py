@@ -49,6 +49,11 @@ def count_missing(
     meter.keys_found -= missing  # `fields` adds all calls of these commands
 
 
+def reads_one_key(spec: Command) -> bool:
+    """Whether a command is a read whose first argument is its only key. All of FREQUENT are."""
+    return spec.kind is Kind.READ and spec.keys == (1, 1, 1) and len(spec.key_specs) == 1
+
+
 def counting(spec: Command, handler: Handler) -> Handler:
     """Return the handler of a command that also counts its keys, unless `count_missing` does that."""
     if spec.name == "object":

@@ -511,7 +511,7 @@ def _run_inside(handlers: _Handlers, db: Database, outer: list[bytes], argv: lis
         keyspace.observers.on_command(db.number, argv)
     entered = keyspace.meter.enter(outer)
     try:
-        return _run(handlers, keyspace, [argv], {0: db.number})[0]
+        return _run(handlers, keyspace, [argv], {0: db.number} if db.number else {})[0]
     finally:
         keyspace.meter.leave(entered)
 
@@ -589,7 +589,7 @@ def _with_exec(handlers: _Handlers, use: Use) -> _Handlers:
         meter = db.keyspace.meter
         entered = meter.enter(argv)
         try:
-            return exec_(db, argv)
+            return transactions.execute(db.keyspace, argv, run, _spend_ahead, is_read=is_read)
         finally:
             meter.leave(entered)
 
@@ -720,7 +720,7 @@ def _spend_ahead(
         if spec is None or spec.cost is None or (spec.cost_use == "upper limit" and MODULE not in spec.flags):
             continue
         number = databases.get(position, 0)
-        if spec.takes(len(argv)) and 0 <= number < len(all_databases):
+        if fits(spec.arity, len(argv)) and 0 <= number < len(all_databases):
             budget = budget or all_databases[0].keyspace.budget.of_transaction()
             needed = spec.cost(all_databases[number], argv)
             budget.spend(needed.units, needed.repeated)

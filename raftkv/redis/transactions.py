@@ -17,9 +17,9 @@ import msgspec
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Reply, unknown_command
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
-from raftkv.redis.admission.check import admits, is_bounded, needs_admission
+from raftkv.redis.admission.check import admits, is_bounded, is_light, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets
+from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
 from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, PROVISIONAL_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.engine.watches import REUSE_MS
 
@@ -41,51 +41,61 @@ def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWo
         return MALFORMED
     if not transaction.commands and keyspace.meter.counts(argv) and not keyspace.meter.is_part(argv):
         keyspace.meter.add_calls([argv], -1)  # a member releases watches
-    unchanged = not transaction.watched or are_unchanged(keyspace, transaction.watched)
-    if transaction.watched and not is_read:
-        unwatch(keyspace, transaction.watched)
-    if not unchanged:
-        return NULL_ARRAY
-    keyspace.budget.spend(0)
+    if transaction.watched:
+        unchanged = are_unchanged(keyspace, transaction.watched)
+        if not is_read:
+            unwatch(keyspace, transaction.watched)
+        if not unchanged:
+            return NULL_ARRAY
+    whole, whole_reading = keyspace.budget, keyspace.reading_budget
+    if whole.units:
+        whole.spend(0)
     try:
-        if not keyspace.is_committing:  # otherwise this group has checked it, and other groups execute their parts
-            check_work(keyspace.databases, transaction.commands, transaction.databases)
-        budget, reading_budget = _admit(keyspace, transaction, is_read=is_read)
+        budget, reading_budget = _admit(keyspace, transaction, check_work, is_read)
     except Refused:
         return TRANSACTION_TOO_LONG
-    whole, whole_reading = keyspace.budget, keyspace.reading_budget
     keyspace.budget, keyspace.reading_budget = budget, reading_budget
     try:
         replies = run(keyspace, transaction.commands, transaction.databases)
     finally:
-        whole.include(keyspace.budget)
-        whole_reading.include(keyspace.reading_budget)
+        if not are_unspent(keyspace.budget, reading_budget):
+            whole.include(keyspace.budget)
+            whole_reading.include(reading_budget)
+            keyspace.bounded_budgets = admitted_budgets(is_bounded=True)
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
     return TRANSACTION_TOO_LONG if is_read and budget.has_refused else replies
 
 
-def _admit(keyspace: Keyspace, transaction: WatchedTransaction, *, is_read: bool) -> tuple[Budget, Budget]:
+def _admit(
+    keyspace: Keyspace, transaction: WatchedTransaction, check_work: CheckWork, is_read: bool
+) -> tuple[Budget, Budget]:
     """Return the budgets for the writes and the reads of a transaction. Raises Refused.
 
     A read-only transaction needs no admission, because it can be refused at any point.
     """
-    if is_read or keyspace.is_before(WHOLE_TRANSACTIONS_SINCE):
+    commands, databases = transaction.commands, transaction.databases
+    runs_whole = not is_read and not keyspace.is_before(WHOLE_TRANSACTIONS_SINCE)
+    if runs_whole and is_light(keyspace, commands):
+        return keyspace.bounded_budgets
+    if not keyspace.is_committing:  # otherwise this group has checked it, and other groups execute their parts
+        check_work(keyspace.databases, commands, databases)
+    if not runs_whole:
         return keyspace.budget.of_transaction(), keyspace.reading_budget.of_transaction()
-    commands = transaction.commands
-    if not needs_admission(keyspace.registry.commands, commands) or is_bounded(
-        keyspace, commands, transaction.databases
-    ):
-        return admitted_budgets(is_bounded=True)
-    if not keyspace.is_committing and not admits(keyspace, commands, transaction.databases):
+    if not needs_admission(keyspace.registry.commands, commands) or is_bounded(keyspace, commands, databases):
+        return keyspace.bounded_budgets
+    if not keyspace.is_committing and not admits(keyspace, commands, databases):
         raise Refused(TRANSACTION_TOO_LONG)
     return admitted_budgets(is_bounded=False)
 
 
 def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:
     databases = keyspace.databases
-    if not keyspace.is_before(KEPT_WATCHES_SINCE):
-        watched = [(number, key, abs(stamp)) for number, key, stamp in watched]  # see `keeping_watches`
-    return all(0 <= at < len(databases) and databases[at].is_unchanged(key, stamp) for at, key, stamp in watched)
+    for number, key, stamp in watched:
+        if stamp < 0 and not keyspace.is_before(KEPT_WATCHES_SINCE):
+            stamp = -stamp  # see `keeping_watches`
+        if not (0 <= number < len(databases) and databases[number].is_unchanged(key, stamp)):
+            return False
+    return True
 
 
 def unwatch(keyspace: Keyspace, watched: list[WatchStamp]) -> None:

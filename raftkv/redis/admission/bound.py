@@ -7,9 +7,10 @@ from typing import Final
 
 from raftkv.commands.command import Command, fits
 from raftkv.errors import ONE_MEMBER_ALONE
-from raftkv.redis.admission.calls import QueuedCall, has_metered_option
+from raftkv.redis.admission.calls import FIRST_OPTION, QueuedCall, has_metered_option
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT
+from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.module.value import processed_bytes
 from raftkv.redis.types.string.rope import EDIT_BYTES_MAX
 
@@ -19,6 +20,10 @@ _COST_DEPENDS_ON_CONTENT: Final = frozenset(
 """These writes add to the cost of their spec while they run."""
 
 _NEVER_GROWING: Final = frozenset({"del", "expire", "lrem", "ltrim", "pexpire", "unlink"})
+
+
+_EMPTY: Final = Database(Keyspace(0, BUILT_IN), 0)
+"""Only cost functions see this database, so it stays empty."""
 
 
 def _declared_bound(bound_of: Callable[[list[bytes], int], object], argv: list[bytes], value_bytes: int) -> int | None:
@@ -40,17 +45,16 @@ def _edit_bound(creation_units: int, argv: list[bytes]) -> int:
 def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | None:
     """A shortcut for `Forecast` that looks at no key. None: there is a script, a wrapper or other metered work. Hot."""
     specs = keyspace.registry.commands
-    empty = Database(keyspace, 0)
     units = 0
     for argv in commands:
         spec = specs.get(argv[0]) if argv else None
         if spec is None or spec.group == "scripting":
             return None
         if spec.cost is None:
-            if has_metered_option(spec, argv):
+            if spec.name in FIRST_OPTION and has_metered_option(spec, argv):
                 return None
         elif spec.cost_use == "spent by handler" and fits(spec.arity, len(argv)):
-            units += _edit_bound(spec.cost(empty, argv).units, argv)
+            units += _edit_bound(spec.cost(_EMPTY, argv).units, argv)
         else:
             return None
     return units
@@ -61,7 +65,6 @@ class Forecast:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._databases = keyspace.databases
-        self._empty = Database(keyspace, 0)
         self._added_bytes = dict[bytes, int]()
         """Key -> the size of the arguments of its writes."""
 
@@ -82,10 +85,12 @@ class Forecast:
         if spec.cost is None:
             return None
         if spec.cost_use == "spent by handler":
-            return _edit_bound(spec.cost(self._empty, call.argv).units, call.argv)
+            return _edit_bound(spec.cost(_EMPTY, call.argv).units, call.argv)
         if call.keys is None or self._are_all_unknown or not self._unknown.isdisjoint(call.keys):
             return None
-        added_bytes = sum([self._added_bytes.get(key, 0) for key in call.keys])
+        added_bytes = 0
+        for key in call.keys:
+            added_bytes += self._added_bytes.get(key, 0)
         if spec.cost_bound is not None:
             return _declared_bound(spec.cost_bound, call.argv, processed_bytes(db.values, call.keys) + added_bytes)
         if added_bytes or spec.cost_use == "upper limit" or spec.name in _COST_DEPENDS_ON_CONTENT:

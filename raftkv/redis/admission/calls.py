@@ -11,11 +11,11 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import WRITE, Command
+from raftkv.commands.command import WRITE, Command, fits
 from raftkv.machine.envelope import decode_envelope, name_in_effects, unwrap
 from raftkv.redis.engine.database import Keyspace
 
-_FIRST_OPTION: Final = {"set": 3, "delex": 2, "xadd": 2, "xtrim": 2, "xdelex": 2, "xackdel": 2}
+FIRST_OPTION: Final = {"set": 3, "delex": 2, "xadd": 2, "xtrim": 2, "xdelex": 2, "xackdel": 2}
 """The commands that an option can make metered -> where their options begin."""
 
 _METERED_OPTIONS: Final = frozenset(
@@ -39,26 +39,30 @@ class QueuedCall(msgspec.Struct, gc=False):
     is_metered: bool
 
 
-def count_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> int:
-    """Return at most how many of these commands are metered or are scripts. Hot."""
+def has_more_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]], count_max: int) -> bool:
+    """Whether more than `count_max` of these commands may be metered or be scripts. Hot."""
     count = 0
     for argv in commands:
         spec = specs.get(argv[0]) if argv else None
         if spec is None or spec.cost is not None or (len(argv) > 3 and has_metered_option(spec, argv)):
             count += 1
-    return count
+            if count > count_max:
+                return True
+    return False
 
 
 def has_metered_option(spec: Command, argv: list[bytes]) -> bool:
-    return spec.name in _FIRST_OPTION and not _METERED_OPTIONS.isdisjoint(argv[_FIRST_OPTION[spec.name] :])
+    return spec.name in FIRST_OPTION and not _METERED_OPTIONS.isdisjoint(argv[FIRST_OPTION[spec.name] :])
 
 
 def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
     """None: the machine rejects the command before it calls a handler."""
-    spec = keyspace.registry.commands.get(argv[0].lower()) if argv else None
-    if spec is None or not spec.takes(len(argv)) or keyspace.is_before(spec.meant(argv).version):
+    specs = keyspace.registry.commands
+    spec = (specs.get(argv[0]) or specs.get(argv[0].lower())) if argv else None
+    if spec is None or not fits(spec.arity, len(argv)):
         return None
-    return spec
+    version = spec.meant(argv).version if spec.subcommands else spec.version
+    return None if keyspace.is_before(version) else spec
 
 
 def scripts_in(keyspace: Keyspace, commands: list[list[bytes]]) -> Iterator[list[bytes]]:

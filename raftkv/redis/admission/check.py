@@ -8,9 +8,9 @@ from typing import Final
 from raftkv.commands.command import Command
 from raftkv.redis.admission import dry_run
 from raftkv.redis.admission.bound import Forecast, bound_of_edits
-from raftkv.redis.admission.calls import QueuedCall, calls_in, count_metered, scripts_in
+from raftkv.redis.admission.calls import QueuedCall, calls_in, has_more_metered, scripts_in
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.limits import ADMITTED_COST_MAX
+from raftkv.redis.engine.limits import ADMITTED_COST_MAX, TRANSACTION_COST_MAX
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.scripting.runner import translation_steps
 
@@ -20,7 +20,13 @@ UNBOUNDED_COMMANDS_MAX: Final = 8
 
 def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
     """Whether a transaction has enough metered commands to be refused. Hot."""
-    return len(commands) > UNBOUNDED_COMMANDS_MAX and count_metered(specs, commands) > UNBOUNDED_COMMANDS_MAX
+    return len(commands) > UNBOUNDED_COMMANDS_MAX and has_more_metered(specs, commands, UNBOUNDED_COMMANDS_MAX)
+
+
+def is_light(keyspace: Keyspace, commands: list[list[bytes]]) -> bool:
+    """Whether a transaction is within all limits, whatever its keys hold. Most are, and need no other check. Hot."""
+    units = bound_of_edits(keyspace, commands)
+    return units is not None and units <= TRANSACTION_COST_MAX
 
 
 def is_bounded(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:

@@ -57,7 +57,7 @@ from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_later, free_some, free_values_later
-from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, unlimited
+from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, admitted_budgets, unlimited
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
@@ -150,6 +150,7 @@ class Keyspace:
         "_frozen",
         "_reading_random",
         "asked_ms",
+        "bounded_budgets",
         "budget",
         "catalog_copies",
         "clock_ms",
@@ -240,6 +241,9 @@ class Keyspace:
         self._reading_random = Random(0)
         self.entry: Context | None = None
         self.budget = self.entry_budget = self.reading_budget = Budget()
+        self.bounded_budgets = admitted_budgets(is_bounded=True)
+        """For the next transaction. Most spend nothing, so these are replaced only after one that did."""
+
         self.watches = Watches(databases)
         self.deliveries = Deliveries()
         self.databases = [Database(self, number) for number in range(databases)]
@@ -771,6 +775,15 @@ class Database:
         self.put(key, value)
         if key in self.expires:
             self.persist(key)
+
+    def put_expiring(self, key: bytes, value: bytes, deadline_ms: int) -> None:
+        """Like `put` and `expire_at`. Hot."""
+        if self.has_observers or key in self.watched or deadline_ms <= self.keyspace.log_time_ms:
+            self.put(key, value)
+            self.expire_at(key, deadline_ms)
+        else:
+            self.values[key] = value
+            self._set_deadline(key, deadline_ms)
 
     def remove(self, key: bytes, *, is_drained: bool = False) -> bool:
         """Remove the key. Return whether it was there, overdue or not.

@@ -157,6 +157,13 @@ def admitted_budgets(*, is_bounded: bool) -> tuple[Budget, Budget]:
     return writes, reads
 
 
+def are_unspent(writes: Budget, reads: Budget) -> bool:
+    """Whether the budgets of a transaction are still as new."""
+    if writes.units or writes.script_steps or reads.units or reads.script_steps:
+        return False
+    return reads.replies is None or not reads.replies.units
+
+
 def unlimited() -> Budget:
     """Return a budget without limits, for entries of version 1."""
     return Budget(inf, refuses_repeated=False)

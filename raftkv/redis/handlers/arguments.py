@@ -181,23 +181,16 @@ def deadline_from_options(options: dict[bytes, bytes], keyspace: Keyspace, name:
     text."""
     for unit in EXPIRY_UNITS:
         if unit in options:
-            return positive_deadline(options[unit], unit, keyspace, name)
+            return deadline(options[unit], unit, keyspace, name)
     return None
 
 
-def positive_deadline(text: bytes, unit: bytes, keyspace: Keyspace, name: str) -> int:
-    """Like `deadline`, but this also refuses zero and negative numbers."""
-    if integer(text) <= 0:
-        raise Refused(invalid_expire_time(name))
-    return deadline(text, unit, keyspace, name)
-
-
-def deadline(text: bytes, unit: bytes, keyspace: Keyspace, name: str) -> int:
+def deadline(text: bytes, unit: bytes, keyspace: Keyspace, name: str, lowest_ms: int = 1) -> int:
     """Convert a number in `unit` to a deadline in running time (raftkv/redis/engine/database.py, `Keyspace`). Refuses a
-    time that does not fit into 64 bits. `name`: the command, for the error text."""
+    number below `lowest_ms`, and a time that does not fit into 64 bits. `name`: the command, for the error text."""
     unit_ms, counts_from_now = EXPIRY_UNITS[unit]
     amount_ms = integer(text) * unit_ms
     deadline_ms = amount_ms + (keyspace.log_time_ms if counts_from_now else -keyspace.date_ahead_ms)
-    if amount_ms < INT64_MIN or deadline_ms + keyspace.date_ahead_ms > INT64_MAX:
+    if amount_ms < lowest_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX:
         raise Refused(invalid_expire_time(name))
     return deadline_ms

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
@@ -46,9 +47,11 @@ def pexpireat(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _expire(db: Database, argv: list[bytes], unit: bytes, name: str) -> Reply:
-    conditions = _conditions(argv)
-    deadline_ms = deadline(argv[2], unit, db.keyspace, name)
-    if db.fetch_stored(argv[1]) is None or not allow(conditions, db.expires.get(argv[1]), deadline_ms):
+    conditions = _conditions(argv) if len(argv) > 3 else None
+    deadline_ms = deadline(argv[2], unit, db.keyspace, name, INT64_MIN)
+    if db.fetch_stored(argv[1]) is None:
+        return 0
+    if conditions and not allow(conditions, db.expires.get(argv[1]), deadline_ms):
         return 0
     db.expire_at(argv[1], deadline_ms)
     return 1
@@ -113,7 +116,9 @@ def _remaining_ms(db: Database, name: bytes, since_ms: int) -> int:
     if db.peek_stored(name) is None:
         return NOT_THERE
     deadline_ms = db.expires.get(name)
-    return NO_DEADLINE if deadline_ms is None else max(0, deadline_ms - since_ms)
+    if deadline_ms is None:
+        return NO_DEADLINE
+    return deadline_ms - since_ms if deadline_ms > since_ms else 0
 
 
 def _seconds(milliseconds: int) -> int:

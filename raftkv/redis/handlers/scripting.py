@@ -39,6 +39,8 @@ NOT_BUSY: Final = Error("NOTBUSY No scripts in execution right now.")
 NOT_SHOWN: Final = Error("NOSCRIPT No matching script.")
 _NO_SCRIPT: Final = Error("NOSCRIPT No matching script. Please use EVAL.")
 _SHA_LENGTH: Final = 40
+_ENDS_OF_KEYS: Final = {b"%d" % count: 3 + count for count in range(32)}
+"""A usual number of keys -> the position after the last key."""
 
 
 def host_of(db: Database) -> ScriptHost:
@@ -49,6 +51,9 @@ def host_of(db: Database) -> ScriptHost:
 
 def split_keys(argv: list[bytes], refusal: Error = NOT_AN_INTEGER) -> tuple[list[bytes], list[bytes]]:
     """Return the keys and the other arguments of a script. The third argument is the number of keys. Raises Refused."""
+    end = _ENDS_OF_KEYS.get(argv[2])
+    if end is not None and end <= len(argv):  # hot
+        return argv[3:end], argv[end:]
     count = parse_integer(argv[2])
     if count is None:
         raise Refused(refusal)
@@ -101,17 +106,16 @@ def eval_ro(db: Database, argv: list[bytes]) -> Reply:
 @command("evalsha", -3, cost=_cost_of_evalsha, **RUNNING)
 def evalsha(db: Database, argv: list[bytes]) -> Reply:
     """Run a script that the cluster knows. Hot: applications call most of their scripts this way."""
-    sha = argv[1].lower()
+    host: ScriptHost = db.keyspace.host
+    script = host.scripts.get(argv[1])
+    sha = argv[1].lower() if script is None else script.name
     if len(sha) != _SHA_LENGTH:
         return _NO_SCRIPT
     keys, arguments = split_keys(argv)
-    keyspace = db.keyspace
-    text = keyspace.scripts.use(sha)
+    text = db.keyspace.scripts.use(sha)
     if text is None:
         return _NO_SCRIPT
-    host: ScriptHost = keyspace.host
-    script = host.scripts.get(sha) or host.translate(sha, text)
-    return host.runner.run(db, script, keys, arguments)
+    return host.runner.run(db, script or host.translate(sha, text), keys, arguments)
 
 
 @command("evalsha_ro", -3, cost=_cost_of_evalsha, **READING)

@@ -304,7 +304,7 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     if length != arity and (arity > 0 or length < -arity):
         raise _refused(WRONG_ARITY)
     if for_word and (count := least + for_word * max(0, length - FREE_WORDS)):
-        next(islice(caller.runtime.steps, count, count), None)
+        next(islice(steps, count, count), None)
     try:
         reply = handler(caller.database, argv)
     except Exception as error:

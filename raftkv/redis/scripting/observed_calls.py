@@ -7,27 +7,28 @@ from __future__ import annotations
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.database import Database, Handler
-from raftkv.redis.lookups import FREQUENT, counting
+from raftkv.redis.lookups import counting, reads_one_key
 from raftkv.redis.scripting.calls import ScriptCommand
 
 
 def reporting(name: bytes, command: ScriptCommand, *, is_counted: bool, is_observed: bool) -> Handler:
-    handler = command.handler
-    if is_counted and command.spec is not None:
-        handler = counting(command.spec, handler)
-    if is_counted:
-        handler = _counted(name, handler)
+    handler = _counted(name, command) if is_counted else command.handler
     return _observed(handler) if is_observed else handler
 
 
-def _counted(name: bytes, handler: Handler) -> Handler:
-    is_frequent_read = name.lower().decode() in FREQUENT  # `counting` leaves these out
+def _counted(name: bytes, command: ScriptCommand) -> Handler:
+    handler, spec = command.handler, command.spec
+    has_one_lookup = spec is not None and reads_one_key(spec)
+    if spec is not None and not has_one_lookup:
+        handler = counting(spec, handler)
 
     def call(db: Database, argv: list[bytes]) -> Reply:
         meter = db.keyspace.meter
         figures = meter.known.get(name) or meter.figures_of(argv)
-        meter.script_calls[figures] += 1
-        if is_frequent_read:
+        if not figures.script_calls:
+            meter.called_by_scripts.append(figures)
+        figures.script_calls += 1
+        if has_one_lookup:
             if db.peek_stored(argv[1]) is None:
                 meter.keys_missing += 1
             else:
@@ -35,10 +36,10 @@ def _counted(name: bytes, handler: Handler) -> Handler:
         try:
             reply = handler(db, argv)
         except Exception:
-            meter.script_failures[figures] += 1
+            figures.script_failures += 1
             raise
-        if reply.__class__ is Error:
-            meter.script_failures[figures] += 1
+        if type(reply) is Error:
+            figures.script_failures += 1
         return reply
 
     return call

@@ -40,7 +40,7 @@ from raftkv.machine.inspection import NeedsEntry
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, ENTRY_COST_MAX, SCRIPT_COST_MAX, Budget
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, SCRIPT_BYTES_MAX, STEPS_MAX
-from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE
+from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE, NEWEST
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -125,6 +125,8 @@ class Runner:
         self.speculated: list[bytes] | None = None
         self._budget: Budget = _StepBudget(runtime=self.runtime)
         self._older_budget = Budget(SCRIPT_COST_MAX)
+        self._use: tuple[int, bool, bool] | None = None
+        """The arguments for which `caller.commands` was made."""
 
     def run(
         self, db: Database, script: Script, keys: list[bytes], arguments: list[bytes], is_read: bool = False
@@ -137,7 +139,8 @@ class Runner:
         if caller.is_at_replica and script.must_write:
             return READ_ONLY_REPLICA
         reach = caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
-        memory_is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
+        entry = keyspace.entry
+        memory_is_full = entry is not None and entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
             return OUT_OF_MEMORY
         whole = keyspace.budget
@@ -147,7 +150,7 @@ class Runner:
             self.speculated.append(script.name.lower())
         if whole.units > whole.units_max:
             whole.spend(0)
-        version = keyspace.version
+        version = NEWEST if entry is None else entry.version
         if version >= LONG_SCRIPTS_SINCE:
             budget, rules, steps_max = self._budget, RULES, keyspace.scripts.steps_max or STEPS_MAX
             if is_speculative:
@@ -157,7 +160,7 @@ class Runner:
         else:
             budget, steps_max = self._older_budget, keyspace.scripts.steps_max or FIRST_STEPS_MAX
             rules = RULES_OF_VERSION_10 if version < MEASURED_STEPS_SINCE else RULES_OF_VERSION_11
-            if rules is RULES_OF_VERSION_11 and keyspace.entry is not None and keyspace.entry.base_version:
+            if rules is RULES_OF_VERSION_11 and entry is not None and entry.base_version:
                 # Like that release, leave the script's budget in place for the rest of the entry.
                 keyspace.budget, budget.units = budget, 0
                 raise IndexError("raftkv 0.3.0 ran no scripts in a subclass with a higher version")
@@ -169,7 +172,9 @@ class Runner:
         caller.database = db
         caller.is_read_only = not may_write
         caller.is_speculative = is_speculative
-        caller.commands = caller.commands_of(version, keyspace.meter.counts_script, keyspace.observers is not None)
+        use = version, keyspace.meter.counts_script, keyspace.observers is not None
+        if use != self._use:
+            self._use, caller.commands = use, caller.commands_of(*use)
         caller.refuses_growth = memory_is_full and script.flags is None
         is_unrestricted = may_write and caller.rights is None and reach is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING
@@ -183,9 +188,9 @@ class Runner:
                 seed = keyspace.script_seed = keyspace.script_seed + _SEED_STEP
             runtime.begin(steps_max, seed, rules)
             result = program(arguments, keys)
-            if result.__class__ is list:
+            if type(result) is list:
                 result = first(result)
-            if result is OK or (result.__class__ is bytes and len(result) < BYTES_PER_STEP):  # nearly always
+            if result is OK or (type(result) is bytes and len(result) < BYTES_PER_STEP):  # nearly always
                 return result
             return reply_of(result, caller.resp3, runtime)
         except LuaError as error:

@@ -154,16 +154,18 @@ def rpoplpush(db: Database, argv: list[bytes]) -> Reply:
 
 def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: bool, to_left: bool) -> Reply:
     """Source and target may be the same list: then the element moves from one end to the other."""
-    source = db.fetch_as(source_name, List)
+    is_rotation = source_name == target_name
+    source = db.fetch_as(source_name, List) if is_rotation else db.fetch_to_remove(source_name, List)
     if source is None:
         return None
-    target = db.fetch_as(target_name, List)
+    db.fetch_to_remove(target_name, List)  # refuses another type before anything changes
     element = source.elements.pop_left() if from_left else source.elements.pop_right()
-    if target is None:
-        db.put(target_name, List(ChunkedList([element])))
+    target = db.fetch_to_add(target_name, List, [element])
+    if to_left:
+        target.elements.extend_left([element])
     else:
-        (target.elements.push_left if to_left else target.elements.push_right)(element)
-        db.touch(target_name)
+        target.elements.extend_right([element])
+    db.put_or_touch(target_name, target)
     db.touch_or_remove(source_name, source)
     return element
 

@@ -30,12 +30,12 @@ from raftkv.redis.handlers.arguments import (
     COMPARISONS,
     EXPIRY_UNITS,
     SET_OPTIONS,
+    deadline,
     deadline_from_options,
     extended_options,
     integer,
     integer32,
     long_double,
-    positive_deadline,
 )
 from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.string.comparing import holds
@@ -133,8 +133,6 @@ def _string_reply(value: Stored | None) -> Reply:
 @has_compiled
 def set_(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
-        if len(argv) == 5 and (unit := argv[3].upper()) in EXPIRY_UNITS:  # the most frequent form with options
-            return _set_with_expiry(db, argv[1], argv[2], (argv[4], unit), "set")
         return _set_with_options(db, argv)
     name = argv[1]
     # The most frequent write. So this repeats the code of `Database.replace`.
@@ -148,6 +146,28 @@ def set_(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _set_with_options(db: Database, argv: list[bytes]) -> Reply:
+    """The forms that caches and locks send need no general parser. Hot."""
+    first = argv[3].upper()
+    if len(argv) == 5 and first in EXPIRY_UNITS:
+        db.put_expiring(argv[1], argv[2], deadline(argv[4], first, db.keyspace, "set"))
+        return OK
+    if len(argv) == 6:
+        if first == b"NX" and (unit := argv[4].upper()) in EXPIRY_UNITS:
+            return _set_if_missing(db, argv, argv[5], unit)
+        if first in EXPIRY_UNITS and argv[5].upper() == b"NX":
+            return _set_if_missing(db, argv, argv[4], first)
+    return _set_with_any_options(db, argv)
+
+
+def _set_if_missing(db: Database, argv: list[bytes], amount: bytes, unit: bytes) -> Reply:
+    deadline_ms = deadline(amount, unit, db.keyspace, "set")
+    if db.fetch_stored(argv[1]) is not None:
+        return None
+    db.put_expiring(argv[1], argv[2], deadline_ms)
+    return OK
+
+
+def _set_with_any_options(db: Database, argv: list[bytes]) -> Reply:
     options = extended_options(argv, 3, SET_OPTIONS if db.keyspace.has_new_options else _OLD_SET_OPTIONS)
     deadline_ms = deadline_from_options(options, db.keyspace, "set")
     name = argv[1]
@@ -164,30 +184,23 @@ def _set_with_options(db: Database, argv: list[bytes]) -> Reply:
 
 def _store(db: Database, name: bytes, value: bytes, deadline_ms: int | None, *, keeps_deadline: bool) -> None:
     if deadline_ms is not None:
-        db.put(name, value)
-        db.expire_at(name, deadline_ms)
+        db.put_expiring(name, value, deadline_ms)
     elif keeps_deadline:
         db.put(name, value)
     else:
         db.replace(name, value)
 
 
-def _set_with_expiry(db: Database, name: bytes, value: bytes, expiry: tuple[bytes, bytes], command: str) -> Reply:
-    """`expiry`: (amount, unit). `command`: the name for error texts."""
-    deadline_ms = positive_deadline(*expiry, db.keyspace, command)
-    db.put(name, value)
-    db.expire_at(name, deadline_ms)
-    return OK
-
-
 @command("setex", 4, "write denyoom", keys="OW update")
 def setex(db: Database, argv: list[bytes]) -> Reply:
-    return _set_with_expiry(db, argv[1], argv[3], (argv[2], b"EX"), "setex")
+    db.put_expiring(argv[1], argv[3], deadline(argv[2], b"EX", db.keyspace, "setex"))
+    return OK
 
 
 @command("psetex", 4, "write denyoom", keys="OW update")
 def psetex(db: Database, argv: list[bytes]) -> Reply:
-    return _set_with_expiry(db, argv[1], argv[3], (argv[2], b"PX"), "psetex")
+    db.put_expiring(argv[1], argv[3], deadline(argv[2], b"PX", db.keyspace, "psetex"))
+    return OK
 
 
 @command("setnx", 3, "write denyoom fast", keys="OW insert", event="set")
@@ -330,8 +343,11 @@ def decrby(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _increase(db: Database, name: bytes, increment: int) -> Reply:
-    before = string_for_write(db, name)
-    number = (0 if before is None else integer(before[:NUMBER_BYTES_MAX])) + increment
+    before = db.fetch_stored(name)
+    if type(before) is not bytes:
+        string = string_for_write(db, name)
+        before = b"0" if string is None else string[:NUMBER_BYTES_MAX]
+    number = integer(before) + increment
     if not INT64_MIN <= number <= INT64_MAX:
         return WOULD_OVERFLOW
     db.put(name, b"%d" % number)
