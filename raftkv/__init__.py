@@ -100,7 +100,7 @@ def _find(name: str) -> Any:
         if name in names:
             import importlib
 
-            from raftkv.net.linux import explaining_imports
+            from raftkv.portable import explaining_imports
 
             with explaining_imports():
                 value = globals()[name] = getattr(importlib.import_module(module), name)

@@ -10,24 +10,21 @@ import os
 import socket
 from contextlib import suppress
 
-_registered: dict[int, tuple[int, int]] = {}
-"""Descriptor -> its device and inode, which tell whether the number has been reused since."""
+from raftkv.portable.sockets import identity_of
+
+_registered: dict[int, object | None] = {}
+"""Descriptor -> its identity, which tells whether the number has been reused since."""
 
 
 def close_on_fork(fd: int) -> None:
     """Close this descriptor in forked children. Before closing a file, call `forget`: its inode may be reused, unlike
     that of a socket."""
     if hasattr(os, "fork"):
-        _registered[fd] = _identity(fd)
+        _registered[fd] = identity_of(fd)
 
 
 def forget(fd: int) -> None:
     _registered.pop(fd, None)
-
-
-def _identity(fd: int) -> tuple[int, int]:
-    status = os.fstat(fd)
-    return status.st_dev, status.st_ino
 
 
 def _close_in_child() -> None:
@@ -35,7 +32,7 @@ def _close_in_child() -> None:
     with socket.socket(socket.AF_UNIX) as placeholder:
         for fd, identity in _registered.items():
             with suppress(OSError):  # it is closed
-                if _identity(fd) == identity:
+                if identity is not None and identity_of(fd) == identity:
                     os.dup2(placeholder.fileno(), fd, inheritable=False)
     _registered.clear()
 

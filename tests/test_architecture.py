@@ -32,6 +32,7 @@ LAYERS = {
     "extensions": 0,  # the list of defaults. The folders in it follow `extensions_apart`
     "wording": 0,
     "forking": 0,
+    "portable": 0,
     "commands": 1,
     "lua": 1,
     "raft": 1,
@@ -113,6 +114,15 @@ ARCHIVE_WITH_DATES = {"raftkv/archive/moments.py"}
 
 OUTPUT = ("click", "logging", "rich", "typer", "warnings", "sys.stdout", "sys.stderr")
 RARE_NAMES = {"os.RWF_DSYNC", "socket.TCP_USER_TIMEOUT", "time.CLOCK_BOOTTIME"}
+SYSTEM_NAMES = re.compile(
+    r"""sys\.platform | platform\.system | .*\bIS_(LINUX|MACOS) | ctypes\.(CDLL|cdll) | fcntl\.(fcntl|ioctl)
+    | select\.(e?poll|E?POLL|kqueue) | time\.CLOCK_ | resource\.(setrlimit|prlimit|RUSAGE_THREAD) | .*\.ru_maxrss
+    | socket\.(IPPROTO_TCP|SOL_TCP|TCP_|MSG_MORE|SOCK_(NONBLOCK|CLOEXEC|SEQPACKET)|SO_(PEERCRED|BUSY_POLL))
+    | os\.(eventfd|timerfd|memfd|pidfd|pipe2|splice|copy_file_range|sched_[gs]et|posix_fa|f(data)?sync|getrandom)
+    | os\.(RWF_|O_(DIRECT|TMPFILE|PATH|NOATIME)$) | mmap\.(MADV_|MAP_POPULATE) | signal\.(pidfd|SIGRT|sigtimedwait)
+    """,
+    re.VERBOSE,
+)
 IO_MODULES = {
     "asyncio", "multiprocessing", "os", "select", "selectors", "signal", "socket", "ssl", "subprocess",
     "threading"
@@ -145,6 +155,12 @@ def calls(tree: ast.Module) -> list[tuple[int, str]]:
         for node in nodes(tree)
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute)
     ]
+
+
+def dotted_names(tree: ast.Module) -> Iterator[tuple[int, str]]:
+    """(line, dotted name) of all imports and attributes."""
+    yield from imports(tree)
+    yield from ((node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute))
 
 
 def part_of(path: str) -> str:
@@ -251,7 +267,7 @@ def trio_above(path: str, tree: ast.Module) -> Iterator[Finding]:
     """trio is used only where sockets, tasks and people are: net/, runtime/, frontend/, web/, server/, client/,
     migration/ and cli/. Everything below is plain functions, so that a simulator can call them from one thread, in an
     order that one seed decides. An await there would make that impossible."""
-    if path in ARCHIVE_WITH_CONNECTIONS:
+    if path in ARCHIVE_WITH_CONNECTIONS or path == "raftkv/portable/polling.py":
         return
     if part_of(path) not in ("net", "runtime", "frontend", "web", "server", "cli", "client", "migration"):
         yield from ((line, name) for line, name in imports(tree) if name.split(".")[0] == "trio")
@@ -269,11 +285,12 @@ def files_in_one_place(path: str, tree: ast.Module) -> Iterator[Finding]:
     test can put a failing, lying or slow disk underneath, and a reader sees in one place what is synced when."""
     if part_of(path) in ("cli", "config", "migration", "testing") or path == "raftkv/storage/files.py":
         return
-    if path in ARCHIVE_WITH_TEMPORARY_FILES:
+    if path in (*ARCHIVE_WITH_TEMPORARY_FILES, "raftkv/portable/disks.py", "raftkv/portable/resources.py"):
         return
     names = list(imports(tree))
     yield from ((line, name) for line, name in names if name.split(".")[0] in FILE_MODULES)
     yield from ((line, name) for line, name in names if name.startswith("os.") and name[3:] in FILE_CALLS)
+    yield from ((line, name) for line, name in names if re.fullmatch(r"raftkv\.portable\.disks(\.[a-z_]+)?", name))
     has_paths = any(name.startswith("pathlib") for _, name in names)
     for line, name in calls(tree):
         owner, _, method = name.rpartition(".")
@@ -293,6 +310,8 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
     for line, name in imports(tree):
         if name.startswith("datetime.") and path == "raftkv/extensions/search/aggregation/functions.py":
             continue  # it formats and parses the times in documents
+        if (path, name) == ("raftkv/portable/resources.py", "time"):
+            continue  # it only chooses the clock
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.
         if name in ("os.urandom", "trio.current_time") or (
             name.split(".")[0] in CLOCKS and name not in ("random", "random.Random")
@@ -334,13 +353,23 @@ def no_possessive_groups(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def no_rare_names(path: str, tree: ast.Module) -> Iterator[Finding]:
     """Some builds of Python lack names that older headers of Linux do not have. Write the number of the constant
-    instead. (storage/files.py asks whether the name is there.)"""
-    names = [
-        *imports(tree),
-        *((node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute)),
-    ]
-    if path != "raftkv/storage/files.py":
-        yield from ((line, name) for line, name in names if name in RARE_NAMES)
+    instead, or use `getattr`."""
+    yield from ((line, name) for line, name in dotted_names(tree) if name in RARE_NAMES)
+
+
+def systems_in_one_place(path: str, tree: ast.Module) -> Iterator[Finding]:
+    """Only portable/ asks which system this is, and uses what macOS lacks or does differently. Add a function with a
+    fallback there."""
+    if part_of(path) == "portable":
+        return
+    yield from ((line, name) for line, name in dotted_names(tree) if SYSTEM_NAMES.match(name))
+    for node in nodes(tree):
+        match node:
+            case ast.Constant(str(text)) if text.startswith(("/proc/", "/sys/", "/dev/shm", "/dev/fd")):
+                yield node.lineno, text
+            case ast.Call(ast.Name("getattr" | "hasattr"), [ast.Name(module), ast.Constant(name), *_]):
+                if SYSTEM_NAMES.match(f"{module}.{name}"):
+                    yield node.lineno, f"{module}.{name}"
 
 
 def no_test_tools(path: str, tree: ast.Module) -> Iterator[Finding]:
@@ -425,6 +454,7 @@ PRODUCT_RULES: list[Rule] = [
     no_salted_hashes,
     no_possessive_groups,
     no_rare_names,
+    systems_in_one_place,
     no_test_tools,
     told,
 ]
@@ -474,6 +504,12 @@ BREAKING = [
     (no_possessive_groups, "raftkv/lua/x.py", "re.compile(rb'(?:a|b)*+c')"),
     (no_rare_names, "raftkv/net/x.py", "import socket\nsocket.TCP_USER_TIMEOUT"),
     (no_rare_names, "raftkv/runtime/x.py", "from time import CLOCK_BOOTTIME"),
+    (systems_in_one_place, "raftkv/net/x.py", "from select import epoll"),
+    (systems_in_one_place, "raftkv/net/x.py", "getattr(os, 'fdatasync')"),
+    (systems_in_one_place, "raftkv/net/x.py", "sock.setsockopt(socket.IPPROTO_TCP, 18, 1)"),
+    (systems_in_one_place, "raftkv/net/x.py", "f'/proc/{pid}/statm'"),
+    (systems_in_one_place, "raftkv/net/x.py", "from raftkv.portable import IS_LINUX"),
+    (files_in_one_place, "raftkv/storage/wal.py", "from raftkv.portable import disks"),
     (no_test_tools, "raftkv/server/x.py", "from raftkv.testing import network"),
     (no_test_tools, "raftkv/cli/x.py", "import redis"),
     (told, "raftkv/x.py", "x = 1"),

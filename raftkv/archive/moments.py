@@ -100,7 +100,7 @@ def is_moment(text: str) -> bool:
 
 def moment_of(text: str, now: datetime | None = None) -> Moment:
     """A time of day alone means its last occurrence. Raises BadMoment."""
-    from raftkv.archive.replay import Moment  # It needs Linux. `raftkv status` uses this file on all systems.
+    from raftkv.archive.replay import Moment  # Not on Windows. `raftkv status` uses this file on all systems.
 
     words = _words(text)
     if found := _match(_ENTRY, words):

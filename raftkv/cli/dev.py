@@ -26,7 +26,7 @@ from raftkv.config import with_home
 from raftkv.datadir import origin
 from raftkv.datadir.data_directory import REMOVED
 from raftkv.errors import ConfigError, YourFault
-from raftkv.net.linux import require_linux
+from raftkv.portable import require_supported_system
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
 from raftkv.wording import counted
@@ -60,7 +60,7 @@ def run_cluster(
 ) -> int:
     """Run a cluster until a signal, or until all members have ended. Returns the exit code. `nodes`: how many members
     each group has. `reloaded`: the machine and the extensions, if the members restart when their files change."""
-    require_linux()
+    require_supported_system()
     if groups > 1 and machine != "redis":
         raise YourFault(
             "--groups needs the machine redis: raftkv does not know the keys of other state machines. To add commands"

@@ -2,7 +2,7 @@
 
 No member outlives this process. Each member has a process group of its own, so Ctrl-C in the terminal reaches only this
 process. It sends SIGTERM to all members, and after `STOP_SECONDS` SIGKILL. If this process itself is killed (kill -9),
-the kernel kills the members (PR_SET_PDEATHSIG). That is safe: a killed member loses no acknowledged write.
+so are the members (`portable/children.py`). That is safe: a killed member loses no acknowledged write.
 
 `subprocess` starts the members from the main thread. trio would start them from a worker thread, and for the kernel
 that thread is the parent. trio ends idle worker threads after some seconds, and the kernel would then kill the members.
@@ -10,7 +10,6 @@ that thread is the parent. trio ends idle worker threads after some seconds, and
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shlex
 import shutil
@@ -32,6 +31,7 @@ from raftkv.cli.dev_news import ClusterNews, is_busy, is_common, plain_line, sum
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import Answers, MemberStatus, leader_of
 from raftkv.errors import YourFault
+from raftkv.portable.children import ChildProcess
 from raftkv.wire.visible import visible
 
 HOST = "127.0.0.1"
@@ -47,7 +47,6 @@ START_SECONDS = 30.0
 
 POLL_SECONDS = 1.0
 STYLES = ("cyan", "magenta", "yellow", "blue", "green", "bright_cyan", "bright_magenta", "bright_yellow", "bright_blue")
-_PR_SET_PDEATHSIG = 1
 
 SourceWatcher = Callable[[Callable[[str], None]], Awaitable[None]]
 """Runs until it is cancelled, and calls its argument with the name of each saved file."""
@@ -162,14 +161,12 @@ class LocalCluster:
 
     def _start_all(self) -> None:
         for member in self._members:
-            self._processes[member.number] = subprocess.Popen(
+            self._processes[member.number] = ChildProcess(
                 [*self._command, *member.flags],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 bufsize=0,
-                process_group=0,
-                preexec_fn=_die_with_parent(),
                 env={"RAFTKV_MACHINE_WARN_NONDETERMINISM": "yes"}
                 | os.environ
                 | {"PYTHONUNBUFFERED": "1", "RAFTKV_LOG_FORMAT": "plain" if self._is_verbose else "json"},
@@ -335,18 +332,3 @@ def _is_ready(member: LocalMember) -> bool:
             return connection.getresponse().status == 200
     except (OSError, HTTPException):
         return False
-
-
-def _die_with_parent() -> Callable[[], None] | None:
-    """A function for the new process to call before it runs the member. It asks the kernel to kill the new process when
-    this one ends. None where the kernel cannot do that."""
-    if sys.platform != "linux":
-        return None
-    libc, parent = ctypes.CDLL(None), os.getpid()
-
-    def prepare() -> None:
-        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:  # the parent has died already, so the kernel would never kill us
-            os._exit(1)
-
-    return prepare

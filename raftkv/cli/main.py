@@ -32,7 +32,7 @@ def main() -> None:
     from raftkv.cli.commands import app
     from raftkv.cli.options import explained
     from raftkv.errors import Fatal, RaftkvError, Unavailable
-    from raftkv.net.linux import explaining_imports
+    from raftkv.portable import explaining_imports
 
     if is_usual:
         signal.signal(signal.SIGINT, signal.default_int_handler)

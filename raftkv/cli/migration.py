@@ -259,7 +259,7 @@ def export_file(
                 with open(Files().create_anew(str(part)), "wb") as output:
                     keys = export(source, output, on_bytes, only_functions=only_functions, server=server, warn=_warn)
                     output.flush()
-                    os.fsync(output.fileno())
+                    Files().fdatasync(output.fileno())
         with RdbFile(str(part)) as file, progress_bar("checking", file.size_bytes) as on_bytes:
             file.verify(on_bytes)
         part.replace(path)

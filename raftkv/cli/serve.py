@@ -22,7 +22,7 @@ from typer.core import TyperCommand
 
 from raftkv import old_names
 from raftkv.config import FILE_VARIABLE, load, with_home
-from raftkv.net.linux import require_linux
+from raftkv.portable import require_supported_system
 from raftkv.settings import SETTINGS, Setting, Settings
 
 ConfigOption = Annotated[
@@ -111,7 +111,7 @@ def serve(config: ConfigOption = None, **texts: str | list[str] | None) -> None:
       raftkv serve
       RAFTKV_LOG_LEVEL=debug raftkv serve --config conf/node1.toml
     """
-    require_linux()
+    require_supported_system()
     end_at_signals()
     flags = {name.replace("_", "-"): _joined(text) for name, text in texts.items() if text is not None and text != []}
     read = partial(load, config, dict(os.environ), flags)

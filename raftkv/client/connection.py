@@ -7,7 +7,6 @@ cancelled at any moment, and harms nobody: its commands are sent whole, and thei
 from __future__ import annotations
 
 import math
-import socket
 import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -19,6 +18,7 @@ from raftkv.client.protocol import ClientProtocol, Command, NotSent
 from raftkv.client.tls import why_refused
 from raftkv.errors import RaftkvError
 from raftkv.net.dialling import open_tcp_stream
+from raftkv.portable.sockets import set_keepalive
 from raftkv.settings import split_address
 
 RECEIVE_BYTES = 64 * 1024
@@ -138,9 +138,7 @@ class Connection:
         """Wait for replies without a limit. TCP keepalives detect a host or a firewall that has lost the connection."""
         self._silence_s = math.inf
         if not self.is_closed:
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            if hasattr(socket, "TCP_KEEPIDLE"):
-                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
+            set_keepalive(self._socket, KEEPALIVE_IDLE_S)
 
     def retire(self) -> None:
         """Close the connection as soon as all calls in flight have their replies."""

@@ -9,7 +9,6 @@ The thread does not exist in a forked child, and stops when the interpreter exit
 from __future__ import annotations
 
 import os
-import select
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
@@ -20,6 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 import trio
 
 from raftkv.errors import NotDone, OutcomeUnknown, Unsupported
+from raftkv.portable import is_select_patched
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -149,10 +149,10 @@ class TrioThread(threading.Thread, Generic[T]):
 
 
 def _refuse_monkey_patching() -> None:
-    """trio needs epoll, and would block all other greenlets of its thread."""
+    """trio needs the real `select`, and would block all other greenlets of its thread."""
     gevent = sys.modules.get("gevent.monkey")
     has_green_threads = gevent is not None and gevent.is_module_patched("threading")
-    if has_green_threads or (sys.platform == "linux" and not hasattr(select, "epoll")):
+    if has_green_threads or is_select_patched():
         raise Unsupported(
             "raftkv's client and embedded members do not work with the monkey patching of gevent or eventlet."
             " Use redis-py in this process"

@@ -14,7 +14,12 @@ from libc.stdlib cimport calloc, free, malloc, realloc
 
 cdef extern from *:
     """
+    #ifdef __APPLE__
+    #include <malloc/malloc.h>
+    #define malloc_usable_size malloc_size
+    #else
     #include <malloc.h>
+    #endif
 
     /* Public in all versions of Python, but not in the headers of the limited API. */
     typedef struct { void *ctx, *malloc, *calloc, *realloc, *free; } BlockAllocator;

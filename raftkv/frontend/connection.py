@@ -40,8 +40,9 @@ from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
 from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.net.event_loop import DATA, ROOM
+from raftkv.net.event_loop import DATA
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
+from raftkv.portable.polling import ROOM
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 
@@ -126,9 +127,10 @@ class ClientConnection(FastPathClient):
         must_wait = not self.authenticated if self.has_kept else has_work
         if must_wait:
             self._unread = True
-            return None
-        if self.close_when_sent:
-            return None
+        if must_wait or self.close_when_sent:
+            return self.event_loop.poller.pause_reading(self.fd)
+        if self._unread:
+            self.event_loop.poller.resume_reading(self.fd)
         try:
             data = self._receive(self._receive_bytes)
         except OSError as error:

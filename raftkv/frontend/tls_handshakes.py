@@ -14,8 +14,6 @@ long as it works, so that the other processes of this machine get their turn.
 from __future__ import annotations
 
 import contextlib
-import os
-import select
 import socket
 import ssl
 import threading
@@ -27,6 +25,7 @@ from typing import Final
 
 from raftkv.net.event_loop import EventLoop, Waker
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
+from raftkv.portable.polling import ARRIVED, WakeupFd, new_poller
 from raftkv.runtime import clock
 
 HANDSHAKES_MAX: Final = 4096
@@ -95,11 +94,11 @@ class TlsHandshakes:
         self._new: SimpleQueue[Newcomer | None] = SimpleQueue()
         self._ended: deque[tuple[Newcomer, Exception | None]] = deque()
         self._waker = Waker(event_loop, self._on_wake)
-        self._epoll = select.epoll()
-        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._poller = new_poller()
+        self._wakeup = WakeupFd()
         """Wakes the thread."""
 
-        self._epoll.register(self._bell, select.EPOLLIN)
+        self._poller.register(self._wakeup.fd, ARRIVED)
         self._thread: threading.Thread | None = None
         self._in_progress: dict[int, Newcomer] = {}
         """Descriptor -> client, the oldest first. Only the thread uses it."""
@@ -111,7 +110,7 @@ class TlsHandshakes:
             self._thread = threading.Thread(target=self._run, name="tls", daemon=True)
             self._thread.start()
         self._new.put(newcomer)
-        os.eventfd_write(self._bell, 1)
+        self._wakeup.set()
         return None
 
     def _on_wake(self) -> None:
@@ -126,13 +125,13 @@ class TlsHandshakes:
         """End the thread, and close the sockets of all handshakes that are in progress."""
         if self._thread is not None:
             self._new.put(None)
-            os.eventfd_write(self._bell, 1)
+            self._wakeup.set()
             self._thread.join()
         for newcomer in (*self._in_progress.values(), *(newcomer for newcomer, _ in self._ended)):
             newcomer.sock.close()
         self._waker.close()
-        self._epoll.close()
-        os.close(self._bell)
+        self._poller.close()
+        self._wakeup.close()
 
     # ---- in the thread
 
@@ -141,13 +140,13 @@ class TlsHandshakes:
         """The processor time of this thread when it last had nothing to do, or last rested."""
 
         while True:
-            events = self._epoll.poll(0, EVENTS_AT_ONCE)
+            events = self._poller.poll(0, EVENTS_AT_ONCE)
             if not events:
                 rested_ms = clock.computed_ms()
-                events = self._epoll.poll(LOOK_INTERVAL_S, EVENTS_AT_ONCE)
+                events = self._poller.poll(LOOK_INTERVAL_S, EVENTS_AT_ONCE)
             now_ms = clock.now_ms()
             for fd, _ in events:
-                if fd == self._bell:
+                if fd == self._wakeup.fd:
                     if not self._take_new(now_ms):
                         return
                 elif fd in self._in_progress:  # a new client may have needed its place just now
@@ -160,12 +159,12 @@ class TlsHandshakes:
 
     def _take_new(self, now_ms: int) -> bool:
         """Returns False when the thread must end."""
-        os.eventfd_read(self._bell)
+        self._wakeup.clear()
         with contextlib.suppress(Empty):
             while (newcomer := self._new.get_nowait()) is not None:
                 newcomer.due_ms = now_ms + HANDSHAKE_MS_MAX
                 self._in_progress[newcomer.sock.fileno()] = newcomer
-                self._epoll.register(newcomer.sock, select.EPOLLIN)
+                self._poller.register(newcomer.sock.fileno(), ARRIVED)
                 if newcomer.received:
                     self._go_on(newcomer)
                 if len(self._in_progress) > self._in_progress_max:
@@ -182,7 +181,7 @@ class TlsHandshakes:
             self._end(newcomer, error)
         else:
             if event:
-                self._epoll.modify(newcomer.sock, event)
+                self._poller.modify(newcomer.sock.fileno(), event)
             else:
                 self._end(newcomer, None)
 
@@ -195,6 +194,6 @@ class TlsHandshakes:
 
     def _end(self, newcomer: Newcomer, error: Exception | None) -> None:
         del self._in_progress[newcomer.sock.fileno()]
-        self._epoll.unregister(newcomer.sock)
+        self._poller.unregister(newcomer.sock.fileno())
         self._ended.append((newcomer, error))
         self._waker.wake()

@@ -14,7 +14,6 @@ send it. What cannot be applied yet waits on the disk (`Spool`).
 from __future__ import annotations
 
 import re
-import socket
 import tempfile
 import time
 from collections import Counter, deque
@@ -33,7 +32,7 @@ from raftkv.client.tls import make_context
 from raftkv.errors import NotDone, YourFault
 from raftkv.migration.exporting import DATABASE, END, EXPIRES_MS
 from raftkv.net.dialling import open_tcp_stream, time_limit
-from raftkv.net.listeners import TCP_USER_TIMEOUT
+from raftkv.portable.sockets import set_user_timeout
 from raftkv.redis.rdb.fields import encoded_length, encoded_string
 from raftkv.redis.rdb.payload import FOOTER_BYTES
 
@@ -317,7 +316,7 @@ async def _conversation_with(source: SourceAddress) -> AsyncIterator[_Conversati
     if source.has_tls:
         stream = trio.SSLStream(tcp, make_context(), server_hostname=source.host)
     try:
-        tcp.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(SILENCE_S_MAX * 1000))
+        set_user_timeout(tcp, int(SILENCE_S_MAX * 1000))
         conversation = _Conversation(stream)
         if source.password:
             await conversation.ask("AUTH", *filter(None, (source.user, source.password)))

@@ -52,6 +52,7 @@ async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
             opened.append(sock := trio.socket.socket(family))
             close_on_fork(sock.fileno())
             await sock.connect(address)
+            close_on_fork(sock.fileno())  # macOS can only identify a socket that has an address
         except OSError as error:
             errors.append(error)
             failed.set()

@@ -14,16 +14,14 @@ going back to trio while there is work. After some milliseconds, trio's other ta
     Waker             wakes the event loop when a task or another thread has work for it
 
 Everything else (dialling, handshakes, accepting, signals, timers) is ordinary structured trio in other files.
+On macOS, `portable/polling.py` puts a selector in the place of epoll.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import os
-import select
 import socket
-import struct
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol
@@ -32,6 +30,7 @@ import trio
 
 from raftkv.compiled import has_compiled
 from raftkv.net.tls import TlsSocket
+from raftkv.portable.polling import ARRIVED, BROKEN, EDGE_TRIGGERED, ENDING, ROOM, WakeupFd, new_poller
 
 HOLD_MS = 10
 """How long a busy event loop may keep the thread before trio's other tasks (timers, handshakes) get it. After the same
@@ -51,12 +50,6 @@ messages before it reads. To send each of them alone would take seconds, and nob
 LIVELY_MS = 5
 """The event loop lingers only if it has worked within this time, or while somebody waits for something. The heartbeats
 of an idle cluster are further apart."""
-
-
-_libc = ctypes.CDLL(None, use_errno=True)  # Python has these functions from version 3.13 on
-_CLOCK_MONOTONIC = 1
-_TIMES = struct.Struct("4l")
-"""Seconds and nanoseconds of the interval, which is not used, and of the first time."""
 
 
 class LoopDriver(Protocol):
@@ -89,32 +82,11 @@ class Sender(Protocol):
     def send_what_is_due(self) -> None: ...
 
 
-class Alarm:
-    """Makes its file descriptor readable after some time (Linux's timerfd).
-
-    A time-out of trio takes a hundred function calls. An idle leader would spend a quarter of its time on them.
-    """
-
-    def __init__(self) -> None:
-        self.fd: int = _libc.timerfd_create(_CLOCK_MONOTONIC, os.O_NONBLOCK | os.O_CLOEXEC)
-        if self.fd < 0:
-            raise OSError(ctypes.get_errno(), "timerfd_create")
-        self.alone = [(self.fd, select.EPOLLIN)]
-        """What epoll returns when only the time has passed."""
-
-    def set(self, pause_ms: int) -> None:
-        """Wait for `pause_ms`, at least 1, from now on."""
-        seconds, rest_ms = divmod(pause_ms, 1000)
-        _libc.timerfd_settime(self.fd, 0, _TIMES.pack(0, 0, seconds, rest_ms * 1_000_000), None)
-
-
 class EventLoop:
     def __init__(self, before_yield: Callable[[], None] = lambda: None) -> None:
         """`before_yield`: called between two turns, whenever the event loop is about to go back to trio."""
         self._before_yield = before_yield
-        self._epoll = select.epoll()
-        self._alarm = Alarm()
-        self._epoll.register(self._alarm.fd, select.EPOLLIN | select.EPOLLET)
+        self.poller = new_poller()
         self._handlers: dict[int, Callable[[int], None]] = {}
         self._ready: list[Resumable] = []
         self._queue: deque[Resumable] = deque()
@@ -131,11 +103,11 @@ class EventLoop:
 
     def add(self, fd: int, handler: Handler, events: int) -> None:
         self._handlers[fd] = handler.on_event
-        self._epoll.register(fd, events)
+        self.poller.register(fd, events)
 
     def remove(self, fd: int) -> None:
         if self._handlers.pop(fd, None) is not None:
-            self._epoll.unregister(fd)
+            self.poller.unregister(fd)
 
     def call_soon(self, resumable: Resumable) -> None:
         """Have `resumable.go_on()` called in the next pass. For a connection that has more to do but must let others go
@@ -169,8 +141,7 @@ class EventLoop:
             if more or self.has_more:
                 await trio.lowlevel.checkpoint()
             else:
-                self._alarm.set(driver.pause_ms)
-                await trio.lowlevel.wait_readable(self._epoll.fileno())
+                await self.poller.wait(driver.pause_ms)
             worked = self._pass(0.0)
             quiet = False
             started_ms = self.pass_ms
@@ -193,7 +164,7 @@ class EventLoop:
 
     def _pass(self, wait_s: float) -> bool:
         """Take all events, waiting up to `wait_s` for the first. Returns whether there was anything to do."""
-        events = self._epoll.poll(wait_s, EVENTS_PER_PASS_MAX)
+        events = self.poller.poll(wait_s, EVENTS_PER_PASS_MAX)
         self.pass_ms = self._read_clock()
         self.passes += 1
         handlers = self._handlers
@@ -202,7 +173,7 @@ class EventLoop:
             if on_event is not None:
                 on_event(mask)
         if not (self._ready or self._queue):
-            return bool(events) and events != self._alarm.alone
+            return bool(events) and events != self.poller.timeout_events
         ready, self._ready = self._ready, []
         for resumable in ready:
             resumable.go_on()
@@ -214,8 +185,7 @@ class EventLoop:
         return True
 
     def close(self) -> None:
-        self._epoll.close()
-        os.close(self._alarm.fd)
+        self.poller.close()
 
 
 class SharedEventLoop(EventLoop):
@@ -238,23 +208,17 @@ class SharedEventLoop(EventLoop):
                 await trio.lowlevel.checkpoint()
             else:
                 with trio.move_on_after(LINGER_S if worked else driver.pause_ms / 1000) as waiting:
-                    await trio.lowlevel.wait_readable(self._epoll.fileno())
+                    await trio.lowlevel.wait_readable(self.poller.fileno())
                 quiet = worked and waiting.cancelled_caught
             worked = self._pass(0.0)
             more = driver.turn(quiet)
             self.send_all()
 
 
-# The events are numbers here, because tools also import this file on systems whose `select` lacks the names.
-_ARRIVED, _ENDING, _EDGE_TRIGGERED = 0x1, 0x2000, 1 << 31  # EPOLLIN, EPOLLRDHUP, EPOLLET
-_BROKEN = 0x8 | 0x10  # EPOLLERR, EPOLLHUP
-ROOM = 0x4  # EPOLLOUT
-"""The event that only says that the socket takes more bytes now."""
-
-DATA = _ARRIVED | ROOM
+DATA = ARRIVED | ROOM
 """The events of a healthy connection on which bytes have arrived."""
 
-EVENTS = _ARRIVED | ROOM | _ENDING | _EDGE_TRIGGERED
+EVENTS = ARRIVED | ROOM | ENDING | EDGE_TRIGGERED
 
 
 End = int | TlsSocket
@@ -320,7 +284,7 @@ class Transport:
 
     Each socket is registered once, edge-triggered, for reading and writing. The kernel then reports each change (bytes
     have arrived, there is room again), and no system call is needed to change the registration. The price: code that
-    leaves bytes unread must remember that they are there (see `frontend/connection.py`).
+    leaves bytes unread must remember that they are there, and tell the poller (see `frontend/connection.py`).
     """
 
     __slots__ = (
@@ -368,11 +332,11 @@ class Transport:
             return
         if self._out and events & ROOM:
             self.flush()
-        if events & _ENDING:
+        if events & ENDING:
             self.ending = True
-        if not self.closed and events & _ARRIVED:
+        if not self.closed and events & ARRIVED:
             self.on_readable()
-        if not self.closed and events & _BROKEN:
+        if not self.closed and events & BROKEN:
             self.close("connection reset")
 
     def on_readable(self) -> None:
@@ -438,6 +402,7 @@ class Transport:
             self.traffic.sent_bytes += sent
         if sent < len(data):
             self.keep(memoryview(data)[sent:])
+            self.event_loop.poller.ask_for_room(self.fd)
             self.on_backpressure()
         elif self.close_when_sent and not self.has_more:
             self.close("closed after reply")
@@ -460,7 +425,7 @@ class Transport:
             try:
                 sent = self.send_some(chunk)
             except BlockingIOError:
-                return
+                break
             except OSError as error:
                 self.close(f"send failed: {error.strerror}")
                 return
@@ -468,9 +433,11 @@ class Transport:
             self.traffic.sent_bytes += sent
             if sent < len(chunk):
                 self._out[0] = memoryview(chunk)[sent:]
-                return
+                break
             self._out.popleft()
-        if self.close_when_sent and not self.has_more:
+        if self._out:
+            self.event_loop.poller.ask_for_room(self.fd)
+        elif self.close_when_sent and not self.has_more:
             self.close("closed after reply")
         else:
             self.on_drained()
@@ -505,22 +472,22 @@ class Waker:
         self._event_loop = event_loop
         self._on_wake = on_wake
         self._is_woken = False
-        self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        event_loop.add(self._fd, self, select.EPOLLIN)
+        self._wakeup = WakeupFd()
+        event_loop.add(self._wakeup.fd, self, ARRIVED)
 
     def wake(self) -> None:
         if not self._is_woken:
             self._is_woken = True
-            os.eventfd_write(self._fd, 1)
+            self._wakeup.set()
 
     def on_event(self, events: int) -> None:  # noqa: ARG002
         # Keep this order. If another thread calls `wake` between these two lines, `_on_wake` below finds its work. In
         # the other order, its wake-up would be read away while the flag stays set, and no later call would ever wake
         # the event loop again.
-        os.eventfd_read(self._fd)
+        self._wakeup.clear()
         self._is_woken = False
         self._on_wake()
 
     def close(self) -> None:
-        self._event_loop.remove(self._fd)
-        os.close(self._fd)
+        self._event_loop.remove(self._wakeup.fd)
+        self._wakeup.close()

@@ -16,8 +16,9 @@ import trio
 
 from raftkv.errors import ConfigError, Unavailable
 from raftkv.forking import close_on_fork
-from raftkv.net.linux import require_linux
 from raftkv.net.rate_limit import RateLimit
+from raftkv.portable import require_supported_system
+from raftkv.portable.sockets import set_keepalive, set_no_delay
 from raftkv.settings import Settings, join_address
 
 BACKLOG = 4096
@@ -26,9 +27,6 @@ OUT_OF_RESOURCES = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.E
 OUT_OF_RESOURCES_WAIT_S = 0.1
 """How long to wait when the process has no file descriptors left. The socket stays readable, so trying again at once
 would keep the member busy with nothing else."""
-
-TCP_USER_TIMEOUT = 18
-"""As in Linux. Some builds of Python do not have this name."""
 
 CLIENT_KEEPALIVE_IDLE_S = 300
 """After this silence the kernel asks whether the client is still there."""
@@ -48,8 +46,8 @@ class Listeners:
     async def listen(cls, settings: Settings) -> Listeners:
         """Open the ports. Raises ConfigError if a port cannot be used, and Unavailable if it may be free later.
 
-        Each member begins here. So this also raises Unsupported if the system is not Linux."""
-        require_linux()
+        Each member begins here. So this also raises Unsupported on systems such as Windows."""
+        require_supported_system()
         opened: list[list[trio.SocketListener]] = []
         try:
             for name in ("client", "peer", "http"):
@@ -162,12 +160,9 @@ def _admit(connection: socket.socket, add: Callable[[socket.socket, str, str], N
     try:
         close_on_fork(connection.fileno())
         connection.setblocking(False)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        set_no_delay(connection)
         # A client whose machine loses power does not close its connection.
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, CLIENT_KEEPALIVE_IDLE_S)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, CLIENT_KEEPALIVE_IDLE_S // 10)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+        set_keepalive(connection, CLIENT_KEEPALIVE_IDLE_S, CLIENT_KEEPALIVE_IDLE_S // 10)
         address, local = connection.getpeername()[:2], connection.getsockname()[:2]
     except OSError:
         connection.close()  # gone before we came to it

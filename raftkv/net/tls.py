@@ -10,10 +10,11 @@ and writes memory (`ssl.MemoryBIO`), and this file moves the bytes.
 from __future__ import annotations
 
 import contextlib
-import select
 import socket
 import ssl
 from typing import Final
+
+from raftkv.portable.polling import ARRIVED, ROOM
 
 HANDSHAKE_BYTE: Final = b"\x16"
 """The first byte that a TLS client sends. No Redis command and no frame between members begins with it."""
@@ -100,7 +101,7 @@ class TlsSocket:
 
     def shake_hands(self) -> int:
         """Do the next part of the handshake, which may take some milliseconds. Return the event of the socket to wait
-        for before the next call (select.EPOLLIN or EPOLLOUT), and 0 when the handshake is done.
+        for before the next call (ARRIVED or ROOM), and 0 when the handshake is done.
 
         Raises OSError, and ssl.SSLError among them. The other end is told why.
         """
@@ -117,10 +118,10 @@ class TlsSocket:
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
-            wanted = select.EPOLLIN
+            wanted = ARRIVED
         finally:
             self._send_encrypted()
-        return select.EPOLLOUT if self._encrypted else wanted
+        return ROOM if self._encrypted else wanted
 
     @property
     def certificate(self) -> ssl._PeerCertRetDictType | None:

@@ -9,12 +9,10 @@ from datetime import UTC, datetime
 from functools import partial
 from random import Random
 from time import clock_gettime_ns
-from typing import Final
 
-_CLOCK_BOOTTIME: Final = 7
-"""As in Linux. Some builds of Python do not have this name."""
+from raftkv.portable.resources import CONTINUOUS_CLOCK
 
-now_ns = partial(clock_gettime_ns, _CLOCK_BOOTTIME)
+now_ns = partial(clock_gettime_ns, CONTINUOUS_CLOCK)
 """The monotonic clock in nanoseconds. It goes on while the machine sleeps, so keys and leases end then, too."""
 
 

@@ -14,8 +14,6 @@ does not. The thread repeats the append until there is space, and nothing is ack
 
 from __future__ import annotations
 
-import os
-import select
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -24,6 +22,7 @@ from typing import Protocol
 
 from raftkv.errors import Fatal, StorageFailed, StorageFull
 from raftkv.net.event_loop import EventLoop
+from raftkv.portable.polling import ARRIVED, WakeupFd
 from raftkv.raft.messages import RaftMessage
 from raftkv.runtime.clock import now_ns
 from raftkv.storage.interface import LogStore, Write
@@ -72,7 +71,7 @@ class DiskThread:
         self._unsent: deque[tuple[int, RaftMessage]] = deque()
         """Promises that the event loop has to send."""
 
-        self._waker = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeup = WakeupFd()
         self._is_awaited = is_awaited
         self.done = self.told = 0
         """The number of the last durable write, and the last one that `on_synced` was told."""
@@ -80,7 +79,7 @@ class DiskThread:
         self._error: BaseException | None = None
         self._stopping = threading.Event()
         self._event_loop = event_loop
-        event_loop.add(self._waker, self, select.EPOLLIN)
+        event_loop.add(self._wakeup.fd, self, ARRIVED)
         self._thread = threading.Thread(target=self._run, name="disk", daemon=True)
         self._thread.start()
 
@@ -89,7 +88,7 @@ class DiskThread:
         self._queue.put((sequence, write, promises))
 
     def on_event(self, events: int) -> None:  # noqa: ARG002
-        os.eventfd_read(self._waker)
+        self._wakeup.clear()
         if self._error is not None:
             raise self._error if isinstance(self._error, Fatal) else StorageFailed(str(self._error)) from self._error
         if self._unsent:
@@ -131,7 +130,7 @@ class DiskThread:
             except BaseException as error:
                 self._error = error
             if (writes and self._is_awaited()) or self._unsent or self._error is not None:
-                os.eventfd_write(self._waker, 1)
+                self._wakeup.set()
 
     def _append(self, writes: list[Write]) -> None:
         """Append until there is space. Raises StorageFailed, and StorageFull if the thread is stopped before."""
@@ -151,5 +150,5 @@ class DiskThread:
         self._stopping.set()
         self._queue.put(None)
         self._thread.join()
-        self._event_loop.remove(self._waker)
-        os.close(self._waker)
+        self._event_loop.remove(self._wakeup.fd)
+        self._wakeup.close()

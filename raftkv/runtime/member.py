@@ -11,12 +11,13 @@ from typing import Any, Final
 from raftkv.machine.interface import obeys_maxmemory
 from raftkv.machine.query_memory import HOST_SHARE, QueryMemory
 from raftkv.net.event_loop import EventLoop
+from raftkv.portable.resources import available_bytes, resident_bytes
 from raftkv.runtime import clock
 from raftkv.runtime.audit import AuditTrail
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
 from raftkv.runtime.effect_runner import EffectStats
-from raftkv.runtime.memory import PROGRAM, MemoryGauge, available_bytes, resident_bytes
+from raftkv.runtime.memory import PROGRAM, MemoryGauge
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
 from raftkv.runtime.user_code_health import UserCodeHealth

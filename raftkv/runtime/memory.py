@@ -12,19 +12,14 @@ fragmentation costs a cache few keys, and deleting data makes room even if RSS d
 from __future__ import annotations
 
 import ctypes
-import os
-import resource
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from functools import cache
+from collections.abc import Callable
 from typing import Final
 
 from raftkv import compiled
+from raftkv.portable.resources import release_free_pages, resident_bytes
 from raftkv.runtime.clock import computed_ms
-from raftkv.storage.files import Files
 
-PAGE_BYTES: Final = resource.getpagesize()
 LOOK_INTERVAL_MS: Final = 100
 """How often the limit is checked."""
 
@@ -51,48 +46,6 @@ FAR_ABOVE_SHARE: Final = 0.25
 TRIM_INTERVAL_MS: Final = 500
 """While RSS stays too high, free pages are returned at most so often, and in a hundredth of the time. While it grows,
 this may take a tenth of the time."""
-
-_malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it, and needs it
-
-
-def _told_by_system(path: str) -> bytes:
-    """Return the content of a small file that the system makes at each read."""
-    files = Files()
-    fd = files.open_read(path)
-    try:
-        return files.pread(fd, 4096, 0)
-    finally:
-        files.close(fd)
-
-
-def resident_bytes() -> int:
-    """The process's memory in RAM. If the system does not tell, the peak."""
-    try:
-        return int(_told_by_system("/proc/self/statm").split()[1]) * PAGE_BYTES
-    except (OSError, IndexError, ValueError):
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
-
-
-@cache
-def available_bytes(root: str = "") -> int:
-    """How much memory this process may use: all RAM, or less if its container or its systemd unit has a limit. `root`:
-    the directory with /proc and /sys."""
-    limits = [os.sysconf("SC_PHYS_PAGES") * PAGE_BYTES]
-    with suppress(OSError, ValueError):
-        for line in _told_by_system(f"{root}/proc/self/cgroup").decode().splitlines():
-            _, controllers, group = line.split(":", 2)
-            if controllers in ("", "memory"):  # cgroup v2, v1
-                directory, name = ("", "memory.max") if not controllers else ("/memory", "memory.limit_in_bytes")
-                limits += _limits_of(f"{root}/sys/fs/cgroup{directory}", group, name)
-    return min(limits)
-
-
-def _limits_of(directory: str, group: str, name: str) -> Iterator[int]:
-    """Yield the limits of a cgroup and of all groups around it. A container often sees only some of them."""
-    parts = group.strip("/").split("/")
-    for length in range(len(parts) + 1):
-        with suppress(OSError, ValueError):  # "max" is no limit
-            yield int(_told_by_system("/".join([directory, *parts[:length], name])))
 
 
 def _count_allocations() -> Callable[[], int] | None:
@@ -292,8 +245,7 @@ class MemoryGauge:
 
     def _trim(self, now_ms: int) -> None:
         began_ms = computed_ms()
-        if _malloc_trim:
-            _malloc_trim(ctypes.c_size_t(0))
+        release_free_pages()
         self._trimmed_ms, self._trim_took_ms = now_ms, computed_ms() - began_ms
 
     @property

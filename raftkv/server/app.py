@@ -16,7 +16,6 @@ user code blocks (`forced_stop.py`).
 
 from __future__ import annotations
 
-import resource
 import signal
 import sys
 from collections.abc import Awaitable, Callable
@@ -27,6 +26,7 @@ import trio
 
 from raftkv.errors import ConfigError, Fatal, Unavailable
 from raftkv.net.event_loop import EventLoop
+from raftkv.portable.resources import raise_open_files_limit
 from raftkv.runtime.logs import open_log
 from raftkv.runtime.memory import PROGRAM
 from raftkv.server.collector import Collector
@@ -106,5 +106,4 @@ def _exit_code(error: ConfigError | Fatal | OSError, log: Any) -> int:
 
 def _tune_process() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    raise_open_files_limit()

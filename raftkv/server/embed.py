@@ -37,6 +37,7 @@ from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
 from raftkv.net.listeners import Listeners
+from raftkv.portable.sockets import CAN_BIND_TWICE
 from raftkv.redis.extensions.extension import Extension
 from raftkv.runtime import clock as clock
 from raftkv.runtime.logs import library_log
@@ -192,7 +193,7 @@ def local_members(count: int) -> Iterator[dict[int, str]]:
     """Return peer addresses on the loopback interface for members 1 to `count`, for `open_server(members=...)`.
 
     The ports stay bound, without listening, until the context exits. This reserves them, while members can still bind
-    them with SO_REUSEADDR.
+    them with SO_REUSEADDR. macOS does not allow that, so there the ports are free but not reserved.
     """
     with contextlib.ExitStack() as stack:
         members = {}
@@ -201,4 +202,6 @@ def local_members(count: int) -> Iterator[dict[int, str]]:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             sock.bind(("127.0.0.1", 0))
             members[number] = f"127.0.0.1:{sock.getsockname()[1]}"
+        if not CAN_BIND_TWICE:
+            stack.close()
         yield members

@@ -22,7 +22,8 @@ import msgspec
 
 from raftkv import forking
 from raftkv.errors import Unavailable
-from raftkv.storage.files import NO_SPACE, NOT_SUPPORTED, Files, storage_corrupt
+from raftkv.portable.disks import NOT_SUPPORTED
+from raftkv.storage.files import NO_SPACE, Files, storage_corrupt
 
 LOCK = "LOCK"
 IDENTITY = "IDENTITY"

@@ -4,7 +4,7 @@ Everything that stores something is given a `Files` object and calls its methods
 the n-th write or sync, or that writes only a part. The methods are thin on purpose: they never retry and never repair.
 An `OSError` goes to the caller, who knows what it means: in `wal.py`, for example, a failed write stops the process.
 
-Linux only: the log needs positioned writes of several buffers with a sync flag, `flock`, and the sync of a directory.
+The calls that differ between Linux and macOS are in `portable/disks.py`.
 """
 
 from __future__ import annotations
@@ -14,10 +14,8 @@ import errno
 import fcntl
 import mmap
 import os
-import re
 import shutil
 import stat
-import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
@@ -25,6 +23,7 @@ from typing import TypeVar
 import msgspec
 
 from raftkv.errors import StorageCorrupt, StorageFailed
+from raftkv.portable import disks
 
 T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
@@ -40,12 +39,7 @@ _HONOURS_DSYNC = frozenset({"ext4", "xfs", "btrfs"})
 """File systems that sync a write with RWF_DSYNC. Some others accept the flag and do not sync, for example FUSE with
 direct I/O. There, only `fdatasync` makes data durable."""
 
-NOT_SUPPORTED = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS, errno.ENOLCK})
-"""The `errno` values for calls that a kernel or a file system does not have."""
-
-_NO_COPY_ON_WRITE = 0x0080_0000  # FS_NOCOW_FL, which chattr(1) calls C
-_GET_FLAGS, _SET_FLAGS = 0x8008_6601, 0x4008_6602  # FS_IOC_GETFLAGS and FS_IOC_SETFLAGS
-
+_READ_BYTES_MAX = 2**31 - 1  # macOS refuses a longer read with EINVAL
 _BUFFERS_MAX = 1024  # the kernel's limit (IOV_MAX): a call with more buffers fails with EINVAL
 
 
@@ -156,14 +150,14 @@ class Files:
 
     def pread(self, fd: int, length: int, offset: int) -> bytes:
         """Read `length` bytes. Returns fewer only if the file ends before."""
-        data = os.pread(fd, length, offset)
+        data = os.pread(fd, min(length, _READ_BYTES_MAX), offset)
         if len(data) == length or not data:
             return data
         parts = [data]
         while data:  # one call returns at most 2 GiB, and sometimes less
             length -= len(data)
             offset += len(data)
-            data = os.pread(fd, length, offset)
+            data = os.pread(fd, min(length, _READ_BYTES_MAX), offset)
             parts.append(data)
         return b"".join(parts)
 
@@ -177,19 +171,16 @@ class Files:
         This is one system call in place of two, so the thread gives up and takes back the interpreter lock only once.
         Call this only if `honours_dsync` is true. Raises OSError with EOPNOTSUPP or EINVAL if the kernel is too old.
         """
-        self._pwritev(fd, buffers, offset, os.RWF_DSYNC)
+        flag = disks.dsync_flag()
+        assert flag
+        self._pwritev(fd, buffers, offset, flag)
 
     def honours_dsync(self, fd: int) -> bool:
-        """Whether `pwritev_dsync` is known to make data of this file durable. Many builds of Python lack the flag."""
-        return hasattr(os, "RWF_DSYNC") and self._file_system(fd) in _HONOURS_DSYNC
+        """Whether `pwritev_dsync` is known to make data of this file durable."""
+        return bool(disks.dsync_flag()) and self._file_system(fd) in _HONOURS_DSYNC
 
     def _file_system(self, fd: int) -> str:
-        """The type of the file system of an open file, such as "ext4". Empty if the system does not tell."""
-        try:
-            with open(f"/proc/self/fdinfo/{fd}", "rb") as fdinfo, open("/proc/self/mountinfo", "rb") as mountinfo:
-                return find_file_system(fdinfo.read(), mountinfo.read())
-        except OSError:
-            return ""
+        return disks.file_system(fd)
 
     def _pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int, flags: int) -> None:
         if len(buffers) > _BUFFERS_MAX:
@@ -216,34 +207,23 @@ class Files:
         """Have btrfs write the changes of this empty file in place, as `chattr +C` does. Copies would need new space,
         which a full disk does not have. Does nothing where this is not possible."""
         if self._file_system(fd) == "btrfs":
-            with contextlib.suppress(OSError):
-                flags = bytearray(8)
-                fcntl.ioctl(fd, _GET_FLAGS, flags)
-                flags[:4] = (int.from_bytes(flags[:4], sys.byteorder) | _NO_COPY_ON_WRITE).to_bytes(4, sys.byteorder)
-                fcntl.ioctl(fd, _SET_FLAGS, flags)
+            disks.disable_copy_on_write(fd)
 
     def reserve(self, fd: int, size: int) -> None:
         """Give an empty file `size` zeros, and the space for them if the file system can reserve it."""
-        try:
-            os.posix_fallocate(fd, 0, size)
-        except AttributeError:  # tools also run on macOS
-            os.ftruncate(fd, size)
-        except OSError as error:
-            if error.errno not in NOT_SUPPORTED:
-                raise
+        if not disks.preallocate(fd, size):
             os.ftruncate(fd, size)
 
     def truncate(self, fd: int, size: int) -> None:
         os.ftruncate(fd, size)
 
     def fdatasync(self, fd: int) -> None:
-        getattr(os, "fdatasync", os.fsync)(fd)  # tools also run on macOS
+        disks.sync_data(fd)
 
     def drop_cached(self, fd: int, offset: int = 0) -> None:
         """Have the next read from `offset` on come from the disk, not from the page cache, if the system can do so.
         Unsynced pages stay in the cache."""
-        with contextlib.suppress(OSError, AttributeError):
-            os.posix_fadvise(fd, offset, 0, os.POSIX_FADV_DONTNEED)
+        disks.drop_cached(fd, offset)
 
     # ---- free space
 
@@ -310,9 +290,9 @@ class Files:
         """
         fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(fd)
+            disks.sync(fd)
         except OSError as error:
-            if error.errno not in NOT_SUPPORTED:
+            if error.errno not in disks.NOT_SUPPORTED:
                 raise
         finally:
             os.close(fd)
@@ -351,11 +331,11 @@ class Files:
             raise ValueError(str(error)) from error
 
     @contextlib.contextmanager
-    def nameless(self, data: bytes) -> Iterator[str]:
-        """Yield the path of a file with this content that only this process can open: it has no name."""
-        with self.closing(self.create_nameless()) as fd:
+    def private_copy(self, data: bytes) -> Iterator[str]:
+        """Yield the path of a temporary file with this content that no other user can open."""
+        with disks.private_file() as (fd, path):
             self.pwritev(fd, [data], 0)
-            yield f"/proc/self/fd/{fd}"
+            yield path
 
     def read_small(self, path: str, bytes_max: int) -> bytes:
         """Like `read_whole`, for a path that a client has sent. It may name a device that never ends. Raises OSError,
@@ -377,16 +357,6 @@ class Files:
         self.fsync_directory(directory)
 
 
-def find_file_system(fdinfo: bytes, mountinfo: bytes) -> str:
-    """The type of the file system of an open file. The arguments are the contents of these two files of /proc.
-
-    The number of the mount leads there also for bind mounts and for subvolumes of btrfs, where paths and device numbers
-    mislead."""
-    mount_id = re.search(rb"^mnt_id:\s*(\d+)$", fdinfo, re.MULTILINE)
-    found = mount_id and re.search(rb"^%b .*? - (\S+)" % mount_id[1], mountinfo, re.MULTILINE)
-    return found[1].decode("ascii", "replace") if found else ""
-
-
 HOW_TO_REBUILD = (
     "start this member with --rebuild yes --join HOST:PORT (a client address of another member): it keeps the old files"
     " aside, and fetches everything from the others. Never do so on a majority of the members, because acknowledged"
@@ -402,7 +372,7 @@ def storage_corrupt(path: str, offset: int, problem: str, to_do: str = HOW_TO_RE
 def storage_failed(path: str, offset: int, action: str, error: OSError) -> StorageFailed:
     """The error for a write or a sync that the operating system has refused. `action` says what failed."""
     to_do = "check the disk (space, quota, permissions, hardware, kernel log), then start this member again"
-    if error.errno in NOT_SUPPORTED:
+    if error.errno in disks.NOT_SUPPORTED:
         to_do = "this file system cannot do all that raftkv needs. Move the data to a local disk with ext4 or XFS"
     return StorageFailed(
         f"{path} at byte {offset}: {action} failed: {error.strerror or error} (errno {error.errno}). "

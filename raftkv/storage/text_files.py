@@ -32,7 +32,7 @@ def plain_path(path: str) -> Iterator[str]:
     if text == data:
         yield path
         return
-    with files.nameless(text) as copy:
+    with files.private_copy(text) as copy:
         yield copy
 
 

@@ -1,4 +1,4 @@
-"""On macOS and Windows, no member starts, and one sentence says what to do. Clients and tools work."""
+"""On Windows, no member starts, and one sentence says what to do. Clients and tools work there, and on macOS."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cluster import Cluster
+from tests.support.other_system import variables_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -28,10 +29,10 @@ except raftkv.errors.Unsupported as error:
     sys.exit(2)
 """
 CLIENTS = """
-import raftkv, sys, trio
+import os, raftkv, sys, trio
 async def main():
     async with raftkv.connect(sys.argv[1:]) as client:
-        await client.call("SET", "system", sys.platform)
+        await client.call("SET", "system", os.environ["TEST_SYSTEM"])
 trio.run(main)
 with raftkv.connect_sync(sys.argv[1:]) as client:
     print(client.call("GET", "system").decode())
@@ -40,9 +41,9 @@ with raftkv.connect_sync(sys.argv[1:]) as client:
 
 def run_on(system: str, directory: Path, *args: str) -> tuple[int, str]:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.support.other_system", system, *args],
+        [sys.executable, "-c", *args],
         cwd=directory,
-        env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[2])},
+        env=os.environ | variables_for(system),
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -58,14 +59,13 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield f"127.0.0.1:{cluster.wait_leader().port}"
 
 
-@pytest.mark.parametrize("system", SYSTEMS)
 @pytest.mark.parametrize("words", [(PROGRAM, "serve"), (PROGRAM, "dev"), (EMBEDDED,)], ids=["serve", "dev", "embedded"])
-def test_no_member_starts(system: str, words: tuple[str, ...], tmp_path: Path) -> None:
+def test_no_member_starts_on_windows(words: tuple[str, ...], tmp_path: Path) -> None:
     sentence = (
-        f"this part of raftkv needs Linux, not {system}: run it in a container"
+        "this part of raftkv needs Linux or macOS, not win32: run it in a container"
         " (see docs/getting-started/install.md) or on a machine with Linux\n"
     )
-    assert run_on(system, tmp_path, *words) == (2, sentence)
+    assert run_on("win32", tmp_path, *words) == (2, sentence)
     assert not list(tmp_path.iterdir())
 
 

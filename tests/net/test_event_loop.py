@@ -12,8 +12,8 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from raftkv.net import event_loop as events
 from raftkv.net.event_loop import EVENTS, HOLD_MS, EventLoop, Traffic, Transport, Waker
+from raftkv.portable import polling
 
 
 class Collecting(Transport):
@@ -277,7 +277,7 @@ async def test_run_serves_events_and_turns_until_cancelled(event_loop: EventLoop
 
 
 def is_awake(waker: Waker) -> bool:
-    return bool(select.select([waker._fd], [], [], 0)[0])
+    return bool(select.select([waker._wakeup.fd], [], [], 0)[0])
 
 
 def test_several_wakes_call_the_handler_once() -> None:
@@ -300,20 +300,20 @@ def test_a_wake_during_the_handler_is_not_lost(monkeypatch: pytest.MonkeyPatch) 
     """Another thread wakes it between two lines of `on_event`. This bug once made a snapshot stop for ever at 4 MB."""
     waiting, done = ["first"], list[str]()
     event_loop = EventLoop()
-    read = os.eventfd_read
 
     def take_all() -> None:
         done.extend(waiting)
         waiting.clear()
 
-    def read_while_another_wakes(fd: int) -> int:
+    def read_while_another_wakes() -> object:
         waiting.append("second")
         waker.wake()
-        return read(fd)
+        return read()
 
     waker = Waker(event_loop, take_all)
     waker.wake()
-    monkeypatch.setattr(os, "eventfd_read", read_while_another_wakes)
+    read = waker._wakeup.clear
+    monkeypatch.setattr(waker._wakeup, "clear", read_while_another_wakes)
     assert event_loop._pass(0.0)
     monkeypatch.undo()
     assert done == ["first", "second"]
@@ -327,5 +327,5 @@ def test_a_wake_during_the_handler_is_not_lost(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_the_events_have_the_numbers_of_linux() -> None:
-    assert (events._ARRIVED, events._ENDING, events.ROOM) == (select.EPOLLIN, select.EPOLLRDHUP, select.EPOLLOUT)
-    assert (events._EDGE_TRIGGERED, events._BROKEN) == (select.EPOLLET, select.EPOLLERR | select.EPOLLHUP)
+    assert (polling.ARRIVED, polling.ENDING, polling.ROOM) == (select.EPOLLIN, select.EPOLLRDHUP, select.EPOLLOUT)
+    assert (polling.EDGE_TRIGGERED, polling.BROKEN) == (select.EPOLLET, select.EPOLLERR | select.EPOLLHUP)

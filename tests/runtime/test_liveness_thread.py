@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from itertools import count
 
-from raftkv.net.listeners import TCP_USER_TIMEOUT
+from raftkv.portable.sockets import TCP_USER_TIMEOUT
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.settings import RaftSection
 from raftkv.wire.peer import LivenessHeartbeat

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from raftkv.commands.replies import OK, Error
+from raftkv.portable.resources import available_bytes
 from raftkv.runtime import memory
-from raftkv.runtime.memory import MemoryGauge, available_bytes
+from raftkv.runtime.memory import MemoryGauge
 from tests.support.cluster import Client, Cluster
 
 OOM = Error("OOM command not allowed when used memory > 'maxmemory'.")
@@ -189,12 +190,12 @@ class Process:
     def __init__(self, monkeypatch) -> None:
         self.resident = self.used = self.returnable = self.now_ms = 0
         monkeypatch.setattr(memory, "resident_bytes", lambda: self.resident << 20)
-        monkeypatch.setattr(memory, "_malloc_trim", self._trim)
+        monkeypatch.setattr(memory, "release_free_pages", self._trim)
         monkeypatch.setattr(memory.PROGRAM, "size_bytes", 0)
         self.gauge = MemoryGauge()
         self.gauge.used_bytes = lambda: self.used << 20
 
-    def _trim(self, _) -> None:
+    def _trim(self) -> None:
         self.resident -= self.returnable
         self.returnable = 0
 

@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from raftkv.errors import StateDiffers
-from raftkv.net.listeners import TCP_USER_TIMEOUT
+from raftkv.portable.sockets import TCP_USER_TIMEOUT
 from raftkv.runtime.peers import connection_policy
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread

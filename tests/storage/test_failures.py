@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 from raftkv.errors import StorageCorrupt, StorageFailed, StorageFull
+from raftkv.portable.disks import find_file_system
 from raftkv.raft.messages import HardState
 from raftkv.storage.directory import load_identity
-from raftkv.storage.files import Buffer, Files, find_file_system
+from raftkv.storage.files import Buffer, Files
 from raftkv.storage.interface import Write
 from raftkv.storage.wal import Wal
 from tests.storage.disks import Dsync, FailingFiles, Model, contents, entry, one, open_wal, reopened, segments

@@ -88,7 +88,11 @@ class ForkedProcess:
 
 def can_fork(env: Mapping[str, str]) -> bool:
     """Return whether a process with these variables can be a copy of a template. A library that is to be loaded first
-    must be there when Python starts, and so must the settings of OpenSSL and the measurement of `make coverage`."""
+    must be there when Python starts, and so must the settings of OpenSSL and the measurement of `make coverage`.
+
+    macOS has no SOCK_SEQPACKET, and its libraries are not safe in a fork."""
+    if sys.platform != "linux":
+        return False
     return env.keys().isdisjoint({"LD_PRELOAD", "OPENSSL_CONF"}) and "coverage" not in sys.modules
 
 

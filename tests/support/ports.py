@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import socket
+import sys
 from collections.abc import Iterator
 from functools import cache
 
@@ -21,12 +22,15 @@ _COUNT = 1000
 
 @cache
 def _own_ports() -> tuple[socket.socket, Iterator[int]]:
-    """Return ports that no other run uses, again and again. The name of the socket shows the other runs that they are
-    taken. The kernel forgets it when this process ends."""
+    """Return ports that no other run uses, again and again. The address of the socket shows the other runs that they
+    are taken. The kernel forgets it when this process ends."""
     for first in _PORTS[::_COUNT]:
-        claim = socket.socket(socket.AF_UNIX)
+        if sys.platform == "linux":
+            claim, address = socket.socket(socket.AF_UNIX), f"\0raftkv-tests-{first}"
+        else:
+            claim, address = socket.socket(type=socket.SOCK_DGRAM), ("127.0.0.1", first)
         try:
-            claim.bind(f"\0raftkv-tests-{first}")
+            claim.bind(address)
         except OSError:
             claim.close()
         else:

@@ -38,8 +38,10 @@ from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
 from raftkv.health.agreement import compared_values
 from raftkv.health.report import keyspace_fields, own_key_counts
+from raftkv.portable.polling import MULTIPLEXING_API
+from raftkv.portable.resources import available_bytes, peak_resident_bytes, resident_bytes
 from raftkv.redis.engine import lazy_free
-from raftkv.runtime.memory import PROGRAM, available_bytes, resident_bytes
+from raftkv.runtime.memory import PROGRAM
 from raftkv.wire.visible import visible
 
 command: Final = LocalSpecs("server")
@@ -121,7 +123,7 @@ def _frontend(frontend: Frontend) -> Fields:
         "raftkv_compiled": compiled.STATUS,
         "os": f"{system.sysname} {system.release} {system.machine}",
         "arch_bits": 64 if sys.maxsize > 2**32 else 32,
-        "multiplexing_api": "epoll",
+        "multiplexing_api": MULTIPLEXING_API,
         "python_version": sys.version.split()[0],
         "process_id": os.getpid(),
         "run_id": forty_digits(
@@ -165,7 +167,7 @@ def _clients(frontend: Frontend) -> Fields:
 def _memory(frontend: Frontend) -> Fields:
     """`used_memory` is an estimate: see `runtime/memory.py`."""
     used_bytes, in_ram_bytes = frontend.memory.used_bytes(), resident_bytes()
-    peak_bytes = max(in_ram_bytes, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+    peak_bytes = max(in_ram_bytes, peak_resident_bytes())
     system_bytes = available_bytes()
     limit_bytes = frontend.settings.redis.memory_bytes_max
     beside = overhead(frontend)

@@ -14,8 +14,8 @@ from typing import Final, Protocol, Self
 
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.parts.statistics import Stats
+from raftkv.portable.resources import available_bytes
 from raftkv.runtime.member import Member
-from raftkv.runtime.memory import available_bytes
 from raftkv.settings import Settings
 
 CLOSED_AT_ONCE: Final = 1000

@@ -6,7 +6,6 @@ stream cannot give its socket away.) Bytes that the other member has sent after 
 
 from __future__ import annotations
 
-import select
 import socket
 import ssl
 from typing import Final, Protocol
@@ -14,8 +13,9 @@ from typing import Final, Protocol
 import trio
 
 from raftkv.errors import ProtocolError
-from raftkv.net.listeners import TCP_USER_TIMEOUT
 from raftkv.net.tls import TlsSocket, why_failed
+from raftkv.portable.polling import ARRIVED
+from raftkv.portable.sockets import set_keepalive, set_no_delay, set_user_timeout
 
 KEEPALIVE_S: Final = 6
 """The time after which the kernel ends a connection if the other machine does not answer. It does the same if the other
@@ -80,7 +80,7 @@ async def encrypted(
     try:
         sock = TlsSocket(plain, context, server_side=server_side)
         while event := await trio.to_thread.run_sync(sock.shake_hands, limiter=limiter):
-            wait = trio.lowlevel.wait_readable if event == select.EPOLLIN else trio.lowlevel.wait_writable
+            wait = trio.lowlevel.wait_readable if event == ARRIVED else trio.lowlevel.wait_writable
             await wait(plain)
     except BaseException as error:
         plain.close()
@@ -97,7 +97,7 @@ async def first_bytes(stream: trio.SocketStream) -> bytes:
 
 def wait_for_busy(sock: socket.socket | TlsSocket, busy_ms_max: int) -> None:
     """Keep this connection while the other member is busy for up to `busy_ms_max`, and reads nothing."""
-    sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, max(busy_ms_max, KEEPALIVE_S * 1000))
+    set_user_timeout(sock, max(busy_ms_max, KEEPALIVE_S * 1000))
 
 
 def take_socket(stream: ByteStream) -> socket.socket | TlsSocket:
@@ -107,13 +107,10 @@ def take_socket(stream: ByteStream) -> socket.socket | TlsSocket:
     assert isinstance(stream, trio.SocketStream)
     sock = socket.socket(fileno=stream.socket.detach())
     sock.setblocking(False)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    set_no_delay(sock)
     # A member whose machine loses power does not close its connections.
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S - 3)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
-    sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, KEEPALIVE_S * 1000)
+    set_keepalive(sock, KEEPALIVE_S - 3, 1)
+    set_user_timeout(sock, KEEPALIVE_S * 1000)
     return sock
 
 

@@ -1,0 +1,100 @@
+"""The clock, memory, CPUs and open files of this process."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import resource
+import struct
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from typing import Final
+
+from raftkv.portable import IS_LINUX, IS_MACOS
+
+_CLOCK_BOOTTIME: Final = 7
+"""As in Linux. Some builds of Python do not have this name."""
+
+CONTINUOUS_CLOCK: Final = time.CLOCK_MONOTONIC_RAW if IS_MACOS else _CLOCK_BOOTTIME
+"""A monotonic clock that runs while the machine sleeps. CLOCK_MONOTONIC of macOS does so too, but it is derived from
+the time of day, and can step back."""
+
+PAGE_BYTES: Final = resource.getpagesize()
+
+_OPEN_MAX: Final = 10_240
+"""The hard limit of macOS for open files is infinite, but its setrlimit(2) only promises to accept this."""
+
+_PROC_PIDTASKINFO: Final = 4
+_TASK_INFO: Final = struct.Struct("6Q12i")
+"""`struct proc_taskinfo` of macOS. It begins with the virtual and the resident size in bytes."""
+
+_libc: Final = ctypes.CDLL(None)
+
+
+def cpu_count() -> int:
+    """How many CPUs this process may use."""
+    if IS_LINUX:
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
+
+
+def raise_open_files_limit() -> None:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    highest = hard if IS_LINUX else min(hard, _OPEN_MAX)
+    if highest > soft:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
+
+
+def release_free_pages() -> None:
+    if hasattr(_libc, "malloc_trim"):  # only glibc has it, and needs it
+        _libc.malloc_trim(ctypes.c_size_t(0))
+
+
+def peak_resident_bytes() -> int:
+    unit_bytes = 1 if IS_MACOS else 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit_bytes
+
+
+def resident_bytes() -> int:
+    """The process's memory in RAM. If the system does not tell, the peak."""
+    if IS_MACOS:
+        info = ctypes.create_string_buffer(_TASK_INFO.size)
+        _libc.proc_pidinfo(os.getpid(), _PROC_PIDTASKINFO, ctypes.c_uint64(0), info, _TASK_INFO.size)
+        return _TASK_INFO.unpack(info.raw)[1] or peak_resident_bytes()
+    try:
+        return int(_told_by_system("/proc/self/statm").split()[1]) * PAGE_BYTES
+    except (OSError, IndexError, ValueError):
+        return peak_resident_bytes()
+
+
+@cache
+def available_bytes(root: str = "") -> int:
+    """How much memory this process may use: all RAM, or less if its container or its systemd unit has a limit. `root`:
+    the directory with /proc and /sys."""
+    limits = [os.sysconf("SC_PHYS_PAGES") * PAGE_BYTES]
+    with suppress(OSError, ValueError):
+        for line in _told_by_system(f"{root}/proc/self/cgroup").decode().splitlines():
+            _, controllers, group = line.split(":", 2)
+            if controllers in ("", "memory"):  # cgroup v2, v1
+                directory, name = ("", "memory.max") if not controllers else ("/memory", "memory.limit_in_bytes")
+                limits += _limits_of(f"{root}/sys/fs/cgroup{directory}", group, name)
+    return min(limits)
+
+
+def _limits_of(directory: str, group: str, name: str) -> Iterator[int]:
+    """Yield the limits of a cgroup and of all groups around it. A container often sees only some of them."""
+    parts = group.strip("/").split("/")
+    for length in range(len(parts) + 1):
+        with suppress(OSError, ValueError):  # "max" is no limit
+            yield int(_told_by_system("/".join([directory, *parts[:length], name])))
+
+
+def _told_by_system(path: str) -> bytes:
+    """Return the content of a small file that the system makes at each read."""
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(fd, 4096)
+    finally:
+        os.close(fd)
