@@ -143,6 +143,23 @@ OVERLOADED: Final = _define(
 VIEW_LOADING: Final = _define(
     Reason.LIMIT, "LOADING '{name}' is still being built after {timeout_ms:d} ms; nothing was read, try again later"
 )
+VIEW_TOO_LARGE: Final = _define(
+    Reason.FULL,
+    "OOM '{name}' was not built, because it does not fit into 'maxmemory'. Drop it, delete keys, or raise the limit",
+)
+INDEXED_KEYS_CHANGED: Final = _define(
+    Reason.CONFLICT,
+    "TRYAGAIN Writes kept changing the indexed keys while this transaction searched them; nothing was read. Send fewer"
+    " searches in one transaction, or use a pipeline without MULTI",
+)
+DECLINED: Final = _define(
+    Reason.GROUP_FAILED, "TRYAGAIN No member can execute these reads at the moment; nothing was read, try again later"
+)
+OWNER_UNREACHABLE: Final = _define(
+    Reason.REPLY_LOST,
+    "ERR Cursor not found: member {member:d}, which holds it, is unreachable. Run the query again",
+    Certainty.UNKNOWN,
+)
 QUERY_TIMED_OUT: Final = _define(
     Reason.LIMIT, "ERR Timeout limit was reached: the query of '{name}' took more than {timeout_ms:d} ms"
 )

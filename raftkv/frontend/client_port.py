@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from functools import partial
 from typing import Final
 
 from raftkv.commands.failures import TOO_MANY_CLIENTS
 from raftkv.commands.replies import Error
+from raftkv.frontend import peer_call_server
 from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS, is_denied, is_open
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import ClientState, Frontend
@@ -29,6 +31,7 @@ class ClientPort:
             frontend.event_loop, self._on_encrypted, self._on_handshake_failed, clients_max(frontend.settings)
         )
         frontend.on_tls_client = self._on_tls_client
+        frontend.procedures.peers.serve = partial(peer_call_server.serve, frontend)
         self._last_client_id = 0
         self._warn_operator()
 

@@ -7,7 +7,6 @@ group has a file in `handlers/`, which is found by itself.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
 from typing import Final
 
 import msgspec
@@ -33,7 +32,7 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     for name in own.keys() & replica.commands.keys():
         table[name] = _joined(own[name], replica.commands[name])  # MEMORY
     for name, spec in replica.machine_view.extensions.procedures.items():
-        table[name] = msgspec.structs.replace(spec, handler=partial(procedures.start, spec))
+        table[name] = msgspec.structs.replace(spec, handler=procedures.start)
     return table if has_cluster else setup.without_cluster(table)
 
 

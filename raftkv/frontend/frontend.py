@@ -13,7 +13,7 @@ import socket
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -79,6 +79,10 @@ INTERNAL_ERROR: Final = Error(
 MUST_NOT_WAIT: Final = Error(
     "ERR this member does not know the answer yet, and a transaction cannot wait for it: send the command without MULTI"
 )
+
+
+class HasAddress(Protocol):
+    address: str
 
 
 class Transaction(msgspec.Struct, eq=False):
@@ -192,7 +196,7 @@ class Frontend(Member):
             if part.on_tick(now_ms):
                 self.awake.add(part)
 
-    def report_failure(self, error: Exception, client: ClientState, command: str) -> None:
+    def report_failure(self, error: Exception, client: HasAddress, command: str) -> None:
         """Log an unexpected exception that was raised for one client. `command`: its name, if one command is to blame.
         Raises the exception again if the whole member must stop."""
         if isinstance(error, Fatal):

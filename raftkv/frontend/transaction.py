@@ -7,7 +7,7 @@ repeated by the leader when EXEC comes.
 EXEC and WATCH become one internal command each, which the machine executes among the client's other commands. Most
 transactions have only commands for the machine, and the machine's array is EXEC's reply. Otherwise the transaction goes
 alone (`TransactionRequest`): once the machine has certainly executed its commands, the connection executes its
-own ones, and puts their replies between the machine's.
+own ones, and puts their replies between the machine's. `procedure_transactions.py` executes transactions that search.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run, recognize
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
+from raftkv.frontend import procedure_transactions
 from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
 from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_served_by_replica, is_writing_script
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.preparation import PreparedCommands, prepare
+from raftkv.frontend.procedures import is_procedure
 from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.machine.provisional_watches import LocalWatch
@@ -57,7 +59,7 @@ def queue(client: ClientState, transaction: Transaction, spec: Command, argv: li
     """Queue a command for EXEC. A refused command breaks the transaction."""
     size_bytes = command_bytes(argv)
     is_own = spec.kind is LOCAL
-    is_slow = is_own and not is_quick(spec, argv)
+    is_slow = is_own and not is_quick(spec, argv) and not is_procedure(spec)
     refusal = transaction_refusal(client, spec, argv)
     refusal = refusal or _limit_refusal(client.frontend, transaction, size_bytes, is_slow=is_slow)
     if refusal is not None:
@@ -270,6 +272,10 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     """Execute the queued commands."""
     frontend = client.frontend
     frontend.stats.commands += len(transaction.queue)
+    if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
+        refusal = procedure_transactions.refusal(client, transaction)
+        client.end_transaction()
+        return procedure_transactions.execute(client, transaction) if refusal is None else exec_abort(refusal)
     kind, commands, databases, cost = _plan(client, transaction)
     watches = _take_watches(client, kind)
     if not commands and not watches.watched:

@@ -105,6 +105,10 @@ class Views(ABC):
         """Whether the next portion of a move should wait, so that queries can finish."""
 
     @abstractmethod
+    def version(self, database: int) -> object:
+        """Return a value that changes with the catalog of a database, and with any key that its views cover."""
+
+    @abstractmethod
     def are_loaded(self) -> bool:
         """Whether each view of the catalogs is filled, or has failed."""
 

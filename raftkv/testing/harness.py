@@ -17,8 +17,8 @@ from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, T
 from raftkv.machine.interface import Context, Effect, ReadContext
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.meter import Meter
-from raftkv.redis.extensions.client_handle import Submit
 from raftkv.redis.extensions.extension import Extension
+from raftkv.redis.extensions.procedure_host import Submit
 from raftkv.server.embed import MachineLike, machine_factory
 from raftkv.settings import Settings
 from raftkv.testing.conformance_log import START_MS, spec_of

@@ -13,15 +13,17 @@ from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.extensions import import_modules
 from raftkv.machine.query_memory import QueryMemory
 from raftkv.redis.engine.versions import NEWEST
-from raftkv.redis.extensions.client_handle import Submit
+from raftkv.redis.extensions.procedure_host import Submit
 from raftkv.redis.extensions.procedure_memory import ProcedureMemory
+from raftkv.redis.extensions.views.interface import Steps
 from raftkv.settings import Settings
 
 
 class HarnessHost:
     """A `ProcedureHost`."""
 
-    client_id = "harness"
+    member_id = 1
+    in_transaction = False
     user = b"default"
     database = 0
     wants_resp3 = True
@@ -41,6 +43,12 @@ class HarnessHost:
 
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
         pass
+
+    def other_members(self, group: int) -> list[int]:  # noqa: ARG002
+        return []
+
+    def forward_to_owner(self, local_id: int) -> Steps[None]:  # noqa: ARG002
+        yield
 
     def run(self, spec: Command, argv: list[bytes], execute: Callable[[Submit], Reply]) -> Reply:
         self.memory.expire(self.now_ms())

@@ -27,7 +27,7 @@ from __future__ import annotations
 import enum
 import struct
 import zlib
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -60,6 +60,9 @@ FORMATS_PROTOCOL: Final = 10
 
 CHAINS_PROTOCOL: Final = 10
 """The version that has `ChainQuery` and `ChainReply`."""
+
+CALLS_PROTOCOL: Final = 10
+"""The version that has `PeerCall` and `PeerCallReply`."""
 
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
@@ -554,6 +557,29 @@ class SlowCommand(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=61
     duration_ns: Number
 
 
+class PeerCall(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=72):
+    """Read-only work of a procedure, for one particular member (`frontend/peer_calls.py`).
+
+    purpose: a slice of a view's query, a procedure that needs the receiver's memory, or a transaction with procedures.
+    may_wait: whether a transaction waits for a view that is being built. Otherwise the receiver declines it.
+    """
+
+    purpose: Literal["query", "procedure", "transaction"]
+    commands: Annotated[list[Annotated[list[bytes], msgspec.Meta(min_length=1)]], msgspec.Meta(min_length=1)]
+    user: bytes
+    database: Number
+    resp3: bool
+    may_wait: bool = False
+    request_id: int = 0
+
+
+class PeerCallReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=73):
+    """A piece of the encoded reply. An empty piece ends it."""
+
+    request_id: int
+    piece: bytes
+
+
 PeerMessage = (
     RaftMessage
     | LivenessHeartbeat
@@ -591,10 +617,15 @@ PeerMessage = (
     | KnownMoment
     | SlowCommand
     | MachineOffer
+    | PeerCall
+    | PeerCallReply
 )
 
 FOR_SUBSCRIBERS: Final[frozenset[type]] = frozenset({SubscriberCounts, Publications, PublicationsDelivered})
 """The messages that are not for the Raft group, but for `frontend/parts/pubsub/`."""
+
+FOR_PROCEDURES: Final[frozenset[type]] = frozenset({PeerCall, PeerCallReply})
+"""Those for `frontend/peer_calls.py`."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)

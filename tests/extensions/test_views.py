@@ -219,6 +219,7 @@ def test_a_restarted_member_is_not_ready_and_gives_no_partial_result(cluster):
     cluster.restart(2)
     client, views = cluster.connect(at=2), cluster.replicas[2].machine_view.extensions.views
     views.load_modules = lambda _: False
+    client.connection.frontend.procedures.peers.on_link_down(1)
     cluster.advance(600)
     client.send(FIND.encode().split())
     cluster.advance(5200, step_ms=100)

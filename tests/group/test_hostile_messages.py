@@ -20,6 +20,7 @@ from raftkv.raft.state import Role
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire import peer
 from tests.group.alone import Alone
+from tests.support.cluster import FOR_FRONTEND
 
 FAULTY = 2
 
@@ -137,7 +138,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
 
 
 def test_every_type_of_message_is_tested() -> None:
-    assert MESSAGES.keys() == set(peer.PeerMessage.__args__) - peer.FOR_SUBSCRIBERS - {peer.HealthReport}
+    assert MESSAGES.keys() == set(peer.PeerMessage.__args__) - FOR_FRONTEND
 
 
 @pytest.mark.parametrize("position", [-1, 1])

@@ -43,13 +43,15 @@ from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
-from raftkv.wire.peer import FOR_SUBSCRIBERS, PROTOCOL_VERSION, HealthReport, PeerMessage
+from raftkv.wire.peer import FOR_PROCEDURES, FOR_SUBSCRIBERS, PROTOCOL_VERSION, HealthReport, PeerMessage
 from tests.support.redis_server import encode_command, read_reply
 
 M = TypeVar("M", bound=PeerMessage)
 
 KEPT_EVENTS = (ConsistencyVerdict, MoveChanged, StateDifference, WrongClock)
 """The events that are for the incarnation, which this cluster does not have."""
+
+FOR_FRONTEND = FOR_SUBSCRIBERS | FOR_PROCEDURES | {HealthReport}
 
 CLUSTER_ID = "00c0ffee00c0ffee"
 
@@ -77,7 +79,7 @@ class FakeLinks:
     def get(self, peer: int) -> Any:
         if peer in self._cluster.cut_off:
             return None
-        return SimpleNamespace(heard_ms=self._cluster.now_ms, protocol=PROTOCOL_VERSION)
+        return SimpleNamespace(heard_ms=self._cluster.now_ms, protocol=PROTOCOL_VERSION, out_bytes=0)
 
     def relay_of(self, peer: int) -> int | None:
         return None
@@ -245,6 +247,9 @@ class Cluster:
         self.replicas[number] = replica
         if (port := self.ports.pop(number, None)) is not None:
             self._close_port(port)
+            for peer, other in self.ports.items():
+                other._frontend.procedures.peers.on_link_down(number)
+                port._frontend.procedures.peers.on_link_down(peer)
         if self.groups:
             replica.apply()
         for peer in self.replicas.keys() - {number}:
@@ -356,7 +361,7 @@ class Cluster:
         for peer, message in sends:
             if self.cut_off & {sender, peer}:
                 continue
-            if type(message) not in FOR_SUBSCRIBERS and type(message) is not HealthReport:
+            if type(message) not in FOR_FRONTEND:
                 replica, is_foreign = self.replicas[peer], self._group_of(sender) != self._group_of(peer)
                 (replica.groups.on_message if is_foreign else replica.on_message)(sender, message)
             elif peer in self._links:

@@ -26,6 +26,7 @@ def _held_by(frontend):
     yield "lock", keyspace.locks or keyspace.write_locks or keyspace.stopped_clocks or keyspace.prepared_writes
     yield "waiter", frontend.waiting._clients or replica.waiting.tickets or replica._queue.clients
     yield "cursor", any(frontend.procedures.memory.local.values())
+    yield "peer call", frontend.procedures.peers._pending
     yield "procedure", frontend.procedures._paused
     yield "request", status.proposals_waiting or status.forwards_waiting
     yield "hidden key", keyspace.hidden.values

@@ -45,6 +45,8 @@ MESSAGES: list[PeerMessage] = [
     peer.ForwardRefused(2, None),
     peer.ForwardUnknown(1, "leadership was lost"),
     peer.StateDigest(5, 9, b"\xff" * 32),
+    peer.PeerCall("procedure", [[b"FT._LIST"]], b"default", 0, False),
+    peer.PeerCallReply(1, b"*0\r\n"),
     peer.ChainQuery([4, 9]),
     peer.ChainReply([peer.ChainSample(4, None, {}), peer.ChainSample(9, 2**55, {"pay": 7})]),
     peer.Health(1_700_000_000_000, 1),

@@ -13,7 +13,7 @@ import raftkv
 from raftkv.extensions.search.aggregation.cursors import ID_MAX, IDLE_MS_MAX, Cursors
 from raftkv.extensions.search.aggregation.pipeline import aggregate
 from raftkv.extensions.search.aggregation.plan import Plan
-from raftkv.extensions.search.commands import catalog, schema, shards, syntax
+from raftkv.extensions.search.commands import altering, catalog, schema, shards, syntax
 from raftkv.extensions.search.commands.arguments import Arguments, error, unsupported
 from raftkv.extensions.search.commands.info import info_reply
 from raftkv.extensions.search.commands.options import read_duration_ms
@@ -76,12 +76,7 @@ def alter(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.
     arguments.choice("FT.ALTER", ["ADD"])
     found = yield from catalog.look_up(client, index)
     fields = yield from schema.read_fields(arguments, found.definition)
-
-    def add_fields(entries: dict[bytes, bytes]) -> None:
-        current = catalog.find_again(client, entries, found)
-        catalog.store_index(entries, current.name, schema.with_fields(current.definition, fields))
-
-    yield from client.change_catalog(add_fields)
+    yield from altering.add_fields(client, found, fields)
 
 
 @search.procedure(name="ft.dropindex", writes=True, syntax=syntax.DROPINDEX, acl=["dangerous"])
@@ -102,7 +97,7 @@ def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> ra
     yield from client.change_catalog(remove)
 
 
-@search.procedure(name="ft._list", acl=["admin"])
+@search.procedure(name="ft._list", acl=["admin"], in_transactions=True)
 @_plain_errors
 def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
     """Returns the names of the database's indexes."""
@@ -110,7 +105,7 @@ def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
     return set(catalog.index_names(entries))
 
 
-@search.procedure(name="ft.info")
+@search.procedure(name="ft.info", in_transactions=True)
 @_plain_errors
 def info(client: raftkv.ClientHandle, index: bytes) -> raftkv.Steps[object]:
     """Returns the definition and the statistics of an index."""
@@ -119,7 +114,7 @@ def info(client: raftkv.ClientHandle, index: bytes) -> raftkv.Steps[object]:
     return info_reply(found, statistics, client.resp3)
 
 
-@search.procedure(name="ft.tagvals", acl=["dangerous"])
+@search.procedure(name="ft.tagvals", acl=["dangerous"], in_transactions=True)
 @_plain_errors
 def tag_values(client: raftkv.ClientHandle, index: bytes, field: bytes) -> raftkv.Steps[object]:
     """Returns the distinct tags of a field."""
@@ -154,7 +149,7 @@ def delete_alias(client: raftkv.ClientHandle, alias: bytes) -> raftkv.Steps[None
     yield from client.change_catalog(lambda entries: catalog.remove_alias(client, entries, alias))
 
 
-@search.procedure(name="ft.search", syntax=syntax.SEARCH)
+@search.procedure(name="ft.search", syntax=syntax.SEARCH, in_transactions=True)
 @_plain_errors
 def search_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
     """Returns the documents that match a query."""
@@ -163,11 +158,13 @@ def search_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *optio
     return (yield from call.run(client, found))
 
 
-@search.procedure(name="ft.aggregate", syntax=syntax.AGGREGATE)
+@search.procedure(name="ft.aggregate", syntax=syntax.AGGREGATE, in_transactions=True)
 @_plain_errors
 def aggregate_index(client: raftkv.ClientHandle, index: bytes, query: bytes, *options: bytes) -> raftkv.Steps[object]:
     """Transforms, groups and sorts the documents that match a query."""
     plan = Plan(Arguments(options), client.random)
+    if plan.has_cursor and client.in_transaction:
+        raise error("WITHCURSOR is not allowed inside a transaction")
     found = yield from catalog.look_up(client, index, catalog.UNKNOWN_IN_QUERY)
     plan.options.choose_dialect(client, found.definition)
     return (yield from aggregate(client, found, query, plan))
@@ -186,6 +183,8 @@ def cursor(
     count = arguments.integer("COUNT", 0, HITS_MAX) if reads and arguments.accept("COUNT") else 0
     arguments.end()
     found = yield from catalog.look_up(client, index, catalog.UNKNOWN_IN_QUERY)
+    if (reply := (yield from client.forward_to_owner(number))) is not None:
+        return reply
     cursors = Cursors(client, found)
     if reads:
         return (yield from cursors.read(number, count, idle_ms))

@@ -89,6 +89,8 @@ class IndexDefinition(Struct, frozen=True, omit_defaults=True):
     """Applies unless the query or `redis.search_default_dialect` names one."""
     is_revised: bool = False
     """Created at `REVISED_SINCE` or later. It uses revised JSON paths, and does not count null as missing."""
+    created_fields: int | None = None
+    """How many fields the index had before its first FT.ALTER."""
 
 
 class NumericFilter(Struct, frozen=True):

@@ -9,6 +9,7 @@ from raftkv.commands.command import READ
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Encoded, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
+from raftkv.frontend.peer_calls import PeerCalls
 from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.internal_commands import READ_CATALOG
 from raftkv.net.event_loop import Resumable
@@ -26,6 +27,7 @@ class Procedures(FrontendPart[PartClient]):
     def __init__(self, member: Member) -> None:
         super().__init__(member)
         self.memory = ProcedureMemory(clock.new_random(), member.query_memory)
+        self.peers = PeerCalls(member)
         self.modules = ModuleLoader()
         self._paused: list[Resumable] = []
         self._has_loaded_views = False
@@ -49,6 +51,7 @@ class Procedures(FrontendPart[PartClient]):
     def on_tick(self, now_ms: int) -> bool:
         self.memory.expire(now_ms)
         self.memory.make_room()
+        self.peers.give_up_unreachable()
         if now_ms >= self._sweep_due_ms:
             self._sweep_due_ms = now_ms + SWEEP_INTERVAL_MS
             self._sweep()

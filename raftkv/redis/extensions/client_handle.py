@@ -6,56 +6,27 @@ harness.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final
 
 import msgspec
 
-from raftkv.commands.command import READ, WRITE, Command, Kind
-from raftkv.commands.failures import QUERY_TIMED_OUT, VIEW_LOADING
+from raftkv.commands.command import READ, WRITE
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import printable, wrong_arity
-from raftkv.machine.internal_commands import CHANGE_CATALOG, QUERY_VIEW, READ_CATALOG
+from raftkv.commands.replies import wrong_arity
+from raftkv.machine.internal_commands import CHANGE_CATALOG, READ_CATALOG
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogChanges
 from raftkv.redis.extensions.calls import as_bytes
-from raftkv.redis.extensions.procedure_memory import Lifetime, ProcedureMemory
+from raftkv.redis.extensions.procedure_host import OWNER_TAGS, PAUSE, ProcedureHost, Submit
+from raftkv.redis.extensions.procedure_memory import Lifetime
 from raftkv.redis.extensions.views.interface import Steps
-from raftkv.redis.extensions.views.messages import ViewId, ViewQuery, decode_answer
+from raftkv.redis.extensions.views.messages import ViewId
+from raftkv.redis.extensions.views.querying import QueryRun
 
-PAUSE: Final = object()
-"""Resume after a few milliseconds."""
-
-
-class Submit(NamedTuple):
-    """Resume with the reply to this command as a RESP3 value, or with its error as `Refused`."""
-
-    kind: Kind
-    argv: list[bytes]
-
-
-class ProcedureHost(Protocol):
-    """client_id: unique in the cluster. commands: those of the machine. reply_bytes: set when the procedure ends."""
-
-    client_id: str
-    user: bytes
-    database: int
-    wants_resp3: bool
-    search_default_dialect: int
-    memory: ProcedureMemory
-    commands: Mapping[bytes, Command]
-    command_bytes_max: int
-    result_bytes_max: int
-    reply_bytes: int
-
-    def now_ms(self) -> int: ...
-
-    def machine_version(self) -> int: ...
-
-    def check_prefixes(self, prefixes: Sequence[bytes]) -> None: ...
-
-    def load_modules(self, modules: Sequence[str]) -> bool: ...
+_LOCAL_IDS: Final = 2**53
+"""JavaScript clients cannot represent larger integers."""
 
 
 class ClientHandle:
@@ -71,6 +42,9 @@ class ClientHandle:
 
         self.resp3: Final = host.wants_resp3
         """Whether the client uses RESP3."""
+
+        self.in_transaction: Final = host.in_transaction
+        """Whether the procedure runs inside EXEC, which may repeat it."""
 
         self.search_default_dialect: Final = host.search_default_dialect
         """The setting `redis.search_default_dialect`."""
@@ -97,6 +71,20 @@ class ClientHandle:
     def now_ms(self) -> int:
         """This member's monotonic clock."""
         return self._host.now_ms()
+
+    def new_local_id(self) -> int:
+        """Return a random key for `local`, by which `forward_to_owner` finds this member. It is below 2**53."""
+        return self.random.randrange(OWNER_TAGS, _LOCAL_IDS, OWNER_TAGS) + self._host.member_id % OWNER_TAGS
+
+    def forward_to_owner(self, local_id: int) -> Steps[object | None]:
+        """If another member has ``local[local_id]``, run this whole command there as the same user, and return its
+        reply, which the procedure must return unchanged. None: the item is here, or nowhere. Raises `Refused` with the
+        owner's error, or if it is unreachable."""
+        if self._may_write or self.in_transaction:
+            raise Refused("ERR only a read-only procedure outside of a transaction can be forwarded")
+        if local_id in self.local or local_id < OWNER_TAGS:
+            return None
+        return (yield from self._host.forward_to_owner(local_id))
 
     def expire_local(self, key: Hashable, after_ms: int, *, entry: bytes | None = None, size_bytes: int = 0) -> None:
         """Delete ``local[key]`` after this time. Call it each time that you store the key.
@@ -153,7 +141,7 @@ class ClientHandle:
         to exactly one result, which reflects all acknowledged writes. Call `check_prefixes` first.
 
         timeout_ms: raise `Refused` after this time, with LOADING if a view is still being built. 0: no limit.
-        partial: do not wait for a view to be built. Use this only for statistics.
+        partial: do not wait if no member has built the view. Use this only for statistics.
         """
         shards = yield from self.query_parts(name, definition, request, timeout_ms=timeout_ms, partial=partial)
         return [b"".join(parts) for parts in shards]
@@ -163,29 +151,8 @@ class ClientHandle:
     ) -> Steps[list[list[bytes]]]:
         """Like `query`, but return each shard's result in the parts that `View.query` has returned."""
         view = ViewId(self._extension, self._version, name, definition)
-        query = ViewQuery(view, self._host.client_id, request, partial, {})
         with self.query_memory() as reserve:
-            return (yield from self._ask_shards(query, timeout_ms, reserve))
-
-    def _ask_shards(
-        self, query: ViewQuery, timeout_ms: int, reserve: Callable[[int], None]
-    ) -> Steps[list[list[bytes]]]:
-        results: dict[int, list[bytes]] = {}
-        due_ms = self.now_ms + timeout_ms
-        while True:
-            reply = yield Submit(READ, [QUERY_VIEW, msgspec.msgpack.encode(query)])
-            answers = [decode_answer(each) for each in (reply if isinstance(reply, list) else [reply])]
-            for each in answers:
-                reserve(each.add_to(results.setdefault(each.group, [])))
-            query.progress = {each.group: each.progress for each in answers}
-            states = {each.progress.state for each in answers}
-            if states == {"done"}:
-                return [results[each.group] for each in answers]
-            if timeout_ms and self.now_ms >= due_ms:
-                failure = VIEW_LOADING if "loading" in states else QUERY_TIMED_OUT
-                raise Refused(failure.format(name=printable(query.view.name), timeout_ms=timeout_ms))
-            if "running" not in states:
-                yield PAUSE
+            return (yield from QueryRun(self._host, view, request, timeout_ms, reserve, is_partial=partial).run())
 
     def call(self, command: str, /, *arguments: bytes | str | float) -> Steps[Any]:
         """Execute a data command with the client's permissions, on any keys. The reply is as in `DatabaseHandle.call`.

@@ -221,6 +221,7 @@ class Extension:
         *,
         name: str | None = None,
         writes: bool = False,
+        in_transactions: bool = False,
         imports: Sequence[str] = (),
         syntax: str = "",
         acl: Sequence[str] = (),
@@ -234,6 +235,7 @@ class Extension:
         *,
         name: str | None = None,
         writes: bool = False,
+        in_transactions: bool = False,
         imports: Sequence[str] = (),
         syntax: str = "",
         acl: Sequence[str] = (),
@@ -246,6 +248,7 @@ class Extension:
         name: as in `write`.
         acl: as in `write`, but they can change within a version.
         writes: whether it may change keys or the catalog.
+        in_transactions: allow it in read-only transactions. EXEC may repeat it, so it must have no side effects.
         imports: modules to import in a thread before its first call.
         syntax: the arguments for COMMAND DOCS, if the function parses them itself: ``name [LIMIT count] [(ASC|DESC)]``.
         hides_command: it answers clients in place of a read or write with its name, which remains for scripts and logs.
@@ -260,6 +263,7 @@ class Extension:
                 _modules(imports),
                 syntax,
                 writes=writes,
+                in_transactions=in_transactions,
                 categories=_categories(acl),
                 hides_command=hides_command,
             )

@@ -12,12 +12,13 @@ from typing import Any, Final
 
 from raftkv.commands.command import LOCAL
 from raftkv.commands.documentation import arguments_in
-from raftkv.commands.replies import OK, Reply, SetReply, wrong_arity
+from raftkv.commands.replies import OK, Encoded, Reply, SetReply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
 from raftkv.machine.declared.returned_values import DEPTH_MAX, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.redis.engine.lazy_free import release_in_slices
-from raftkv.redis.extensions.client_handle import ClientHandle, ProcedureHost
+from raftkv.redis.extensions.client_handle import ClientHandle
+from raftkv.redis.extensions.procedure_host import ProcedureHost
 from raftkv.redis.extensions.views.interface import Steps
 from raftkv.redis.types.module.value import MODULE
 
@@ -42,6 +43,7 @@ class DeclaredProcedure:
         syntax: str,
         *,
         writes: bool,
+        in_transactions: bool,
         categories: tuple[str, ...],
         hides_command: bool,
     ) -> None:
@@ -50,6 +52,9 @@ class DeclaredProcedure:
         self.python_module = function.__module__
         self.hides_command = hides_command
         self._categories = categories
+        self._flags = f"{'write' if writes else 'readonly'} module noscript{'' if in_transactions else ' no_multi'}"
+        if writes and in_transactions:
+            raise DeclarationError(f"{function.__name__}: a procedure that writes cannot run in transactions")
         self._signature = Signature.of(function, name, function.__name__)
         first = next(iter(inspect.signature(function).parameters), "")
         if typing.get_type_hints(function).get(first) is not ClientHandle:
@@ -69,7 +74,7 @@ class DeclaredProcedure:
         add = command(
             self._signature.name,
             self._signature.arity,
-            f"{'write' if self._writes else 'readonly'} module noscript no_multi",
+            self._flags,
             kind=LOCAL,
             takes_many_words=True,
             summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
@@ -87,6 +92,9 @@ class DeclaredProcedure:
         result = self._function(client, *arguments, **options)
         if isinstance(result, Generator):
             result = yield from result
+        if isinstance(result, Encoded):  # from `ClientHandle.forward_to_owner`
+            host.reply_bytes = len(result.data)
+            return result
         converted = _Converted()
         reply: Reply = OK if result is None else (yield from _reply_in_slices(result, 0, converted))
         host.reply_bytes = converted.string_bytes + _ITEM_BYTES * converted.items

@@ -21,7 +21,6 @@ CURSORS_BYTES_MAX: Final = 256 << 20
 IDLE_MS_MAX: Final = 300_000
 COUNT_DEFAULT: Final = 1000
 ID_MAX: Final = 2**53 - 1
-"""JavaScript clients cannot represent larger integers."""
 PAGE_KEYS_MAX: Final = 10_000
 _SLICE_BYTES: Final = 64 * 1024
 
@@ -110,8 +109,7 @@ class Cursors:
                 f"A member can have at most {CURSORS_MAX} cursors with {CURSORS_BYTES_MAX >> 20} MiB of rows."
                 " Read them to the end, or close them with FT.CURSOR DEL"
             )
-        # The id is random, so that a client that reconnects to another member cannot read an unrelated cursor.
-        cursor_id = self._client.random.randint(1, ID_MAX)
+        cursor_id = self._client.new_local_id()
         self._all[cursor_id] = _Cursor(output, self._scope, count, idle_ms)
         return cursor_id
 

@@ -8,6 +8,8 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from raftkv import KeyReader, Steps, View
+from raftkv.extensions.search.commands.altering import is_altered_from, may_name
+from raftkv.extensions.search.commands.catalog import decode_definition
 from raftkv.extensions.search.engine.columns import TermColumn
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.search import search
@@ -40,6 +42,13 @@ class IndexView(View):
             return (yield from self._statistics())
         with self._keys.query_memory() as reserve:
             return (yield from search(self._index, _decode_request(request), reserve))
+
+    def precedes(self, definition: bytes) -> bool:
+        return is_altered_from(decode_definition(definition), self._index.schema.definition)
+
+    def can_answer_for(self, definition: bytes, request: bytes) -> bool:
+        added = decode_definition(definition).fields[len(self._index.schema.fields) :]
+        return not request or not may_name(_decode_request(request), added)
 
     def maintain(self) -> bool:
         if self._compaction is None and not self._index.needs_compaction():

@@ -41,6 +41,15 @@ class View(ABC):
         Return a large result as a list of parts, which are sent about a megabyte at a time.
         """
 
+    def precedes(self, definition: bytes, /) -> bool:  # noqa: ARG002
+        """The catalog entry has changed to this definition. Return whether to keep this view until the new one is
+        built, if both fit into memory."""
+        return False
+
+    def can_answer_for(self, definition: bytes, request: bytes, /) -> bool:  # noqa: ARG002
+        """Return whether this view answers a request to the view that it `precedes`. Otherwise the query waits."""
+        return True
+
     def maintain(self) -> bool:
         """Do about a millisecond of background work after updates, such as compaction. Return whether more is left."""
         return False
@@ -59,7 +68,7 @@ class KeyReader:
 
     def __init__(self, db: Database, types: Mapping[type, ValueType], memory: QueryMemory | None = None, /) -> None:
         self.progress = 0.0
-        """The fraction of the existing keys that the new view has seen."""
+        """The fraction of the existing keys that the new view has seen. Its predecessor gets the same number."""
 
         self.is_out_of_memory = False
         """Whether the build has stopped at `maxmemory`. The view is then empty, and gets only partial queries."""

@@ -1,6 +1,7 @@
 """Decides which views a member has, tells them of changed keys, and runs their background work.
 
-A view exists while it is in its database's catalog or is queried, and for LINGER_MS afterwards.
+A view exists while it is in its database's catalog or is queried, and for LINGER_MS afterwards. When a definition
+changes, the old view can stay as the *predecessor* of the new one until that is built.
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftkv.machine.extensions import ActiveVersions, ViewBuilds, Views
 from raftkv.redis.engine.catalog import Catalog
@@ -61,6 +64,9 @@ class _DatabaseViews:
     def __init__(self, db: Database, on_backlog: Callable[[ViewSlot], None]) -> None:
         self.db = db
         self.slots: dict[ViewId, ViewSlot] = {}
+        self.changes = 0
+        """Counts changes of the views' keys, and finished builds."""
+
         self._on_backlog = on_backlog
         self._by_prefix: _PrefixTables | None = None
         self._pause_end_ms: int | None = 0
@@ -82,9 +88,11 @@ class _DatabaseViews:
                 if not live.backlog:
                     self._on_backlog(slot)
                 live.backlog[key] = None
+                self.changes += 1
 
     def _on_handover(self, keys: list[bytes]) -> None:
         self._pause_end_ms = None
+        self.changes += 1
         for slot in self.slots.values():
             if slot.live is not None:
                 slot.live.moved.extend(keys)
@@ -148,7 +156,11 @@ class ViewKeeper(Views):
         for slot in list(views.slots.values()):
             if slot.live is not None:
                 slot.live.forget_queries(expired_ms)
-            is_replaced = wanted.get((slot.id.extension, slot.id.name), slot) is not slot
+            current = wanted.get((slot.id.extension, slot.id.name), slot)
+            is_replaced = current is not slot
+            if is_replaced and self.predecessor_of(current) is slot:
+                slot.wanted_ms = self.now_ms
+                continue
             is_queried = slot.live is not None and bool(slot.live.queries)
             if slot.wanted_ms < expired_ms or (is_replaced and not is_queried):
                 self._close(views.slots.pop(slot.id))
@@ -173,6 +185,19 @@ class ViewKeeper(Views):
             self._loading[slot] = None
             self.wake()
         return slot
+
+    def predecessor_of(self, slot: ViewSlot) -> ViewSlot | None:
+        if slot not in self._loading:
+            return None
+        for old in reversed(slot.database.slots.values()):
+            if old.id.name != slot.id.name or old.live is None or not old.live.is_filled:
+                continue
+            with self._keyspace().meter.contained(f"a view of the extension {slot.id.extension}"):
+                if replace(old.id, definition=slot.id.definition) == slot.id and old.live.view.precedes(
+                    slot.id.definition
+                ):
+                    return old
+        return None
 
     def _may_open(self, slot: ViewSlot) -> bool:
         if slot.retry_ms > self.now_ms:
@@ -237,17 +262,26 @@ class ViewKeeper(Views):
                 self._open(slot)
             if (live := slot.live) is not None:
                 live.catch_up(has_time)
-                if not live.is_filled and live.has_keys and self.memory.room_for_views() < 0:
+                if not live.is_filled and live.has_keys and not self._make_room(slot):
                     self._stop_build(slot, live)
                     return
                 if maintains:
                     live.maintain(self.timer(WORK_NS))
                 if live.needs_maintenance or not live.is_current:
                     self._schedule(slot)
-            if slot.is_opened and (live is None or live.is_filled):
-                self._loading.pop(slot, None)
+            if slot in self._loading and slot.is_opened and (live is None or live.is_filled):
+                del self._loading[slot]
+                slot.database.changes += 1
             return
         self._retry_later(slot)
+
+    def _make_room(self, slot: ViewSlot) -> bool:
+        """Return whether a build may go on. Its predecessor goes before the two would cause eviction."""
+        room_bytes = self.memory.room_for_views()
+        if room_bytes < 2 * self.memory.allowance_bytes and (old := self.predecessor_of(slot)) is not None:
+            self._close(slot.database.slots.pop(old.id))
+            return True
+        return room_bytes >= 0
 
     def _stop_build(self, slot: ViewSlot, live: LiveView) -> None:
         """The next build needs clearly more room, unless this view was too small to have caused the shortage."""
@@ -295,6 +329,10 @@ class ViewKeeper(Views):
 
     def delays_move(self) -> bool:
         return any(views.delays_move(self.now_ms) for views in self._databases.values())
+
+    def version(self, database: int) -> object:
+        views, catalog = self._databases.get(database), self._keyspace().databases[database].catalog
+        return catalog.digest, views and (views, views.is_valid, views.changes)
 
     def are_loaded(self) -> bool:
         self.on_tick(self.now_ms)

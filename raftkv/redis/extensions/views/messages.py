@@ -38,13 +38,16 @@ class ShardProgress(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ViewQuery(msgspec.Struct, array_like=True):
-    """client: distinguishes equal requests. progress: by group, from the replies to the previous read."""
+    """client: distinguishes equal requests. progress: by group, from the replies to the previous read.
+    accepts_predecessor: see `View.precedes`. Members of 0.5.0 ignore it.
+    """
 
     view: ViewId
     client: str
     request: bytes
     is_partial: bool
     progress: dict[int, ShardProgress]
+    accepts_predecessor: bool = False
 
 
 class ShardAnswer(msgspec.Struct, array_like=True):

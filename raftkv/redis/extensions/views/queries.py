@@ -6,11 +6,12 @@ from typing import Final
 
 import msgspec
 
+from raftkv.commands.failures import VIEW_TOO_LARGE
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply, printable
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import EVERYTHING
-from raftkv.redis.extensions.views.keeper import ViewKeeper
+from raftkv.redis.extensions.views.keeper import ViewKeeper, ViewSlot
 from raftkv.redis.extensions.views.live import HasTime, LiveView, OpenQuery, owner_version_of
 from raftkv.redis.extensions.views.messages import QueryState, ShardAnswer, ShardProgress, ViewQuery, decode_query
 from raftkv.redis.extensions.views.transfer import ResultTransfer
@@ -32,6 +33,9 @@ class ViewQueries:
         self._round_has_time: HasTime = lambda: True
         self._has_run = False
         """Whether a query has used up a full slice in this round."""
+
+        self._built_in: object = None
+        """The last round in which a query has spent a slice on a build. The others go on to another member or view."""
 
     def execute(self, db: Database, argv: list[bytes]) -> Reply:
         keyspace, query = db.keyspace, decode_query(argv[1])
@@ -61,25 +65,38 @@ class ViewQueries:
         elif not self._round_has_time():
             return "running"
         slot = keeper.slot_of(db, query.view)
+        progress = 0.0 if slot.live is None else slot.live.reader.progress
+        if query.accepts_predecessor:
+            slot = self._predecessor_for(db, slot, query) or slot
         is_loaded = slot.live is not None and not slot.live.is_loading
-        keeper.advance(slot, self._round_has_time if is_loaded else keeper.timer(SLICE_NS))
+        if is_loaded:
+            keeper.advance(slot, self._round_has_time)
+        elif self._built_in is not self._round:
+            self._built_in = self._round
+            keeper.advance(slot, keeper.timer(SLICE_NS))
         if slot.stopped is not None:
             if query.is_partial:
                 return self._run_slice(db, slot.stopped, query)
-            raise Refused(
-                f"OOM '{printable(query.view.name)}' was not built, because it does not fit into 'maxmemory'."
-                " Drop it, delete keys, or raise the limit"
-            )
+            raise Refused(VIEW_TOO_LARGE.format(name=printable(query.view.name)))
         if slot.retry_ms > keeper.now_ms:
             raise _failed(query)
         if (live := slot.live) is None:
             if slot.is_opened:
                 raise Refused(f"ERR the catalog entry '{printable(query.view.name)}' has no view")
             return "loading"
+        if live.is_filled:
+            live.reader.progress = 1.0 if slot.id == query.view else progress
         may_run = live.is_current or (query.is_partial and live.is_loading and not live.is_updating)
         if may_run:
             return self._run_slice(db, live, query)
         return "loading" if live.is_loading else "running"
+
+    def _predecessor_for(self, db: Database, slot: ViewSlot, query: ViewQuery) -> ViewSlot | None:
+        old = self._keeper.predecessor_of(slot)
+        with db.keyspace.meter.contained(f"a query of the extension {query.view.extension}"):
+            if old and old.live and old.live.view.can_answer_for(query.view.definition, query.request):
+                return old
+        return None
 
     def _run_slice(self, db: Database, live: LiveView, query: ViewQuery) -> _Outcome:
         name = query.client, query.request
