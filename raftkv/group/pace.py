@@ -4,9 +4,8 @@ A batch costs every member about the same, however many commands it has. There a
 
 **Clients in a closed loop** send the next command as soon as they have a reply. If a batch went for the first few of
 them, the others would wait for the next one, and the clients would stay split into groups that take turns. So one batch
-is in flight, and the next one waits until all expected clients are there: those that waited when the last replies were
-sent, and those that got the replies. It waits at most until nothing has arrived for about a millisecond, or for half a
-tick interval. A lone client never waits.
+is in flight, and the next one waits until the clients that got the replies are back (`expected_clients.py`). It waits
+at most until nothing has arrived for about a millisecond, or for a few milliseconds in all. A lone client never waits.
 
 **Clients that arrive at random** gain nothing by waiting for others. So a batch goes when the last one is answered.
 Between distant members it does not wait for that either: several batches share each round trip. Between near ones, most
@@ -14,7 +13,7 @@ of a batch's time is work, and further batches would only queue up behind it. In
 are pipelined while the leader has spare CPU time, and until they begin to queue at any member.
 
 Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
-flight. If that fails often, batches stop waiting, and try again much later. A batch with forwarded requests is no
+flight. If that fails often, batches stop waiting, and try again later. A batch with forwarded requests is no
 failure: a follower's clients arrive in several messages, even in a closed loop. Between distant members batches never
 wait, because the round trip costs far more than a batch.
 """
@@ -42,7 +41,13 @@ PIPELINED_MS_MIN: Final = 2
 
 CREDIT_MAX: Final = 32
 CREDIT_TO_TRY: Final = 3
+BATCHES_TO_COUNT: Final = 4
 BATCHES_BETWEEN_TRIES: Final = 500
+
+STREAK_MIN: Final = 8
+BATCHES_BETWEEN_TRIES_MIN: Final = 8
+"""After STREAK_MIN successful waits in a row, failures are probably a passing disturbance. So the first try follows
+soon, and each further pause is twice as long."""
 
 
 class Pace:
@@ -53,6 +58,8 @@ class Pace:
         "_is_try",
         "_is_worth_pipelining",
         "_next_ms",
+        "_pause",
+        "_streak",
         "_trip_ms",
         "_trying_ms",
         "has_spare_cpu",
@@ -70,9 +77,11 @@ class Pace:
         self.has_spare_cpu = False
         """Whether this member can afford more and smaller batches."""
 
-        self._credit = CREDIT_MAX
+        self._credit = CREDIT_MAX // 2
         """A wait that pays adds 1, and one that does not takes 2. Below 1, it counts the batches until the next try."""
 
+        self._streak = 0
+        self._pause = BATCHES_BETWEEN_TRIES
         self._trying_ms = -1
         self._is_try = True
         """Whether the last batch has begun after `_trying_ms`, when batches began to wait."""
@@ -115,14 +124,36 @@ class Pace:
             self._trying_ms = now_ms
 
     def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> int:
-        """So many clients have got their replies, and so many wait. Returns how many the next batch expects."""
-        credit = self._credit
-        if credit <= 0:
-            credit = credit + 1 if credit else CREDIT_TO_TRY
+        """So many clients have got their replies, and so many others have come. Returns how many to expect."""
+        if self._credit <= 0:
+            self._credit = self._credit + 1 if self._credit else CREDIT_TO_TRY
         elif self._is_try and (waiting or self.was_in_vain) and not is_forwarded:
-            credit = credit - 2 if credit > 2 else -BATCHES_BETWEEN_TRIES
-        elif answered > 1 and credit < CREDIT_MAX:
-            credit += 1
-        self._credit, self.was_in_vain = credit, False
-        self.waits = credit > 0 and not self._is_distant
+            self._on_failure()
+        elif answered > 1:
+            self._on_success()
+        self.was_in_vain = False
+        self.waits = self._credit > 0 and not self._is_distant
         return (answered + waiting or 1) if self.waits else 1
+
+    @property
+    def counts_clients(self) -> bool:
+        """Whether batches wait, or soon try to. A try must also expect the clients of the last few batches."""
+        return self._credit > -BATCHES_TO_COUNT and not self._is_distant
+
+    def try_with(self, other: Pace) -> None:
+        """Join the try that `other` is about to make. If they have the same clients, neither could succeed alone."""
+        if other.counts_clients and not other.waits:
+            self._credit = max(self._credit, other._credit)
+
+    def _on_failure(self) -> None:
+        self._streak = 0
+        self._credit -= 2
+        if self._credit <= 0:
+            self._credit = -self._pause
+            self._pause = min(2 * self._pause, BATCHES_BETWEEN_TRIES)
+
+    def _on_success(self) -> None:
+        self._streak += 1
+        self._credit = min(self._credit + 1, CREDIT_MAX)
+        if self._streak >= STREAK_MIN:
+            self._pause = BATCHES_BETWEEN_TRIES_MIN

@@ -129,7 +129,7 @@ class Proposer(Part):
         writes = self._pending.writes
         if self._eviction.next_deletion and self._eviction.delays_writes and not self.proposals.waiting:
             self._propose_deletions()
-        while writes.clients >= writes.expected and self.has_room:
+        while writes.is_ready and self.has_room:
             if writes.holds_long:
                 writes.add_all(part for request in writes.take_all() for part in self._estimated_anew(request))
             requests = writes.take(self.group.settings.entry_bytes_max)
@@ -222,7 +222,7 @@ class Proposer(Part):
     def serve_waiting(self) -> None:
         """Propose an entry without commands if it can serve waiting clients, unless writes are about to do that."""
         writes = self._pending.writes
-        if not (self.group.may_propose and self.has_room) or writes.clients >= writes.expected:
+        if not (self.group.may_propose and self.has_room) or writes.is_ready:
             return
         waiters = self._waiting.choose(self._node.log.last_index + 1, [], {})
         if waiters:

@@ -97,7 +97,7 @@ class LeaderReads:
     def may_begin(self) -> bool:
         """Whether the next round may begin."""
         reads = self._pending.reads
-        if reads.clients < reads.expected:
+        if not reads.is_ready:
             return False
         in_flight = len(self.rounds) + len(self.confirmed)
         return not in_flight or reads.pace.allows(in_flight, self._node.now_ms)
@@ -258,7 +258,7 @@ class FollowerReads:
     def wants_turn(self) -> bool:
         """Whether a question can be asked now."""
         waiting = self.waiting
-        if waiting.clients < waiting.expected:
+        if not waiting.is_ready:
             return False
         in_flight, now_ms = len(self.asked) + len(self.confirmed), self._node.now_ms
         if not in_flight or waiting.pace.allows(in_flight, now_ms):
@@ -267,7 +267,7 @@ class FollowerReads:
         return 0 < len(self.asked) < UNANSWERED_MAX and now_ms - self.asked[-1].asked_ms >= ROUND_PATIENCE_MS
 
     def take(self, request: Request) -> None:
-        self.waiting.add(request)
+        self.waiting.on_arrived(request)
 
     def requeue(self) -> list[Request]:
         """Give back the reads for which no question was asked yet. This member leads now, or sends its reads to the

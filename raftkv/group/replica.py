@@ -370,8 +370,8 @@ class Replica:
             pending.admin.append(request)
             return
         batch = pending.writes if kind is WRITE else pending.reads
-        batch.add(request)
-        if batch.clients >= batch.expected or self.node.role is not Role.LEADER:
+        batch.on_arrived(request)
+        if self.node.role is not Role.LEADER or pending.writes.is_ready or pending.reads.is_ready:
             self.needs_turn = True
 
     def trigger_election(self) -> None:
@@ -471,6 +471,8 @@ class Replica:
         self.node.on_clock(now_ms)
         self.state.time.on_clock(now_ms)
         pending = self.group.pending
+        for batch in (pending.writes, pending.reads, self.follower_reads.waiting):
+            batch.expected.on_clock(now_ms, batch.clients)
         if (pending.writes.clients or pending.reads.clients) and self._can_begin:  # the pace may allow it by now
             self.needs_turn = True
         if self.follower_reads.waiting.clients and self.follower_reads.wants_turn:
@@ -494,9 +496,9 @@ class Replica:
             begins = self.follower_reads.wants_turn
         self.needs_turn = self.needs_turn or begins
 
-    def on_tick(self, now_ms: int) -> None:
+    def on_tick(self, now_ms: int, *, ends_waits: bool = True) -> None:
         """Time has passed: see to elections and heartbeats. The parts get a tick, too, if somebody waits, or if they
-        have had none lately. `now_ms` never goes back."""
+        have had none lately. `now_ms` never goes back. `ends_waits`: False if the caller calls `on_quiet` itself."""
         self.needs_turn = True
         self.on_clock(now_ms)
         waited_ms, settings = self._timeouts.waited_until(now_ms), self.group.settings
@@ -504,7 +506,9 @@ class Replica:
             self.node.on_tick(now_ms)
             return
         self._look_due_ms = now_ms + LOOK_INTERVAL_MS
-        self.on_quiet()
+        if ends_waits:
+            self.on_quiet()
+        self.node.on_quiet()  # reads may keep the leader from ever being quiet
         self.node.on_tick(now_ms)
         tick = Tick(now_ms, waited_ms - self._timeouts.request_timeout_ms, waited_ms - settings.no_leader_wait_ms)
         for part in self.group.parts:
@@ -644,5 +648,5 @@ class Replica:
     def _can_begin(self) -> bool:
         """Whether this leader can do something for waiting requests now, because others are answered or do not come."""
         writes = self.group.pending.writes
-        has_writes = writes.clients >= writes.expected and self._proposer.has_room
+        has_writes = writes.is_ready and self._proposer.has_room
         return self.group.may_propose and (has_writes or self.reads.may_begin)

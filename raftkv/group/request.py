@@ -28,6 +28,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.compiled import has_compiled
+from raftkv.group.expected_clients import ExpectedClients
 from raftkv.group.pace import Pace
 from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.wire.resp_values import error_in
@@ -201,6 +202,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
     goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
     may_redirect: False if a follower serves it even with `client.routing = "redirect"`.
+    has_client: False if nobody will send a further request because this one is answered.
     """
 
     kind: Kind
@@ -217,6 +219,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     goes_alone: bool = False
     route: Route | None = None
     may_redirect: bool = True
+    has_client: bool = True
 
     @property
     def share(self) -> bytes:
@@ -378,8 +381,10 @@ class PendingRequests:
     __slots__ = ("admin", "reads", "writes")
 
     def __init__(self) -> None:
-        self.writes = RequestBatch()
+        self.writes = RequestBatch(waits_for_rounds=True)
         self.reads = RequestBatch()
+        self.writes.expected.other = self.reads.expected
+        self.reads.expected.other = self.writes.expected
         self.admin: list[Request] = []
         """`Replica.submit` adds each request to the collection of its kind."""
 
@@ -417,19 +422,17 @@ class PendingRequests:
 
 
 class RequestBatch:
-    """The waiting requests of one kind. They should go when `clients` has reached `expected`."""
+    """The waiting requests of one kind."""
 
     __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long", "pace")
 
-    def __init__(self) -> None:
+    def __init__(self, *, waits_for_rounds: bool = False) -> None:
         self._requests: deque[Request] = deque()
         self.clients = 0
         """How many clients wait."""
 
-        self.expected = 1
-        """How many clients will probably wait soon. Never 0."""
-
         self.pace = Pace()
+        self.expected = ExpectedClients(self.pace, waits_for_rounds=waits_for_rounds)
         self.holds_long = False
         """Whether long requests have to wait, because the member leaves time to short ones (`Timeouts.hold_long`)."""
 
@@ -438,6 +441,18 @@ class RequestBatch:
 
     def __iter__(self) -> Iterator[Request]:
         return iter(self._requests)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether requests wait, and should go as soon as there is room."""
+        if not self.clients or not self.expected.is_complete:
+            return False
+        return not self.holds_long or any(request.weight <= LONG_WEIGHT for request in self._requests)
+
+    def on_arrived(self, request: Request) -> None:
+        """Add a request that has not waited here before. Hot."""
+        self.add(request)
+        self.expected.on_arrived(request.clients, request.senders)
 
     def add(self, request: Request) -> None:
         self._requests.append(request)
@@ -448,11 +463,7 @@ class RequestBatch:
             self.add(request)
 
     def on_quiet(self) -> None:
-        """Expect no further clients. If all requests have to wait anyway, expect one more."""
-        is_held = self.holds_long and all(request.weight > LONG_WEIGHT for request in self._requests)
-        if not self.holds_long and 0 < self.clients < self.expected:
-            self.pace.was_in_vain = True
-        self.expected = self.clients + 1 if is_held else 1
+        self.expected.on_quiet(self.clients)
 
     def take_all(self) -> list[Request]:
         requests = list(self._requests)
@@ -464,12 +475,12 @@ class RequestBatch:
         """Take the oldest requests, and all others that have room in `weight_max` together. So short requests overtake
         long ones. A request that has no room even alone goes alone, after others have overtaken it once. So nobody
         waits for ever. Returns nothing if only long requests wait while `holds_long`."""
+        self.expected.on_taken(self.clients)
         if self.holds_long:
             requests = self.take_all()
             self.add_all(request for request in requests if request.weight <= LONG_WEIGHT)
             taken = self._take(weight_max)
             self.add_all(request for request in requests if request.weight > LONG_WEIGHT)
-            self.expected = self.expected if taken else self.clients + 1
             return taken
         if len(self._requests) == 1:
             self.clients = 0
@@ -516,8 +527,11 @@ class RequestBatch:
 
     def on_answered(self, requests: Iterable[Request]) -> None:
         """These requests have just been answered. Their clients may come back."""
-        answered, is_forwarded = 0, False
+        clients, is_forwarded = 0, False
+        connections: list[Requester] = []
         for request in requests:
-            answered += request.clients
-            is_forwarded = is_forwarded or request.responder.remote
-        self.expected = self.pace.on_answered(answered, self.clients, is_forwarded=is_forwarded)
+            if request.has_client:
+                clients += request.clients
+                connections += request.senders
+                is_forwarded = is_forwarded or request.responder.remote
+        self.expected.on_answered(clients, connections, is_forwarded=is_forwarded)

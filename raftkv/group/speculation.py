@@ -80,7 +80,8 @@ class SpeculativeReads:
 
     def _confirm(self, unconfirmed: _Unconfirmed) -> None:
         since_ms = min(request.since_ms for request in unconfirmed.requests)
-        self._group.pending.reads.add(Request(READ, [], IN_DATABASE_0, 0, unconfirmed, INTERNAL, since_ms=since_ms))
+        question = Request(READ, [], IN_DATABASE_0, 0, unconfirmed, INTERNAL, since_ms=since_ms, has_client=False)
+        self._group.pending.reads.add(question)
 
 
 class _Unconfirmed(OwnResponder):

@@ -76,9 +76,6 @@ class Driver:
         self._owner = owner
         self._owner_ticked_ms = 0
         self._ticked_ms = 0
-        self._flushed_ms = 0
-        """When the last tick was, or when batches were last told to stop waiting in its place."""
-
         self._cpu_ms = self._cpu_measured_ms = 0
 
     @property
@@ -138,8 +135,10 @@ class Driver:
             self._disk.tell()
         if quiet:
             replica.on_quiet()
-        if now - self._flushed_ms >= TICK_INTERVAL_MS // 2 and self._is_tick_due(now):
-            self._tick_or_flush(now, quiet=quiet)
+        # A tick costs about as much as an entry. It comes early only before the event loop sleeps, or for a busy part.
+        interval_ms = TICK_INTERVAL_MS // 2 if quiet or replica.awake_parts else TICK_INTERVAL_MS
+        if now - self._ticked_ms >= interval_ms and self._is_tick_due(now):
+            self._tick()
         has_more = False
         may_postpone, self._has_postponed = not (quiet or self._has_postponed), False
         while replica.needs_turn or replica.can_answer:
@@ -168,17 +167,8 @@ class Driver:
             self._effects.on_input()
         return has_more
 
-    def _tick_or_flush(self, now: int, *, quiet: bool) -> None:
-        """A tick costs about as much as an entry. So it comes early only if the event loop is about to sleep, or a part
-        has work. But no batch waits for further clients for more than half of the interval."""
-        if quiet or self.replica.awake_parts or now - self._ticked_ms >= TICK_INTERVAL_MS:
-            self._tick()
-        else:
-            self._flushed_ms = now
-            self.replica.on_quiet()
-
     def _tick(self) -> None:
-        now = self._ticked_ms = self._flushed_ms = self.read_clock()
+        now = self._ticked_ms = self.read_clock()
         self._liveness.beat(now)
         for peer_id, instance in self._liveness.take_unreachable():
             link = self._links.get(peer_id)
@@ -188,7 +178,7 @@ class Driver:
         # Otherwise nobody is silent.
         if node.role is not Role.LEADER or node.awaits_heartbeat_replies or self.replica.groups.routing is not None:
             self._hear_liveness()
-        self.replica.on_tick(now)
+        self.replica.on_tick(now, ends_waits=False)
         if now - self._owner_ticked_ms >= self._owner.pause_ms:
             self._owner_ticked_ms = now
             date_ms = wall_ms()

@@ -30,41 +30,37 @@ def request(clients: int, since_ms: int = 0, size_bytes: int = 10) -> Request:
     )
 
 
-def is_ripe(batch: RequestBatch) -> bool:
-    """Return whether the leader takes the batch now."""
-    return batch.clients >= batch.expected
-
-
-def test_a_first_request_makes_the_batch_ripe() -> None:
+def test_a_first_request_makes_the_batch_ready() -> None:
     batch = RequestBatch()
-    assert not is_ripe(batch)
+    assert not batch.is_ready
     batch.add(request(1))
-    assert is_ripe(batch)
+    assert batch.is_ready
 
 
 def test_a_batch_waits_for_as_many_clients_as_were_answered_last() -> None:
     batch = RequestBatch()
     batch.add(request(2))
     batch.on_answered([request(3), request(1)])
-    assert not is_ripe(batch), "two of six clients have sent something"
-    batch.add(request(3))
-    assert not is_ripe(batch), "five of six clients have sent something"
-    batch.add(request(1))
-    assert is_ripe(batch)
-    assert [each.clients for each in batch.take_all()] == [2, 3, 1]
-    batch.add(request(5))
-    assert not is_ripe(batch)
-    batch.expected = 1
-    assert is_ripe(batch), "no other client will send anything now"
+    assert not batch.is_ready, "two of six clients have sent something"
+    batch.on_arrived(request(3))
+    assert not batch.is_ready, "five of six clients have sent something"
+    batch.on_arrived(request(1))
+    assert batch.is_ready
+    requests = batch.take(100)
+    assert [each.clients for each in requests] == [2, 3, 1]
+    batch.on_answered(requests)
+    batch.on_arrived(request(5))
+    assert not batch.is_ready
+    batch.on_quiet()
+    assert batch.is_ready, "no other client will send anything now"
 
 
 def test_taken_requests_no_longer_count() -> None:
     batch = RequestBatch()
-    batch.on_answered([request(4)])
     for _ in range(3):
         batch.add(request(2, size_bytes=10))
     assert len(batch.take(20)) == 2
-    assert not is_ripe(batch), "the remaining request counts for two of four clients"
+    assert batch.clients == 2
     assert len(batch.take(5)) == 1, "one request is taken even if it is too large"
     assert batch.take(5) == []
 
@@ -138,7 +134,7 @@ def test_requests_older_than_a_given_time_can_be_taken_out() -> None:
     assert batch.take_older_than(5) == []
     batch.on_answered([])
     batch.add(request(1))
-    assert is_ripe(batch), "three clients have sent something, and two are expected"
+    assert batch.is_ready, "three clients have sent something, and two are expected"
 
 
 def test_a_request_of_several_clients_can_be_split_into_one_for_each_client() -> None:

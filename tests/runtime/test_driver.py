@@ -19,7 +19,7 @@ class WritingReplica:
 
     needs_turn = can_answer = True
     next_tick_ms = 1 << 62
-    events = ()
+    events = awake_parts = ()
     node = SimpleNamespace(awaits_heartbeat_replies=False)
     effects = SimpleNamespace(has_input=False)
     groups = SimpleNamespace(routing=None)
@@ -80,7 +80,7 @@ def test_a_follower_that_always_gets_new_entries_still_applies() -> None:
 def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     """Its process may have started again meanwhile, on another machine. That one has a new link."""
     replica: Any = WritingReplica([], answers_writes=True)
-    replica.on_clock = replica.on_tick = lambda now: None
+    replica.on_clock = replica.on_tick = lambda now, **_: None
     replica.node.role = Role.LEADER
     closed: list[int] = []
     links: Any = {
@@ -114,7 +114,7 @@ def busy_leader(monkeypatch: pytest.MonkeyPatch, *, cpu_share: float = 1, awake:
 def test_ticks_come_early_only_for_a_part_with_work(awake: bool, ticks: int, monkeypatch: pytest.MonkeyPatch) -> None:
     replica = busy_leader(monkeypatch, awake=awake)
     assert replica.on_tick.call_count == ticks
-    assert replica.on_quiet.call_count == 200 - ticks
+    assert not replica.on_quiet.called, "that would cut a batch short"
 
 
 @pytest.mark.parametrize(("share", "has_spare"), [(0.4, True), (0.9, False)])

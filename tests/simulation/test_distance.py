@@ -88,6 +88,7 @@ def test_spare_cpu_time_shortens_writes_across_zones() -> None:
     def latency_ms(*, has_spare: bool, **settings: int) -> float:
         simulation = far_apart(trip_ms=1, **settings)
         simulation.members[LEADER].replica.write_pace.has_spare_cpu = has_spare
+        wait(simulation, *arrive(simulation, LEADER, Kind.WRITE, SET))  # the leader learns that they come at random
         return p50_ms(simulation, arrive(simulation, LEADER, Kind.WRITE, SET))
 
     pipelined_ms = latency_ms(has_spare=False, proposals_inflight_max=16)

@@ -300,7 +300,7 @@ class WaitingQueue(Part):
         """Ask for the next turn if queues are left to look at, and no entry is in flight."""
         if self._may_serve and self.group.may_propose and self._state.applied == self._node.log.last_index:
             writes = self.group.pending.writes
-            if writes.clients < writes.expected:
+            if not writes.is_ready:
                 self.wake()
         return False
 
