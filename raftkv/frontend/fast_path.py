@@ -85,8 +85,8 @@ class FastPath:
         self._batches: dict[int, ClientBatch] = {}
         """By kind."""
 
-        self._transactions: dict[tuple[Kind, bytes], TransactionBatch] = {}
-        """By kind and internal command. WATCHes need no log entry, unless they share a request with an EXEC."""
+        self._transactions: dict[tuple[Kind, bytes, object], TransactionBatch] = {}
+        """By kind, internal command and shard. WATCHes need no log entry, unless their request has an EXEC."""
 
         self._multis: list[list[bytes]] = []
         """Those of `_transactions`, for the statistics."""
@@ -207,7 +207,9 @@ class FastPath:
         return self._add_request(client, exec_request(client, queued), len(commands))
 
     def _add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> TransactionBatch:
-        key = request.kind, request.argv[0]
+        routing = self._frontend.replica.groups.routing
+        route = None if routing is None else routing.placement.route_of(request.argv, client.db)
+        key = request.kind, request.argv[0], route
         batch = self._transactions.get(key)
         if batch is None:
             batch = self._transactions[key] = TransactionBatch(self._frontend.event_loop, self._resp3, self._readonly)
@@ -228,7 +230,7 @@ class FastPath:
         if self._multis:
             frontend.meter.end(frontend.meter.begin(), self._multis)
             self._multis = []
-        for (kind, _), batch in batches.items():
+        for (kind, _, _), batch in batches.items():
             frontend.replica.router.submit(_request_of(kind, batch))
 
     def _submit_commands(self) -> None:

@@ -27,6 +27,9 @@ class OwnerCheck(Protocol):
     def has_part_of(self, database: int) -> bool:
         """Whether this group has a database, or some of its slots."""
 
+    def is_foreign_script(self, argv: list[bytes], database: int) -> bool:
+        """Whether a command is a script that one other group runs."""
+
     def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
         """Why no group may execute a command, as far as this member knows. None: one may."""
 

@@ -35,8 +35,14 @@ class KeyView:
 
     def limit_to(self, check: OwnerCheck) -> None:
         """The cluster has several groups from now on."""
-        self._check, steps_of, has_part_of = check, self._machine.steps_of, check.has_part_of
-        self.cost_of = lambda argv, database: steps_of(argv, database) if has_part_of(database) else None
+        self._check, steps_of = check, self._machine.steps_of
+
+        def cost_of(argv: list[bytes], database: int) -> int | None:
+            cost = steps_of(argv, database) if check.has_part_of(database) else None
+            # A script counts as long until it has run here, which may be never. Its group estimates it on arrival.
+            return None if cost and check.is_foreign_script(argv, database) else cost
+
+        self.cost_of = cost_of
 
     def are_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this member has the keys of a command now. Later answers may still be None."""

@@ -138,7 +138,8 @@ class Groups(Part):
         state, known = self.group.state, self.group.admission.versions.known
         if state.system_machine.version < version:
             return False
-        if self.table is not None and self.table.cluster_version >= version:
+        table = self.table
+        if table is None or table.cluster_version >= version:
             return True
         return all(known.get(member, 1) >= state.machine.version for member in self.addresses)
 

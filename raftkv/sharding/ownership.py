@@ -128,6 +128,9 @@ class Ownership:
     def has_part_of(self, database: int) -> bool:
         return self.table is not None and self.number in self._own_placement.holders.get(database, ())
 
+    def is_foreign_script(self, argv: list[bytes], database: int) -> bool:
+        return self.placement.group_of_script(argv, database) not in (None, self.number)
+
     def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
         route = self.placement.route_of(argv, database) if database in self.placement.spread else None
         return route if isinstance(route, Error) else None

@@ -14,6 +14,7 @@ from enum import Enum, auto
 from itertools import chain
 from typing import Final
 
+from raftkv.acl.rights import SCRIPTS
 from raftkv.commands.command import Command, Scope
 from raftkv.commands.keys import hash_slots, slots_of_keys
 from raftkv.commands.numbers import parse_integer
@@ -24,6 +25,7 @@ from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.machine.envelope import ROUTED_BY_CONTENT, decode_envelope, unwrap
 from raftkv.machine.internal_commands import (
+    EXEC,
     INTERNAL_SCOPES,
     LAST_CHANGE,
     WatchedTransaction,
@@ -59,6 +61,9 @@ stays a plain integer, because compiled code finds it for nearly every command."
 
 _CROSS_SHARD: Final = Fanout.CROSS_SHARD
 """For the hot path: Python 3.11 is slow to look up a member of an enum."""
+
+_TRANSACTIONS: Final = frozenset({EXEC.lower()})
+_SCRIPT_NAMES: Final = frozenset(spelled.encode() for name in SCRIPTS for spelled in (name, name.upper()))
 
 _FEW: Final = 8
 """So many commands nearly always show whether a pipeline needs several groups."""
@@ -108,12 +113,13 @@ class Placement:
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
         if self.spread and (simple := self._routes_of_simple(commands, databases)):
-            first = simple[0]
-            return first if type(first) is int and simple.count(first) == len(simple) else None
-        if not self._special.isdisjoint(names_of(commands)):
+            return _common_group(simple)
+        names = names_of(commands)
+        are_transactions = names == _TRANSACTIONS
+        if not are_transactions and not self._special.isdisjoint(names):
             return None
         routes: set[CommandRoute | None] = set(map(self.groups.get, databases_of(commands, databases)))
-        if SPREAD in routes:
+        if SPREAD in routes or are_transactions:
             routes = set(self.routes_of(commands[:_FEW], databases))
             if len(routes) == 1 and len(commands) > _FEW:
                 routes = set(self.routes_of(commands, databases))
@@ -147,6 +153,8 @@ class Placement:
         return None if others else self.spread.get(first)
 
     def route_of(self, command: list[bytes], database: int) -> CommandRoute:
+        if command[0] in _SCRIPT_NAMES and len(command) > 3 and command[2] == b"1" and database in self.spread:
+            return self.spread[database].group_of(command[3])  # hot
         resolved = self.keys.resolve(command)
         argv = resolved.envelope.argv
         scope = _scope_of(resolved)
@@ -170,6 +178,11 @@ class Placement:
             # A move brings the source's numbers to the target, which would then take its own share for done.
             return _one_of(self.with_databases) if scope == "all databases" else needs_whole(database)
         return route
+
+    def group_of_script(self, argv: list[bytes], database: int) -> int | None:
+        """None: this is no script, or not one for a single group."""
+        route = self.route_of(argv, database) if argv[0] in _SCRIPT_NAMES else None
+        return route if isinstance(route, int) else None
 
     def _marked_group(self, resolved: ResolvedCommand, database: int) -> int | None:
         """Return the group of an ONSHARD. A script runs there only while that group has a part of its database."""
@@ -218,6 +231,8 @@ class Placement:
     def _route_of_keys(self, used: KeySet) -> int | Fanout:
         if (owner := self.spread.get(used.database)) is None:
             return self.groups.get(used.database, FIRST_GROUP)
+        if len(used.keys) == 1 and not used.slots:  # hot
+            return owner.group_of(used.keys[0])
         if owner.prefixes:
             groups = map(owner.group_of, used.keys)
         else:  # a member of release 0.4.0 names the slot of a script without its keys
@@ -241,6 +256,9 @@ class Placement:
         return len(slots_of_keys(self.keys.named_keys(argv))) > 1
 
     def _route_of_transaction(self, transaction: WatchedTransaction, selected: int) -> CommandRoute:
+        simple = None if transaction.watched else self._routes_of_simple(transaction.commands, transaction.databases)
+        if simple and (group := _common_group(simple)) is not None:  # hot
+            return group
         used = {database: KeySet(database) for database, _, _ in transaction.watched}
         for database, key, _ in transaction.watched:
             used[database].keys.append(key)
@@ -289,6 +307,11 @@ def _scope_of(resolved: ResolvedCommand) -> Scope:
     argv = resolved.envelope.argv
     system_spec = SYSTEM_COMMANDS.get(argv[0].lower())
     return resolved.scope if system_spec is None else system_spec.meant(argv).scope
+
+
+def _common_group(routes: list[int | Fanout]) -> int | None:
+    first = routes[0]
+    return first if type(first) is int and routes.count(first) == len(routes) else None
 
 
 def _one_of(groups: list[int]) -> CommandRoute:

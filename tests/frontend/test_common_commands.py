@@ -8,11 +8,12 @@ from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.frontend import dispatcher, fast_path, preparation
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.transaction import QUEUED
+from raftkv.group.proposer import Proposer
 from raftkv.group.request import apart
 from raftkv.redis.scripting.host import sha_of
 from raftkv.wire.resp_encode import WEIGHT_MAX
 from tests.frontend.test_fast_path import idle, pipeline
-from tests.frontend.test_provisional_watches import elect
+from tests.frontend.test_provisional_watches import add_shard, elect
 from tests.support.moving import SPREAD
 from tests.support.observing import statistics
 
@@ -217,3 +218,35 @@ def test_a_transaction_beyond_a_limit_goes_alone(make_cluster, monkeypatch, modu
     monkeypatch.setattr(module, limit, -1)
     requests = held_requests(cluster, monkeypatch, clients, f"MULTI|{EVALSHA} 1 k# INCR k#|EXEC")
     assert [request.clients for request in requests] == [1, 1, 1]
+
+
+@pytest.fixture
+def sharded(make_cluster):
+    """The other shard has the hash tag {a}."""
+    cluster = make_cluster(voters=3, newest=True)
+    add_shard(cluster)
+    return cluster
+
+
+def test_scripts_that_only_another_shard_runs_share_an_entry(sharded):
+    clients, log = logged_in(sharded), sharded.replicas[4].node.log
+    script = "EVAL return(redis.call('INCR',KEYS[1])) 1 k{a}#"
+    round_trip(sharded, clients, script)
+    before = log.last_index
+    assert round_trip(sharded, clients, "|".join([script] * 3)) == [[2, 3, 4]] * 3
+    assert log.last_index == before + 1
+
+
+@pytest.mark.parametrize("line", ["EVAL return(1) 1 k{a}", "MULTI|EVAL return(1) 1 k{a}|EXEC"])
+def test_the_shard_that_runs_a_new_script_takes_it_for_long(sharded, monkeypatch, line):
+    clients, costs = logged_in(sharded, USERS["prefix"]), []
+    monkeypatch.setattr(Proposer, "propose_requests", lambda _, requests: costs.extend(each.cost for each in requests))
+    post(sharded, clients[:1], line)
+    sharded.advance(20)
+    assert max(costs) > fast_path.COST_MAX
+
+
+def test_transactions_for_one_shard_stay_together(sharded, monkeypatch):
+    clients = logged_in(sharded)
+    monkeypatch.setattr(ClientConnection, "finish", lambda _, data: pytest.fail(f"{data} took the usual way"))
+    assert round_trip(sharded, clients, "MULTI|INCR k#|EXEC") == [[OK, QUEUED, [1]]] * 3

@@ -55,7 +55,7 @@ class EndedWatches(FrontendPart[WatchingClient]):
         It does if nobody would know which are released: a read may or may not go through the log, and a cross-shard
         transaction that aborts does not reach all groups. And if only some are lost, a repeated EXEC needs the others.
         """
-        if not self._can_keep:
+        if (kind is WRITE and len(watched) == 1) or not self._can_keep:
             return False
         if may_be_repeated and len({stamp for _, _, stamp in watched}) > 1:
             return True

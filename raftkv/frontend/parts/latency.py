@@ -33,8 +33,8 @@ COMMAND: Final = "command"
 """The event of a slow command. The other events are in `machine/meter.py`."""
 
 LOOKED_AT_US: Final = 1000
-"""With a lower limit, nearly every command may be a slow one. Then the hot loops execute no commands, because SLOWLOG
-could not find the clients of these commands."""
+"""With a lower limit, nearly every command may be a slow one. Then no command takes the fast path, so that the
+connection's own ones, such as MULTI, are timed and logged with their clients."""
 
 SEARCHED_MAX: Final = 100_000
 """To find out who has sent slow commands, one pass looks at this many clients and commands at the most. This takes a

@@ -10,6 +10,7 @@ from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import ROUND_WEIGHT_MAX, LeaderReads
 from raftkv.group.request import BYTES_PER_COST, INTERNAL, Request, Route, Submit, between, names_of, split_weight
+from raftkv.machine.envelope import ENVELOPE_NAMES
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
 
@@ -72,14 +73,17 @@ class ForwardReceiver(Part):
         weight. The reads of one round share a limit of work, so those beyond it are deferred."""
         state, check, weight = self.group.state, self.group.owner_check, message.weight
         assert check is not None
-        if not message.system and not any(name in state.machine.long_commands for name in names_of(message.commands)):
+        names = names_of(message.commands)
+        may_be_long = any(name in ENVELOPE_NAMES or name in state.machine.long_commands for name in names)
+        if not message.system and not may_be_long:
             return message.commands, weight
         inner, cost_of = state.system_machine.inner, state.machine.steps_of
         for position, argv in enumerate(message.commands):
             database = message.databases.get(position, 0)
             if not check.has_part_of(database):
                 continue
-            cost = cost_of((inner(argv) or argv) if message.system else argv, database)
+            parts = state.machine.commands_in((inner(argv) or argv) if message.system else argv)
+            cost = sum([cost_of(part, database) for part in parts if part])
             if cost and position and message.kind == Kind.READ and weight + cost * BYTES_PER_COST > ROUND_WEIGHT_MAX:
                 return message.commands[:position], weight
             weight += cost * BYTES_PER_COST

@@ -78,6 +78,8 @@ def calls_in(request: Request) -> list[ScriptCall]:
         if name := _name_of(argv):
             calls.append(ScriptCall(name, argv, command, request.databases.get(position, 0), position, None))
         elif (transaction := Envelope(argv).transaction()) is not None:
+            if all(transaction.commands) and _OUTER_NAMES.isdisjoint(names_of(transaction.commands)):
+                continue
             databases = transaction.databases
             for inner, queued in enumerate(transaction.commands):
                 if name := _name_of(sent := unwrap(queued)):
