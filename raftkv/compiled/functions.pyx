@@ -152,7 +152,10 @@ def receive_each(list ends not None, Py_ssize_t count):
             got = recv(fd, received_bytes, count, MSG_DONTWAIT)
             received.append(None if got < 0 else PyBytes_FromStringAndSize(received_bytes, got))
         else:
-            received += python["receive_each"]([end], count)
+            try:
+                received.append(end.recv(count))
+            except OSError:
+                received.append(None)
     return received
 
 
@@ -168,11 +171,16 @@ def send_each(list ends not None, list messages not None):
         if end is None:
             continue
         size = sum(map(len, message)) if type(message) is tuple else PyBytes_Size(message)
-        if type(end) is int and type(message) is not tuple:
+        if type(message) is tuple:
+            sent = python["send_each"]([end], [message])[0]
+        elif type(end) is int:
             fd = end
             sent = max(0, send(fd, PyBytes_AsString(message), size, MSG_DONTWAIT | MSG_NOSIGNAL))
         else:
-            sent = python["send_each"]([end], [message])[0]
+            try:
+                sent = end.send(message)
+            except OSError:
+                sent = 0
         sent_bytes += sent
         if sent < size:
             rest.append((at, sent))

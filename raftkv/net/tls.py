@@ -151,8 +151,11 @@ class TlsSocket:
                 return data
             self._incoming.write(received)
             more = self._decrypt(count - len(data))
-            data = data + more if data else more
-            self._count_silence(len(received), len(more))
+            if more:
+                data += more
+                self._silent_bytes = 0
+            else:
+                self._count_silence(len(received))
             if len(received) < wanted and len(data) < count:
                 if data:
                     break
@@ -189,10 +192,7 @@ class TlsSocket:
                 break  # otherwise, the next call raises SSLWantReadError, which takes longer than reading a command
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
-    def _count_silence(self, received_bytes: int, data_bytes: int) -> None:
-        if data_bytes:
-            self._silent_bytes = 0
-            return
+    def _count_silence(self, received_bytes: int) -> None:
         self._silent_bytes += received_bytes
         if self._silent_bytes > _SILENT_BYTES_MAX:
             raise ConnectionAbortedError(None, "the other end sends records without data")

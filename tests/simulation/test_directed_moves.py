@@ -380,6 +380,7 @@ def test_a_transaction_goes_to_the_group_of_its_slot() -> None:
     stamp = ask(simulation, 1, 2, watch_command([b"a"]))
     for watched, number in (([(2, b"a", stamp)], 1), ([], 2)):
         assert ask(simulation, 1, 2, exec_command([[b"INCR", b"a"]], {0: 2}, watched)) == [number]
+    assert ask(simulation, 1, 2, exec_command([[b"LCS", b"a", b"a"]], {0: 2}, [])) == [b"2"]  # no simple command
 
 
 @pytest.mark.long
