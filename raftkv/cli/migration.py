@@ -146,8 +146,6 @@ async def _follow(
         await follower.finish()
     if follower.report.loaded or follower.report.skipped:  # an import that goes on from an earlier one loads no keys
         _show(follower.report, None)
-    if follower.report.loaded[SEARCH_INDEX]:
-        print_line(NOT_REPORTED)
     if follower.copied_again:
         print_line(f"Copied {counted(follower.copied_again, 'key')} again, because the cluster has refused commands")
     print_line(
@@ -287,3 +285,5 @@ def _show(report: Report, took_s: float | None) -> None:
             f"[yellow]{count}[/]", f"[yellow]left out:[/] {escape(reason)}{escape(f' ({names} ...)' if names else '')}"
         )
     console.print(table)
+    if report.loaded[SEARCH_INDEX]:
+        print_line(NOT_REPORTED)

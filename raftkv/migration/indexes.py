@@ -12,8 +12,9 @@ from raftkv.migration.source import CONNECTION_ERRORS, SourceAddress, has_synony
 SEARCH_INDEX: Final = "search index"
 SYNONYMS: Final = "synonyms of a search index, which raftkv does not support"
 NOT_REPORTED: Final = (
-    "Redis does not report aliases, PHONETIC and TEMPORARY of search indexes, so they were not copied."
-    " Add aliases with FT.ALIASADD"
+    "Redis does not report the aliases, PHONETIC, TEMPORARY and spelling dictionaries of search indexes, so none were"
+    " copied. Add aliases with FT.ALIASADD. FT.CONFIG was not copied either: if the source has a DEFAULT_DIALECT, set"
+    " redis.search_default_dialect"
 )
 
 _OPTIONS: Final = {
@@ -39,7 +40,7 @@ async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) 
     del report.skipped[INDEXES]
     for name, info in infos.items():
         if problem := await _create(carrier, name, info):
-            report.skip(f"search index {problem}", name)
+            report.skip(f"search index {problem}", name, names_all=True)
         else:
             report.loaded[SEARCH_INDEX] += 1
             await _report_synonyms(source, name, report)
@@ -48,10 +49,10 @@ async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) 
 async def _report_synonyms(source: SourceAddress, name: bytes, report: Report) -> None:
     try:
         if await has_synonyms(source, name):
-            report.skip(SYNONYMS, name)
+            report.skip(SYNONYMS, name, names_all=True)
     except (*CONNECTION_ERRORS, YourFault) as error:
         if "not supported" not in str(error) and "unknown command" not in str(error):
-            report.skip("synonyms that a search index may have: FT.SYNDUMP has failed", name)
+            report.skip("synonyms that a search index may have: FT.SYNDUMP has failed", name, names_all=True)
 
 
 async def _create(carrier: Carrier, name: bytes, info: list[Any]) -> str:

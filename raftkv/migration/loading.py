@@ -27,7 +27,10 @@ BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 512 * 1024
 """A batch takes each member some milliseconds. Other clients wait meanwhile."""
 
-INDEXES: Final = "definitions of search indexes: create them with FT.CREATE, or import from the running Redis"
+INDEXES: Final = (
+    "definitions of search indexes, with their aliases and synonyms: create the indexes with FT.CREATE, or import from"
+    " the running Redis"
+)
 EXISTS: Final = "exists already"
 EXPIRED: Final = "has expired"
 _NO_LOSS: Final = {EXISTS, EXPIRED, STREAM.title, STATE.title}
@@ -57,10 +60,10 @@ class Report(msgspec.Struct):
         """Whether the cluster now has everything that the file has and that has not expired."""
         return not self.skipped.keys() - _NO_LOSS
 
-    def skip(self, reason: str, name: bytes) -> None:
+    def skip(self, reason: str, name: bytes, *, names_all: bool = False) -> None:
         self.skipped[reason] += 1
         samples = self.samples.setdefault(reason, [])
-        if len(samples) < SAMPLES_MAX and name not in samples:
+        if (names_all or len(samples) < SAMPLES_MAX) and name not in samples:
             samples.append(name)
 
 

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from raftkv.cli.migration import _show
 from raftkv.client.connection import background_tasks
 from raftkv.migration.applying import ImportWriter
 from raftkv.migration.carrier import Carrier, Position
@@ -16,8 +17,9 @@ from tests.migration.test_loading import WORD, MachineCarrier, load
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import encode_command
 
+NAMES = [b"shop-%d" % number for number in range(5)]
 DEFINITIONS = {
-    "hashes": "PREFIX 2 a: b: LANGUAGE german SCORE 0.5 STOPWORDS 0 SCHEMA t TEXT WEIGHT 2 NOSTEM SORTABLE"
+    "hashes": "PREFIX 2 a: b: FILTER @n>1 LANGUAGE german SCORE 0.5 STOPWORDS 0 SCHEMA t TEXT WEIGHT 2 NOSTEM SORTABLE"
     " g TAG SEPARATOR ; CASESENSITIVE INDEXEMPTY n NUMERIC SORTABLE p GEO",
     "documents": "ON JSON SCHEMA $.g[*] AS g TAG $.v AS v VECTOR HNSW 8 TYPE FLOAT16 DIM 4 DISTANCE_METRIC IP M 8"
     " INDEXMISSING",
@@ -40,7 +42,7 @@ async def test_index_commands_are_left_out_of_a_stream():
 
 
 @pytest.mark.parametrize(
-    ("reply", "skipped"), [(b"*0\r\n", {}), (b"*2\r\n+sofa\r\n*1\r\n+g1\r\n", {SYNONYMS: 1})], ids=["none", "some"]
+    ("reply", "skipped"), [(b"*0\r\n", {}), (b"*2\r\n+sofa\r\n*1\r\n+g1\r\n", {SYNONYMS: NAMES})], ids=["none", "some"]
 )
 async def test_synonyms_are_reported(reply, skipped):
     async def answer(stream):
@@ -52,8 +54,16 @@ async def test_synonyms_are_reported(reply, skipped):
     source = SourceAddress.parse(f"redis://127.0.0.1:{listeners[0].socket.getsockname()[1]}")
     async with background_tasks() as nursery:
         nursery.start_soon(trio.serve_listeners, answer, listeners)
-        await _report_synonyms(source, b"shop", report)
-    assert report.skipped == skipped
+        for name in NAMES:
+            await _report_synonyms(source, name, report)
+    assert report.samples == skipped
+
+
+def test_every_report_with_an_index_says_what_redis_does_not_tell(capsys):
+    report = Report()
+    report.loaded["search index"] = 1
+    _show(report, None)
+    assert "aliases, PHONETIC, TEMPORARY" in capsys.readouterr().out
 
 
 def test_a_filter_is_not_dropped_silently():
