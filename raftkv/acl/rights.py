@@ -309,11 +309,13 @@ class Rights:
         denied = (prefix for prefix in prefixes if not self.may_hear_of_keys(prefix))
         return next((Denial("key", prefix, user=self._name) for prefix in denied), None)
 
-    def prefix_denial(self, spec: Command, argv: list[bytes], db: int, prefixes: Sequence[bytes]) -> Denial | None:
-        """Why a command may not read all keys with these prefixes. As for keys, one selector must allow it all."""
+    def prefix_denial(
+        self, spec: Command, argv: list[bytes], db: int, prefixes: Sequence[bytes], *, writes: bool = False
+    ) -> Denial | None:
+        """Why a command may not read, or write, all keys with these prefixes. One selector must allow it all."""
         scopes = [scope for scope in self._scopes if scope.denial(spec, None, argv, [], db) is None]
         for prefix in prefixes:
-            scopes = [scope for scope in scopes if scope.keys[READ].cover(prefix)]
+            scopes = [scope for scope in scopes if scope.keys[WRITE if writes else READ].cover(prefix)]
             if not scopes:
                 return Denial("key", prefix + b"*", user=self._name)
         return None

@@ -16,6 +16,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.parts.limits import clients_max, is_reserved
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.tls_handshakes import Newcomer, SpeaksPlain, TlsHandshakes
+from raftkv.frontend.view_timers import ViewTimers
 from raftkv.net.event_loop import EVENTS
 from raftkv.net.tls import TlsSocket, why_failed
 from raftkv.settings import DEFAULTS
@@ -32,6 +33,7 @@ class ClientPort:
         )
         frontend.on_tls_client = self._on_tls_client
         frontend.procedures.peers.serve = partial(peer_call_server.serve, frontend)
+        frontend.procedures.start_timers = ViewTimers(frontend).start
         self._last_client_id = 0
         self._warn_operator()
 

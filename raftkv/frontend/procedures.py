@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
+from raftkv.acl.rights import Denial
 from raftkv.commands.command import LOCAL, Command
 from raftkv.commands.failures import DECLINED, OWNER_UNREACHABLE, Failure
 from raftkv.commands.refusals import Refused
@@ -248,14 +249,22 @@ class ProcedureRun(OwnResponder):
             raise Refused(refusal)
         self._prefixes += prefixes
 
+    def check_deletion(self, prefixes: Sequence[bytes]) -> None:
+        if (rights := self._caller.account.rights) is None:
+            return
+        denial = rights.prefix_denial(self.commands[b"unlink"], [b"unlink"], self.database, prefixes, writes=True)
+        if denial is not None:
+            raise Refused(self._noted(denial))
+
     def _refusal(self, argv: list[bytes], prefixes: Sequence[bytes] = ()) -> Error | None:
         if (rights := self._caller.account.rights) is None:
             return None
         denial = rights.denial(argv, self.database)
         if denial is None and prefixes:
             denial = rights.prefix_denial(self._frontend.commands[argv[0].lower()], argv, self.database, prefixes)
-        if denial is None:
-            return None
+        return None if denial is None else self._noted(denial)
+
+    def _noted(self, denial: Denial) -> Error:
         if self._client is not None:
             note_refusal(self._client, denial)
         return denial.error

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import importlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from raftkv.commands.command import LOCAL, Command
 from raftkv.errors import WrongMachine
@@ -72,6 +72,13 @@ class ViewBuilds(NamedTuple):
     stopped: int = 0
 
 
+class ViewTimer(NamedTuple):
+    """start: takes a `ProcedureHost`, and returns the steps of `View.on_timer`."""
+
+    database: int
+    start: Callable[[Any], Generator[Any, Any, None]]
+
+
 class Views(ABC):
     """The views of all extensions on one member (`redis/extensions/views/`). The member replaces the attributes.
 
@@ -111,6 +118,9 @@ class Views(ABC):
     @abstractmethod
     def are_loaded(self) -> bool:
         """Whether each view of the catalogs is filled, or has failed."""
+
+    @abstractmethod
+    def timers(self) -> list[ViewTimer]: ...
 
     @abstractmethod
     def builds(self) -> ViewBuilds: ...

@@ -41,6 +41,9 @@ class HarnessHost:
     def machine_version(self) -> int:
         return NEWEST
 
+    def check_deletion(self, prefixes: Sequence[bytes]) -> None:
+        pass
+
     def check_prefixes(self, prefixes: Sequence[bytes]) -> None:
         pass
 

@@ -15,6 +15,7 @@ from raftkv.extensions.search.aggregation.pipeline import aggregate
 from raftkv.extensions.search.aggregation.plan import Plan
 from raftkv.extensions.search.commands import altering, catalog, schema, shards, syntax
 from raftkv.extensions.search.commands.arguments import Arguments, error, unsupported
+from raftkv.extensions.search.commands.expiry import IndexExpiry
 from raftkv.extensions.search.commands.info import info_reply
 from raftkv.extensions.search.commands.options import read_duration_ms
 from raftkv.extensions.search.commands.searching import SearchCall, delete_documents
@@ -47,7 +48,10 @@ def _plain_errors(procedure: Callable[Parameters, raftkv.Steps[Reply]]) -> Calla
 def open_index(keys: raftkv.KeyReader, name: bytes, definition: bytes) -> raftkv.View | None:
     from raftkv.extensions.search.engine.view import IndexView
 
-    return IndexView(keys, catalog.decode_definition(definition)) if name.startswith(catalog.INDEX) else None
+    if not name.startswith(catalog.INDEX):
+        return None
+    index = catalog.NamedIndex(name.removeprefix(catalog.INDEX), definition)
+    return IndexView(keys, index.definition, IndexExpiry(index) if index.definition.idle_s else None)
 
 
 @search.procedure(name="ft.create", writes=True, syntax=syntax.CREATE)
@@ -57,6 +61,8 @@ def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv
     arguments = Arguments(options)
     empty = schema.read_index_options(arguments)
     client.check_prefixes(empty.prefixes)
+    if empty.idle_s:
+        client.check_deletion(empty.prefixes)
     empty = catalog.revised(client, (yield from client.catalog()), empty)
     fields = yield from schema.read_fields(arguments, empty)
     definition = schema.with_fields(empty, fields)

@@ -89,6 +89,9 @@ class IndexDefinition(Struct, frozen=True, omit_defaults=True):
     """Applies unless the query or `redis.search_default_dialect` names one."""
     is_revised: bool = False
     """Created at `REVISED_SINCE` or later. It uses revised JSON paths, and does not count null as missing."""
+    filter: bytes = b""
+    idle_s: int = 0
+    """The time of a TEMPORARY index. Only revised indexes have one, or a filter."""
     created_fields: int | None = None
     """How many fields the index had before its first FT.ALTER."""
 
@@ -143,6 +146,8 @@ class SearchRequest(Struct, frozen=True, omit_defaults=True):
     """Members of 0.5.0 neither send nor read it."""
     accepts_parts: bool = False
     """Whether the result may come in parts: its pages, and then the `Result` without them."""
+    counts_as_use: bool = True
+    """Whether it keeps a TEMPORARY index alive."""
 
     def loads_rank(self, rank: int) -> bool:
         return self.loaded_ranks is None or any(start <= rank < stop for start, stop in self.loaded_ranks)

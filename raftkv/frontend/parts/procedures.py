@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.commands.command import READ
@@ -11,6 +11,7 @@ from raftkv.commands.replies import Encoded, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.peer_calls import PeerCalls
 from raftkv.group.request import INTERNAL, OwnResponder, Request
+from raftkv.machine.extensions import ViewTimer
 from raftkv.machine.internal_commands import READ_CATALOG
 from raftkv.net.event_loop import Resumable
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
@@ -29,6 +30,9 @@ class Procedures(FrontendPart[PartClient]):
         self.memory = ProcedureMemory(clock.new_random(), member.query_memory)
         self.peers = PeerCalls(member)
         self.modules = ModuleLoader()
+        self.start_timers: Callable[[list[ViewTimer]], None]
+        """Set by `ClientPort`."""
+
         self._paused: list[Resumable] = []
         self._has_loaded_views = False
         self._sweep_due_ms = 0
@@ -55,6 +59,8 @@ class Procedures(FrontendPart[PartClient]):
         if now_ms >= self._sweep_due_ms:
             self._sweep_due_ms = now_ms + SWEEP_INTERVAL_MS
             self._sweep()
+            if self._views is not None and (timers := self._views.timers()):
+                self.start_timers(timers)
         paused, self._paused = self._paused, []
         for procedure in paused:
             self.member.event_loop.call_in_turn(procedure)

@@ -172,6 +172,10 @@ class ClientHandle:
         for all keys."""
         self._host.check_prefixes(tuple(prefixes))
 
+    def check_deletion(self, prefixes: Iterable[bytes]) -> None:
+        """Like `check_prefixes`, for UNLINK. Call it before you let `View.on_timer` delete keys for this user."""
+        self._host.check_deletion(tuple(prefixes))
+
     def load(self, *modules: str) -> Steps[None]:
         """Import modules in a thread, so that a following ``import`` does not block the member."""
         while not self._host.load_modules(modules):

@@ -141,6 +141,39 @@ def test_a_dot_in_the_name_of_a_field_needs_no_escape():
     assert found(harness, "i @metadata.topic:{tea}") == found(harness, r"i '@metadata\.topic:{tea}'") == "a"
 
 
+@pytest.mark.parametrize(
+    ("definition", "keys"),
+    [
+        ("FILTER @n>2 SCHEMA s TAG", "cd"),
+        ("FILTER '@size<\"10\" && !exists(@note)' SCHEMA n AS size NUMERIC", "d"),
+        ("""FILTER '@s=="Pear" || startswith(@__key, "c")' SCHEMA s TAG SORTABLE""", "ac"),
+        ("FILTER @s*2 SCHEMA s TAG", ""),
+        ("ON JSON FILTER '@sale || @p==20' SCHEMA $.p AS p NUMERIC $.sale AS sale TAG", "eg"),
+        ("""ON JSON FILTER exists(@t) SCHEMA '$.tags[?(@=~"[A-Z]")]' AS t TAG""", "e"),
+    ],
+)
+def test_a_filter_selects_the_keys_of_an_index(definition, keys):
+    harness = filled(Harness())
+    call(harness, f"FT.CREATE x {definition}")
+    assert found(harness, "x *") == keys
+
+
+def test_a_key_enters_and_leaves_a_filtered_index():
+    harness = filled(Harness())
+    call(harness, "FT.CREATE x FILTER @n>2 SCHEMA s TAG")
+    for line, keys in [("HSET a n 9", "acd"), ("HSET c n 0", "ad"), ("HDEL d n", "a")]:
+        call(harness, line)
+        assert found(harness, "x *") == keys
+
+
+@pytest.mark.parametrize("options", ["FILTER @n>1 SCHEMA n", "TEMPORARY 9 SCHEMA n", "ON JSON SCHEMA $[?(@=~@)]"])
+def test_definitions_that_older_members_would_misread_wait_for_the_upgrade(monkeypatch, options):
+    harness = Harness()
+    monkeypatch.setattr(harness._host, "machine_version", lambda: 13)
+    with pytest.raises(CommandError, match=r"finalized upgrade|=~ is not supported"):
+        call(harness, f"FT.CREATE i {options} TAG")
+
+
 def test_null_is_not_missing(harness):
     assert found(harness, "j ismissing(@o)") == "g"
 

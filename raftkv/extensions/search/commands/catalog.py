@@ -1,7 +1,7 @@
 """Index definitions and aliases, which are the only replicated state of search.
 
 The catalog maps ``index:NAME`` to a definition in MessagePack, and ``alias:NAME`` to the name of an index. Snapshots
-and backups contain it, so this layout must not change.
+and backups contain it, so this layout must not change. ``mark:NAME`` belongs to `expiry.py`.
 
 A database that had indexes before `REVISED_SINCE` keeps dialect 2 as its default, also for new indexes. The entry
 ``keeps-dialect-2`` remembers that when they are dropped, because libraries drop and recreate their indexes.
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 import msgspec
@@ -25,6 +26,7 @@ DEFINITION_BYTES_MAX: Final = 256 * 1024
 
 INDEX: Final = b"index:"
 _ALIAS: Final = b"alias:"
+_MARK: Final = b"mark:"
 _KEEPS_DIALECT_2: Final = b"keeps-dialect-2"
 
 # Redis's commands word this error differently, and client libraries compare the whole text.
@@ -40,6 +42,10 @@ class NamedIndex(NamedTuple):
     @property
     def entry(self) -> bytes:
         return INDEX + self.name
+
+    @property
+    def mark_entry(self) -> bytes:
+        return _MARK + self.name
 
     @property
     def definition(self) -> IndexDefinition:
@@ -72,8 +78,8 @@ def find(
 def find_again(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], earlier: NamedIndex) -> NamedIndex:
     """Return the current definition, which may have more fields, but must cover the same keys."""
     index = find(client, entries, earlier.name)
-    before, after = earlier.definition, index.definition
-    if (index.name, after.on, after.prefixes) != (earlier.name, before.on, before.prefixes):
+    coverage = attrgetter("name", "definition.on", "definition.prefixes", "definition.filter")
+    if coverage(index) != coverage(earlier):
         raise error("Another client has replaced the index meanwhile. The new definition was not changed")
     return index
 
@@ -87,6 +93,8 @@ def revised(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], new: In
     """Give a new index the newest behavior that all members have, and its database's default dialect."""
     others = [decode_definition(entries[INDEX + name]) for name in index_names(entries)[:1]]
     if client.machine_version < REVISED_SINCE and not any(other.is_revised for other in others):
+        if new.filter or new.idle_s:
+            raise error("The index was not created, because FILTER and TEMPORARY need a finalized upgrade to 0.6.0")
         return new
     keeps_dialect_2 = _KEEPS_DIALECT_2 in entries or any(other.default_dialect == 2 for other in others)
     return replace(new, is_revised=True, default_dialect=2 if keeps_dialect_2 else 1)
@@ -110,6 +118,7 @@ def remove_index(entries: dict[bytes, bytes], index: NamedIndex) -> None:
     aliases = [entry for entry, target in entries.items() if entry.startswith(_ALIAS) and target == index.name]
     for entry in (index.entry, *aliases):
         del entries[entry]
+    entries.pop(index.mark_entry, None)
     if index.definition.default_dialect == 2:
         entries[_KEEPS_DIALECT_2] = b"1"
 

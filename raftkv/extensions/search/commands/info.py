@@ -78,6 +78,7 @@ def _definition(definition: IndexDefinition, resp3: bool) -> dict[bytes, object]
     facts: dict[bytes, object] = {
         b"key_type": definition.on.encode(),
         b"prefixes": list(definition.prefixes),
+        **({b"filter": definition.filter} if definition.filter else {}),
         b"default_score": definition.score if resp3 else number_text(definition.score),
     }
     if definition.language != "english":

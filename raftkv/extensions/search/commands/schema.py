@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 import raftkv
 from raftkv.extensions.json import compile_path
+from raftkv.extensions.search.aggregation.expressions import compile_expression
 from raftkv.extensions.search.commands.arguments import Arguments, error, shown, unsupported
 from raftkv.extensions.search.model import (
     DIMENSIONS_MAX,
@@ -25,6 +26,7 @@ from raftkv.extensions.search.model import (
 PREFIXES_MAX: Final = 1024
 STOP_WORDS_MAX: Final = 1024
 _WEIGHT_MAX: Final = 1e6
+_IDLE_S_MAX: Final = 2**63 - 1
 _TUNING_MAX: Final = 2**31 - 1
 
 FLAGS: Final = {
@@ -48,9 +50,7 @@ _FIELD_OPTIONS: Final[dict[FieldKind, set[str]]] = {
     "VECTOR": {"INDEXMISSING"},
 }
 _OPTIONS_WITH_VALUE: Final = ("SEPARATOR", "WEIGHT", "PHONETIC")
-_LEFT_OUT: Final = frozenset(
-    {"ASYNC", "FILTER", "INDEXALL", "LANGUAGE_FIELD", "PAYLOAD_FIELD", "SCORE_FIELD", "SKIPINITIALSCAN", "TEMPORARY"}
-)
+_LEFT_OUT: Final = frozenset({"ASYNC", "INDEXALL", "LANGUAGE_FIELD", "PAYLOAD_FIELD", "SCORE_FIELD", "SKIPINITIALSCAN"})
 
 
 def read_index_options(arguments: Arguments) -> IndexDefinition:
@@ -62,6 +62,11 @@ def read_index_options(arguments: Arguments) -> IndexDefinition:
                 options["on"] = arguments.choice(option, ("HASH", "JSON"))
             case "PREFIX":
                 options["prefixes"] = arguments.counted(option, PREFIXES_MAX) or (b"",)
+            case "FILTER":
+                options["filter"] = arguments.word(option)
+                compile_expression(options["filter"])
+            case "TEMPORARY":
+                options["idle_s"] = arguments.integer(option, 1, _IDLE_S_MAX)
             case "SCORE":
                 options["score"] = arguments.number(option, 0, 1)
             case "STOPWORDS":

@@ -9,7 +9,7 @@ _QUERY_OPTIONS: Final = """[params=(PARAMS count:integer (name value)...)] [SCOR
 _LIMIT: Final = "[limit=(LIMIT offset:integer count:integer)]"
 
 CREATE: Final = f"""index [ON type] [prefixes=(PREFIX count:integer prefix...)] [LANGUAGE language] [SCORE score:double]
-    [stopwords=(STOPWORDS count:integer word...)] SCHEMA {_FIELDS}"""
+    [FILTER expression] [TEMPORARY seconds:integer] [stopwords=(STOPWORDS count:integer word...)] SCHEMA {_FIELDS}"""
 ALTER: Final = f"index SCHEMA ADD {_FIELDS}"
 DROPINDEX: Final = "index [DD]"
 SEARCH: Final = f"""index query [NOCONTENT] [WITHSCORES] [return=(RETURN count:integer (field [AS name])...)]

@@ -15,6 +15,7 @@ from typing import Final
 from raftkv import KeyReader, Steps
 from raftkv.extensions.search.engine.columns import NewRow
 from raftkv.extensions.search.engine.documents import NO_FINGERPRINT, Extracted, Hashes, JsonDocuments
+from raftkv.extensions.search.engine.key_filter import KeyFilter
 from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
 from raftkv.extensions.search.engine.vectors import InvalidValue
 from raftkv.extensions.search.language.pace import SlicePace
@@ -36,6 +37,7 @@ class SearchIndex:
         self.segments: dict[int, IndexSegment] = {}
         self.counters = Statistics()
         self.open_searches = 0
+        self._filter = KeyFilter(definition, self.documents) if definition.filter else None
         self._addresses: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         self._segment_numbers = count()
         self._growing: dict[bool, IndexSegment] = {}  # by whether compaction fills it
@@ -64,6 +66,8 @@ class SearchIndex:
         old = self.locate(key)
         try:
             document = yield from self.documents.extract(key, pace)
+            if document and self._filter and not (yield from self._filter.passes(key, pace)):
+                document = None
         except InvalidValue as error:
             self._count_failure(key, f"expected {error}".encode())
             document = None

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from raftkv import KeyReader, Steps, View
 from raftkv.extensions.search.commands.altering import is_altered_from, may_name
 from raftkv.extensions.search.commands.catalog import decode_definition
+from raftkv.extensions.search.commands.expiry import IndexExpiry
 from raftkv.extensions.search.engine.columns import TermColumn
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.search import search
@@ -27,21 +28,31 @@ def _advanced(steps: Steps[None]) -> Steps[None] | None:
 
 
 class IndexView(View):
-    def __init__(self, keys: KeyReader, definition: IndexDefinition) -> None:
+    def __init__(self, keys: KeyReader, definition: IndexDefinition, expiry: IndexExpiry | None = None) -> None:
         self.prefixes = definition.prefixes
+        self.on_timer = None if expiry is None else expiry.advance
+        self._expiry = expiry
         self._keys = keys
         self._index = SearchIndex(keys, definition)
         self._compaction: Steps[None] | None = None
 
     def update(self, key: bytes) -> Steps[None] | None:
-        return _advanced(self._index.update(key, SlicePace()))
+        return _advanced(self._update(key))
+
+    def _update(self, key: bytes) -> Steps[None]:
+        yield from self._index.update(key, SlicePace())
+        if self._expiry is not None and self._index.locate(key) is not None:
+            self._expiry.is_used = True
 
     def query(self, request: bytes) -> Steps[bytes | list[bytes]]:
         """Answer a `SearchRequest` with a `Result`, and an empty request with `Statistics`, all in MessagePack."""
         if not request:
             return (yield from self._statistics())
+        decoded = _decode_request(request)
+        if self._expiry is not None and decoded.counts_as_use:
+            self._expiry.is_used = True
         with self._keys.query_memory() as reserve:
-            return (yield from search(self._index, _decode_request(request), reserve))
+            return (yield from search(self._index, decoded, reserve))
 
     def precedes(self, definition: bytes) -> bool:
         return is_altered_from(decode_definition(definition), self._index.schema.definition)

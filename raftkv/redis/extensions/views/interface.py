@@ -28,6 +28,10 @@ class View(ABC):
     prefixes: tuple[bytes, ...] = (b"",)
     """The view is updated only for keys with one of these prefixes. Set it in the constructor."""
 
+    on_timer: Callable[[Any], Steps[None]] | None = None
+    """A procedure that each member with the view runs about once a second. Its `ClientHandle` has all permissions, and
+    may write. The timers of the member's other views wait for it."""
+
     @abstractmethod
     def update(self, key: bytes) -> Steps[None] | None:
         """The key may have been created, changed or deleted. For long work, return a generator: no query, update or

@@ -9,15 +9,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.machine.extensions import ActiveVersions, ViewBuilds, Views
+from raftkv.machine.extensions import ActiveVersions, ViewBuilds, Views, ViewTimer
 from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.extensions.client_handle import ClientHandle
+from raftkv.redis.extensions.procedure_host import ProcedureHost
 from raftkv.redis.extensions.value_types import ValueType
-from raftkv.redis.extensions.views.interface import KeyReader, ViewFactory
+from raftkv.redis.extensions.views.interface import KeyReader, Steps, ViewFactory
 from raftkv.redis.extensions.views.live import HasTime, LiveView
 from raftkv.redis.extensions.views.messages import ViewId
 
@@ -338,6 +341,10 @@ class ViewKeeper(Views):
         self.on_tick(self.now_ms)
         return all(slot.failures for slot in self._loading)
 
+    def timers(self) -> list[ViewTimer]:
+        slots = (slot for slot in self._slots() if slot.live is not None and slot.live.view.on_timer is not None)
+        return [ViewTimer(slot.database.db.number, partial(_run_timer, slot)) for slot in slots]
+
     def builds(self) -> ViewBuilds:
         progress = [0 if slot.live is None else slot.live.reader.progress for slot in self._loading]
         percent = int(100 * sum(progress) / len(progress)) if progress else 100
@@ -356,3 +363,9 @@ class ViewKeeper(Views):
         with self._keyspace().meter.contained("the size of a view"):
             return 0 if slot.live is None else slot.live.view.size_bytes()
         return 0
+
+
+def _run_timer(slot: ViewSlot, host: ProcedureHost) -> Steps[None]:
+    """The view may have been closed while other timers ran."""
+    if slot.live is not None and (on_timer := slot.live.view.on_timer) is not None:
+        yield from on_timer(ClientHandle(host, slot.id.extension, slot.id.version, True))

@@ -1,0 +1,109 @@
+"""Drops a TEMPORARY index and its documents when no member has used it for its idle time.
+
+Each member sees only its own searches and the writes of its shard. So a member that finds the index idle puts a random
+mark into the catalog, and a member that has used the index deletes the mark. The index has expired when one mark has
+stayed for the idle time. No two clocks are compared, and a restart or an error only postpones the expiry. A use can be
+reported even above `maxmemory`, because it adds nothing.
+
+One member deletes the keys, because a late UNLINK of a second one could hit the documents of a recreated index. It
+replaces the mark before each batch, and another member takes over if that stops.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv import ClientHandle, Refused, Steps
+from raftkv.extensions.search.commands.arguments import error
+from raftkv.extensions.search.commands.catalog import NamedIndex, remove_index
+from raftkv.extensions.search.commands.shards import find_matches
+from raftkv.extensions.search.model import SearchRequest
+
+REPORT_MS: Final = 3000
+"""Members get this long to report a use in the last moment."""
+TAKEOVER_MS: Final = 60_000
+KEYS_PER_BATCH: Final = 1000
+
+_CHECKS_PER_IDLE_TIME: Final = 20
+_TURN_MS: Final = 500
+"""The member's other indexes wait meanwhile."""
+_SEARCH_TIMEOUT_MS: Final = 5000
+_IDLE: Final = b"idle:"
+_EXPIRED: Final = b"expired:"
+
+
+class IndexExpiry:
+    def __init__(self, index: NamedIndex) -> None:
+        self.is_used = False
+        self._index = index
+        self._idle_ms = 1000 * index.definition.idle_s
+        self._mark: bytes | None = None
+        self._check_ms = 0
+        self._due_ms = 0
+        """When to delete keys if the catalog still has `_mark`."""
+
+    def advance(self, client: ClientHandle) -> Steps[None]:
+        is_idle = not self.is_used
+        try:
+            if not is_idle:
+                yield from self._report_use(client)
+            if client.now_ms >= self._check_ms:
+                yield from self._check_mark(client, is_idle)
+            if self._mark is not None and client.now_ms >= self._due_ms:
+                yield from self._delete_some(client)
+        except Refused:
+            self._mark = None
+
+    def _report_use(self, client: ClientHandle) -> Steps[None]:
+        def unmark(entries: dict[bytes, bytes]) -> None:
+            if entries.get(self._index.mark_entry, b"").startswith(_IDLE):
+                del entries[self._index.mark_entry]
+
+        self.is_used = False
+        try:
+            yield from client.change_catalog(unmark)
+        except Refused:
+            self.is_used = True
+            raise
+
+    def _check_mark(self, client: ClientHandle, is_idle: bool) -> Steps[None]:
+        self._check_ms = client.now_ms + min(self._idle_ms // _CHECKS_PER_IDLE_TIME, TAKEOVER_MS)
+        entries = yield from client.catalog()
+        mark = entries.get(self._index.mark_entry)
+        if mark is None and is_idle:
+            mark = yield from self._replace_mark(client, None, _IDLE)
+        if mark is not None and mark != self._mark:
+            self._due_ms = client.now_ms + (self._idle_ms + REPORT_MS if mark.startswith(_IDLE) else TAKEOVER_MS)
+        self._mark = mark
+
+    def _delete_some(self, client: ClientHandle) -> Steps[None]:
+        """The search comes first, so that no index expires while a shard cannot report its uses."""
+        request = SearchRequest(query=b"*", count=KEYS_PER_BATCH, counts_as_use=False)
+        end_ms = client.now_ms + _TURN_MS
+        while client.now_ms < end_ms:
+            matches = yield from find_matches(client, self._index, request, _SEARCH_TIMEOUT_MS)
+            self._mark = yield from self._replace_mark(client, self._mark, _EXPIRED)
+            for hits in matches.hits(KEYS_PER_BATCH):
+                yield from client.call("UNLINK", *(hit.key for hit in hits))
+            if matches.total <= KEYS_PER_BATCH:
+                yield from client.change_catalog(self._drop)
+                self._mark = None
+                return
+
+    def _replace_mark(self, client: ClientHandle, old: bytes | None, state: bytes) -> Steps[bytes]:
+        new = state + client.random.randbytes(8)
+
+        def replace(entries: dict[bytes, bytes]) -> None:
+            self._check_unchanged(entries, old)
+            entries[self._index.mark_entry] = new
+
+        yield from client.change_catalog(replace)
+        return new
+
+    def _drop(self, entries: dict[bytes, bytes]) -> None:
+        self._check_unchanged(entries, self._mark)
+        remove_index(entries, self._index)
+
+    def _check_unchanged(self, entries: dict[bytes, bytes], mark: bytes | None) -> None:
+        if entries.get(self._index.entry) != self._index.encoded or entries.get(self._index.mark_entry) != mark:
+            raise error("The index was used or changed meanwhile")

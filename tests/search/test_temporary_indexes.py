@@ -1,0 +1,78 @@
+"""A TEMPORARY index goes with its documents once no member has used it for its idle time, and never earlier."""
+
+import pytest
+
+import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
+from raftkv.commands.replies import OK
+from raftkv.extensions.search.commands import expiry
+from raftkv.frontend.procedures import Await
+from tests.frontend.test_groups import ask
+from tests.support.moving import SPREAD
+
+CREATE = "FT.CREATE i PREFIX 1 d: TEMPORARY 5 FILTER @n>0 SCHEMA n NUMERIC"
+ALIVE, EXPIRED = ([b"i"], 4), ([], 2)
+
+
+def filled(cluster):
+    client = cluster.connect()
+    for line in (CREATE, "HSET d:{a} n 1", "HSET d:{b} n 2", "HSET d:unindexed n 0", "HSET other n 1"):
+        assert ask(client, line) in (OK, 1)
+    return cluster
+
+
+@pytest.fixture(params=["three members", "two shards"])
+def cluster(make_cluster, request):
+    if request.param == "three members":
+        return filled(make_cluster(voters=3, newest=True))
+    cluster = make_cluster(newest=True)
+    cluster.add_group(2, [2])
+    assert ask(cluster.connect(), SPREAD) == OK
+    return filled(cluster)
+
+
+def state_after(cluster, ms, at=1):
+    cluster.advance(ms, 100)
+    client = cluster.connect(at=at)
+    return ask(client, "FT._LIST"), ask(client, "DBSIZE")
+
+
+@pytest.mark.parametrize("use", ["FT.SEARCH i *", "HSET d:{a} n 1"])
+def test_it_lives_as_long_as_any_member_uses_it(cluster, use):
+    for _ in range(4):
+        assert state_after(cluster, 4900) == ALIVE
+        ask(cluster.connect(at=2), use)
+    assert state_after(cluster, 12_000) == EXPIRED
+    assert not cluster.replicas[1].machine.keyspace.databases[0].catalog.entries
+
+
+def test_a_permanent_index_with_the_same_name_stays(cluster):
+    assert state_after(cluster, 7000) == ALIVE
+    for line in ("FT.DROPINDEX i", CREATE.replace("TEMPORARY 5 ", "")):
+        assert ask(cluster.connect(), line) == OK
+    assert state_after(cluster, 12_000) == ALIVE
+
+
+def test_another_member_finishes_the_deletion(make_cluster, monkeypatch):
+    monkeypatch.setattr(expiry, "KEYS_PER_BATCH", 1)
+    monkeypatch.setattr(expiry, "TAKEOVER_MS", 8000)
+    searching, find_matches = [], expiry.find_matches
+
+    def stop_after_one_batch(client, *arguments):
+        searching.append(client._host.member_id)
+        if searching.count(searching[0]) > 1 and searching[-1] == searching[0]:
+            yield Await(lambda _resume: None)
+        return (yield from find_matches(client, *arguments))
+
+    monkeypatch.setattr(expiry, "find_matches", stop_after_one_batch)
+    cluster = filled(make_cluster(voters=3, newest=True))
+    assert state_after(cluster, 12_000) == ([b"i"], 3)
+    ask(cluster.connect(at=2), "FT.SEARCH i *")
+    assert state_after(cluster, 12_000) == EXPIRED
+
+
+@pytest.mark.parametrize(("rules", "may"), [("~d:*", True), ("%R~*", False), ("~* -unlink", False)])
+def test_its_creator_must_be_allowed_to_delete_its_keys(make_cluster, rules, may):
+    client = make_cluster(newest=True).connect()
+    assert client.pipeline(f"ACL SETUSER ann on nopass +@all -@dangerous {rules}", "AUTH ann any") == [OK, OK]
+    reply = ask(client, CREATE)
+    assert reply == OK if may else reply.text.startswith("NOPERM")
