@@ -106,7 +106,9 @@ test-standalone: compiler env ## run the tests of `make test` that need neither 
 
 smoke: compiler env ## check that a cluster works on this operating system
 	@$(PROVIDE) redis
-	@$(PYTEST) tests/integration/test_manual.py $(ARGS)
+	@$(PYTEST) tests/portable/test_{polling,calls}.py tests/integration/test_manual.py::test_the_first_session_of_the_readme \
+		tests/integration/test_tls.py::test_every_member_serves_the_tools_and_redis_py_in_a_failover \
+		tests/integration/test_tls_members.py::test_a_running_cluster_changes_to_tls $(ARGS)
 
 test-long: programs $(if $(ARGS),,programs-long) env ## run the long tests: random runs, killed members, hostile clients
 	@$(PYTEST) $(PARALLEL) $(WORKERS) -m "long and not ($(ALONE)) and $(DEPTH)" $(ARGS)
