@@ -29,6 +29,7 @@ from tests.support.search_oracle import World, blob, distance
 
 SIZES = [
     (segment, "ROWS_MAX", [3, 11, 1000]),
+    (key_order, "BATCH_ROWS", [2, 512]),
     (index, "DEAD_BYTES_MIN", [0, 2000]),
     (terms, "PAGE_POSITIONS", [7, 60, 10_000]),
     (terms, "BATCH_POSITIONS", [2, 1000]),

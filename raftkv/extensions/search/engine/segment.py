@@ -56,7 +56,7 @@ class IndexSegment:
         size = row.size + _ROW_OVERHEAD_BYTES
         self.keys.append(key)
         self.alive.append(True)
-        self.key_order.add(row.number)
+        self.key_order.on_row_added()
         self.fingerprints.append(fingerprint)
         self.lengths.append(row.length)
         self.scaled_length += int(row.length * LENGTH_SCALE)

@@ -69,9 +69,10 @@ class ViewQueries:
         if query.accepts_predecessor:
             slot = self._predecessor_for(db, slot, query) or slot
         is_loaded = slot.live is not None and not slot.live.is_loading
+        helps_to_build = query.accepts_predecessor or not slot.is_opened  # otherwise it will try other members first
         if is_loaded:
             keeper.advance(slot, self._round_has_time)
-        elif self._built_in is not self._round:
+        elif helps_to_build and self._built_in is not self._round:
             self._built_in = self._round
             keeper.advance(slot, keeper.timer(SLICE_NS))
         if slot.stopped is not None:
