@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from raftkv.extensions.search.aggregation.values import Value, as_number, as_text, number_or_none
 from raftkv.extensions.search.commands.arguments import error
+from raftkv.extensions.search.language import case
 
 Operand: TypeAlias = float | bytes
 
@@ -179,8 +180,8 @@ FUNCTIONS: Final = {
     b"log2": Function(_numeric(math.log2)),
     b"to_number": Function(as_number),
     b"to_str": Function(as_text),
-    b"lower": _recased(str.lower),
-    b"upper": _recased(str.upper),
+    b"lower": _recased(case.lower),
+    b"upper": _recased(case.upper),
     b"strlen": Function(lambda text: float(len(as_text(text)))),
     b"startswith": Function(lambda text, prefix: float(as_text(text).startswith(as_text(prefix))), (2,)),
     b"contains": Function(lambda text, part: float(as_text(text).count(as_text(part))), (2,)),

@@ -9,11 +9,26 @@ from typing import Final
 
 if sys.version_info < (3, 15):
     from Stemmer import Stemmer
+
+    _LIBRARY = "PyStemmer"
 else:  # PyStemmer has no wheel for it. This has the same algorithms in Python
     from snowballstemmer import stemmer as Stemmer
 
+    _LIBRARY = "snowballstemmer"
+
 _STEMMED_BYTES_MAX: Final = 64
 _CACHED_STEMS: Final = 10_000
+
+_SAMPLES: Final = {
+    "english": {"added": "add", "international": "internat", "organizations": "organiz"},
+    "dutch": {"huizen": "huis"},
+    "finnish": {"python": "pytho"},
+    "french": {"malais": "malais"},
+    "german": {"einzeln": "einzel"},
+    "romanian": {"relație": "rel"},
+    "swedish": {"systemet": "system"},
+}
+"""Stems that differ between versions of Snowball."""
 
 
 def stem_of(word: bytes, language: str) -> bytes:
@@ -31,3 +46,14 @@ def _stemmer(language: str) -> Callable[[str], str]:
     stemmer = Stemmer(language)
     stemmer.maxCacheSize = 0  # PyStemmer's own cache costs more than it saves
     return lru_cache(_CACHED_STEMS)(stemmer.stemWord)
+
+
+def check_library() -> None:
+    """Raise ImportError if this version of the stemmer would make the member find other documents than its peers."""
+    for language, samples in _SAMPLES.items():
+        for word, expected in samples.items():
+            if (stem := _stemmer(language)(word)) != expected:
+                raise ImportError(f"the stem of {word!r} is {stem!r} instead of {expected!r}: install {_LIBRARY} 3.1")
+
+
+check_library()

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from typing import Final
 
+from raftkv.extensions.search.language import case
 from raftkv.extensions.search.model import Field
 
 TERM_BYTES_MAX: Final = 4096
@@ -40,7 +41,7 @@ def lowered(text: bytes) -> bytes:
     if text.isascii():
         return text.lower()
     # The lower case of a sigma depends on the next letter, which a prefix lacks.
-    lower = decoded(text).lower().replace("\N{GREEK SMALL LETTER FINAL SIGMA}", "\N{GREEK SMALL LETTER SIGMA}")
+    lower = case.lower(decoded(text)).replace("\N{GREEK SMALL LETTER FINAL SIGMA}", "\N{GREEK SMALL LETTER SIGMA}")
     return lower.encode("utf-8", "surrogateescape")
 
 
