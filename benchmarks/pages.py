@@ -88,9 +88,7 @@ def blocks(result: Result) -> dict[str, str]:
     """Return the Markdown of each block by its name."""
     samples = Samples(result.samples)
     return {
-        "conditions": "\n".join(
-            f"- {name}: {result.conditions[name]}" for name in CONDITIONS if name in result.conditions
-        ),
+        "conditions": condition_list(result, CONDITIONS),
         "machine": f"All servers and clients share one machine: {result.conditions['CPU']}.",
         "overview": _overview_table(samples),
         "throughput": _table(samples, SYSTEMS, BASIC, RATE),
@@ -101,11 +99,15 @@ def blocks(result: Result) -> dict[str, str]:
     }
 
 
+def condition_list(result: Result, names: Sequence[str]) -> str:
+    return "\n".join(f"- {name}: {result.conditions[name]}" for name in names if name in result.conditions)
+
+
 def _table(samples: Samples, labels: dict[str, str], loads: Sequence[str], value: str) -> str:
     loads = _measured(samples, loads)
     rows = [row for row in labels if set(loads) & set(SHOWN[row])]
     lines = [[TITLES[load], *(_cell(samples.summary(row, load, value)) for row in rows)] for load in loads]
-    return _markdown(["Workload", *(labels[row] for row in rows)], lines)
+    return markdown(["Workload", *(labels[row] for row in rows)], lines)
 
 
 def _overview_table(samples: Samples) -> str:
@@ -116,7 +118,7 @@ def _overview_table(samples: Samples) -> str:
         ratio = samples.ratio(OURS, "redis-wait", load, RATE)
         assert ratio is not None
         lines.append([TITLES[load], *rates, f"{ratio.median:.2f} ({ratio.low:.2f} to {ratio.high:.2f})"])
-    return _markdown(["Workload", *(LABELS[row] for row in rows), "Ratio to Redis + 2 replicas (range)"], lines)
+    return markdown(["Workload", *(LABELS[row] for row in rows), "Ratio to Redis + 2 replicas (range)"], lines)
 
 
 def _latency_table(samples: Samples) -> str:
@@ -127,7 +129,7 @@ def _latency_table(samples: Samples) -> str:
         "GET p99": ("get-c1", "p99_us"),
     }
     lines = [[LABELS[row], *(_cell(samples.summary(row, *column)) for column in columns.values())] for row in LABELS]
-    return _markdown(["System", *columns], lines)
+    return markdown(["System", *columns], lines)
 
 
 def _cell(summary: Summary | None, with_range: bool = True) -> str:
@@ -138,14 +140,25 @@ def _cell(summary: Summary | None, with_range: bool = True) -> str:
     return f"**{rounded(summary.median)}**<br>({rounded(summary.low)} to {rounded(summary.high)})"
 
 
-def _markdown(headings: list[str], lines: list[list[str]]) -> str:
+def markdown(headings: list[str], lines: list[list[str]]) -> str:
     alignment = ["---", *("--:" for _ in headings[1:])]
     return "\n".join(f"| {' | '.join(cells)} |" for cells in (headings, alignment, *lines))
 
 
-def with_blocks(page: str, result: Result) -> str:
-    texts = blocks(result)
-    return BLOCK.sub(lambda block: f"<!-- benchmark: {block[1]} -->\n\n{texts[block[1]]}\n\n<!-- end -->", page)
+def with_blocks(page: str, texts: dict[str, str]) -> str:
+    """Replace the blocks that `texts` names. The others belong to another benchmark."""
+
+    def replaced(block: re.Match[str]) -> str:
+        name = block[1]
+        return f"<!-- benchmark: {name} -->\n\n{texts[name]}\n\n<!-- end -->" if name in texts else block[0]
+
+    return BLOCK.sub(replaced, page)
+
+
+def write_blocks(texts: dict[str, str]) -> None:
+    for path in PAGES:
+        page = CHECKOUT / path
+        page.write_text(with_blocks(page.read_text("utf-8"), texts), "utf-8")
 
 
 def charts(result: Result) -> dict[Path, Chart]:
@@ -173,9 +186,7 @@ def update_docs(file: Annotated[Path, typer.Argument(exists=True, dir_okay=False
         raise SystemExit(f"error: {problem}. The docs are unchanged. Repeat `make bench` on an idle machine.") from None
     for path, chart in charts(result).items():
         write_svg(CHECKOUT / path, chart)
-    for path in PAGES:
-        page = CHECKOUT / path
-        page.write_text(with_blocks(page.read_text("utf-8"), result), "utf-8")
+    write_blocks(blocks(result))
     result.write(CHECKOUT / PUBLISHED)
     typer.echo(f"updated {PUBLISHED}, and the tables and charts of the manual")
 

@@ -9,6 +9,7 @@ it. A pause is the CPU time that the member's main thread spends while a PING wa
 from __future__ import annotations
 
 import sqlite3
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -22,8 +23,11 @@ import hiredis
 import numpy as np
 import typer
 
+from benchmarks import search_table
+from benchmarks.conditions import conditions
 from benchmarks.extensions import start
 from benchmarks.resp import RespClient, pack
+from benchmarks.samples import Result, Sample
 from raftkv.extensions.search.model import INDEXES_MAX
 
 DIMENSIONS: Final = 768
@@ -39,10 +43,6 @@ PATIENT: Final = ("TIMEOUT", 600_000)
 Command = tuple[str | bytes | int, ...]
 
 
-def show(name: str, figure: float, unit: str) -> None:
-    typer.echo(f"  {name:52}{figure:12,.1f} {unit}")
-
-
 def own_us(work: Callable[[], object], operations: int = 1) -> float:
     began_s = time.process_time()
     work()
@@ -51,12 +51,17 @@ def own_us(work: Callable[[], object], operations: int = 1) -> float:
 
 class Member:
     def __init__(self, stack: ExitStack) -> None:
+        self.figures: dict[str, float] = {}
         self._process = start(stack, "").process
         port = int(self._process.argv[self._process.argv.index("--port") + 1])
         self._client = stack.enter_context(RespClient(port, timeout_s=600))
         self._pinger = stack.enter_context(RespClient(port, timeout_s=600))
         # The first index loads the libraries.
         self.cpu_us([("FT.CREATE", "first", "PREFIX", 1, "none", "SCHEMA", "t", "TEXT"), ("FT.SEARCH", "first", "x")])
+
+    def show(self, name: str, figure: float, unit: str) -> None:
+        self.figures[f"{name}, {unit}"] = round(figure, 2)
+        typer.echo(f"  {name:52}{figure:12,.1f} {unit}")
 
     def cpu_us(self, commands: Iterable[Command]) -> float:
         """Return the CPU time of all commands together."""
@@ -88,7 +93,7 @@ class Member:
         finally:
             is_over.set()
             thread.join()
-        show(f"{name}: longest pause", max(pauses_ns) / 1e6, "ms")
+        self.show(f"{name}: longest pause", max(pauses_ns) / 1e6, "ms")
 
     def fill(self, schema: str, write: Callable[[int], Command], count: int) -> None:
         """Build the index from most documents, as after a restart, and then write the last fifth."""
@@ -99,13 +104,15 @@ class Member:
             plain_us = self.cpu_us(map(write, range(existing))) / existing
         plain_bytes = self._process.rss_bytes()
         with self.pauses("build"):
-            show("build, per document", self.cpu_us([("FT.CREATE", "index", *schema.split()), wait]) / existing, "us")
-        show("memory of the index, per document", (self._process.rss_bytes() - plain_bytes) / existing, "bytes")
+            self.show(
+                "build, per document", self.cpu_us([("FT.CREATE", "index", *schema.split()), wait]) / existing, "µs"
+            )
+        self.show("memory of the index, per document", (self._process.rss_bytes() - plain_bytes) / existing, "bytes")
         with self.pauses("write"):
             indexed_us = (self.cpu_us(map(write, range(existing, count))) + self.cpu_us([wait])) / (count - existing)
-        show("write without the index", plain_us, "us")
-        show("write, additional cost of the index", indexed_us - plain_us, "us")
-        show("memory of data and index, per document", (self._process.rss_bytes() - empty_bytes) / count, "bytes")
+        self.show("write without the index", plain_us, "µs")
+        self.show("write, additional cost of the index", indexed_us - plain_us, "µs")
+        self.show("memory of data and index, per document", (self._process.rss_bytes() - empty_bytes) / count, "bytes")
         assert self._client.command(*wait) == [count]
 
     def search(self, name: str, queries: list[Command], **peers: Callable[[], object]) -> None:
@@ -115,7 +122,7 @@ class Member:
             self.cpu_us(commands)
         turns = [[self.cpu_us(commands), *map(own_us, peers.values())] for _ in range(TURNS)]
         for who, samples_us in zip(("raftkv", *peers), zip(*turns, strict=True), strict=True):
-            show(f"{name}: {who}", median(samples_us) / len(queries), "us")
+            self.show(f"{name}: {who}", median(samples_us) / len(queries), "µs")
 
     def drop(self, watch_s: float) -> None:
         with self.pauses("drop"):
@@ -148,24 +155,24 @@ def texts(member: Member, count: int) -> None:
     ranked: list[Command] = [("|".join(query), "SCORER", "BM25STD", "NOCONTENT") for query in queries]
     peers = {}
     if count <= PEER_DOCUMENTS_MAX:
-        measure_sqlite(bodies, queries)
-        peers["tantivy"] = prepare_tantivy(bodies, queries)
+        measure_sqlite(member, bodies, queries)
+        peers["tantivy"] = prepare_tantivy(member, bodies, queries)
     member.search("BM25 of three words", ranked, **peers)
     member.search("phrase", [(f'"{query[0]} {query[1]}"',) for query in queries[:5]])
     member.search("prefix and fuzzy term", [(f"{query[0][:3]}* | %{query[1]}%",) for query in queries[:5]])
 
 
-def measure_sqlite(bodies: list[str], queries: list[list[str]]) -> None:
+def measure_sqlite(member: Member, bodies: list[str], queries: list[list[str]]) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as sqlite:
         sqlite.execute("CREATE VIRTUAL TABLE docs USING fts5(body, tokenize=porter)")
         insert = "INSERT INTO docs VALUES (?)"
-        show("SQLite FTS5: write", own_us(lambda: sqlite.executemany(insert, zip(bodies)), len(bodies)), "us")
+        member.show("SQLite FTS5: write", own_us(lambda: sqlite.executemany(insert, zip(bodies)), len(bodies)), "µs")
         select = "SELECT rowid FROM docs WHERE docs MATCH ? ORDER BY rank LIMIT 10"
         spent_us = own_us(lambda: [sqlite.execute(select, [" OR ".join(query)]).fetchall() for query in queries])
-        show("SQLite FTS5: BM25 of three words", spent_us / len(queries), "us")
+        member.show("BM25 of three words: SQLite FTS5", spent_us / len(queries), "µs")
 
 
-def prepare_tantivy(bodies: list[str], queries: list[list[str]]) -> Callable[[], object]:
+def prepare_tantivy(member: Member, bodies: list[str], queries: list[list[str]]) -> Callable[[], object]:
     import tantivy
 
     index = tantivy.Index(tantivy.SchemaBuilder().add_text_field("body", tokenizer_name="en_stem").build())
@@ -178,7 +185,7 @@ def prepare_tantivy(bodies: list[str], queries: list[list[str]]) -> Callable[[],
         writer.wait_merging_threads()
         index.reload()
 
-    show("tantivy: write, with one commit for all", own_us(fill_tantivy, len(bodies)), "us")
+    member.show("tantivy: write, with one commit for all", own_us(fill_tantivy, len(bodies)), "µs")
     return lambda: [index.searcher().search(index.parse_query(" ".join(query))) for query in queries]
 
 
@@ -192,7 +199,7 @@ def vectors(member: Member, count: int) -> None:
         return np.argpartition(1 - np.einsum("ij,j->i", matrix, matrix[0]), 10)[:10]
 
     member.fill(f"SCHEMA g TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE", write, count)
-    show("raw vector", matrix[0].nbytes, "bytes")
+    member.show("raw vector", matrix[0].nbytes, "bytes")
     options = ("PARAMS", 2, "q", matrix[0].tobytes(), "NOCONTENT", "DIALECT", 2)
     member.search("nearest 10 of 1%", [("@g:{7}=>[KNN 10 @v $q]", *options)] * 5)
     member.search("nearest 10", [("*=>[KNN 10 @v $q]", *options)], numpy=bare)
@@ -213,20 +220,36 @@ def indexes(member: Member, count: int) -> None:
 WORKLOADS: Final = {"tags": tags, "texts": texts, "vectors": vectors, "indexes": indexes}
 
 
+def published_conditions(documents: int, workloads: list[str]) -> dict[str, str]:
+    """Refuse an incomplete run before it starts."""
+    if missing := [name for name in search_table.INDEXES if name not in workloads]:
+        raise typer.BadParameter(f"--update-docs also needs {', '.join(missing)}")
+    with tempfile.TemporaryDirectory() as directory:
+        found = conditions(Path(directory)) | {"Documents": f"{documents:,} in each index"}
+    return {name: found[name] for name in (*search_table.CONDITIONS, "load average", "git commit", "time")}
+
+
 def main(
     documents: Annotated[int, typer.Option(min=100)] = 100_000,
     only: Annotated[str, typer.Option(help="Workloads, separated by commas.")] = ",".join(WORKLOADS),
     drop_seconds: Annotated[float, typer.Option(help="How long to watch a drop, which frees memory later.")] = 8,
+    update_docs: Annotated[bool, typer.Option("--update-docs", help="Publish the result in the manual.")] = False,
 ) -> None:
     """Print CPU time, memory and pauses. The workload `texts` needs tantivy, from the extra `bench`."""
-    if not WORKLOADS.keys() >= set(only.split(",")):
+    workloads = only.split(",")
+    if not WORKLOADS.keys() >= set(workloads):
         raise typer.BadParameter(f"the workloads are {', '.join(WORKLOADS)}")
-    for name in only.split(","):
+    result = Result(published_conditions(documents, workloads) if update_docs else {}, [])
+    for name in workloads:
         typer.echo(f"{name}, {documents:,} documents")
         with ExitStack() as stack:
             member = Member(stack)
             WORKLOADS[name](member, documents)
             member.drop(drop_seconds)
+        result.samples.append(Sample("raftkv", name, round=0, values=member.figures))
+    if update_docs:
+        search_table.publish(result)
+        typer.echo(f"updated {search_table.PUBLISHED}, and the search figures of the manual")
 
 
 if __name__ == "__main__":

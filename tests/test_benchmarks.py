@@ -202,10 +202,11 @@ class TestPages:
         assert [rounded(number) for number in (0, 1.234, 999.6, 1_234_567)] == ["0", "1.23", "1,000", "1,230,000"]
 
     def test_only_the_blocks_are_replaced(self, result: Result) -> None:
-        page = pages.with_blocks("prose\n<!-- benchmark: throughput -->\nstale\n<!-- end -->\n" * 2, result)
+        texts = pages.blocks(result)
+        page = pages.with_blocks("prose\n<!-- benchmark: throughput -->\nstale\n<!-- end -->\n" * 2, texts)
         assert page.count("prose") == page.count("| SET | **2,350**<br>(1,000 to 9,000) |") == 2
         assert "stale" not in page
-        assert pages.with_blocks(page, result) == page
+        assert pages.with_blocks(page, texts) == pages.with_blocks(page, {"search": "other"}) == page
 
     def test_another_checkout_and_its_paths_are_not_published(self, result: Result) -> None:
         with_old = Result(result.conditions, result.samples + rates("raftkv-old", 1), {"raftkv-old": "/a/path ended"})

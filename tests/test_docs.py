@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import pages as benchmark
+from benchmarks import search_table
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
 from docs import references
@@ -90,12 +91,13 @@ def test_a_dead_reference_is_found(form: str) -> None:
 
 
 def test_tables_and_charts_match_the_published_benchmark() -> None:
-    """`python -m benchmarks.pages` regenerates them."""
+    """`python -m benchmarks.pages` and `python -m benchmarks.search --update-docs` regenerate them."""
     result = Result.read(ROOT / benchmark.PUBLISHED)
     assert benchmark.publishable(result) == result
     text = "".join((ROOT / path).read_text("utf-8") for path in benchmark.PAGES)
-    assert set(benchmark.BLOCK.findall(text)) == set(benchmark.blocks(result))
-    assert benchmark.with_blocks(text, result) == text
+    blocks = benchmark.blocks(result) | search_table.blocks(Result.read(ROOT / search_table.PUBLISHED))
+    assert set(benchmark.BLOCK.findall(text)) == set(blocks)
+    assert benchmark.with_blocks(text, blocks) == text
     for path, chart in benchmark.charts(result).items():
         assert path.name in text
         assert fingerprint(chart) in (ROOT / path).read_text("utf-8")
