@@ -199,6 +199,8 @@ def extensions_apart(path: str, tree: ast.Module) -> Iterator[Finding]:
                 pass
             case ["raftkv", "extensions", folder, inner] if inner in exported(f"raftkv/extensions/{folder}"):
                 pass
+            case ["raftkv", "compiled"] if path == "raftkv/extensions/search/engine/quantization.py":
+                pass  # it loads its own kernel, which is built with the other compiled modules
             case ["raftkv", inner, *_] if inner not in exported("raftkv"):
                 yield line, name
 

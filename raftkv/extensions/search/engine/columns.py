@@ -18,7 +18,7 @@ from msgspec import Struct
 from numpy.typing import NDArray
 
 from raftkv import Steps
-from raftkv.extensions.search.engine import vectors
+from raftkv.extensions.search.engine import quantization, vectors
 from raftkv.extensions.search.engine.terms import Integers, Terms
 from raftkv.extensions.search.engine.vectors import Floats, InvalidValue
 from raftkv.extensions.search.language.literals import is_on_earth, number_in
@@ -37,6 +37,8 @@ ROW_BYTES_MAX = 256 << 20
 
 BLOCK_BYTES = 16 << 20
 BLOCK_ENTRIES: Final = 32_768
+GATHERED_ROWS_MAX = 100
+"""It is faster to look up this many rows than to visit all blocks."""
 
 _COUNTED_WORDS_MAX: Final = 80_000
 """In a text with more distinct words, the highest frequency is that within a part of the text."""
@@ -46,6 +48,9 @@ _pack_row: Final = struct.Struct("H").pack
 _pack_double: Final = struct.Struct("d").pack
 
 Mask = NDArray[np.bool_]
+Entries = NDArray[Any]
+Visit = Callable[[Integers, Entries], None]
+"""Takes some entries, and the row of each."""
 
 
 class NewRow(Struct):
@@ -53,6 +58,8 @@ class NewRow(Struct):
 
     number: int
     size: int = 0
+    quantized_size: int = 0
+    """The part of `size` that only members with compiled code have. It must not decide whether a row is indexed."""
     length: float = 0.0
     """The weighted number of words."""
     highest_frequency: float = 0.0
@@ -70,7 +77,7 @@ class Column:
     def _grow(self, row: NewRow, size: int) -> None:
         self.size += size
         row.size += size
-        if row.size > ROW_BYTES_MAX:
+        if row.size - row.quantized_size > ROW_BYTES_MAX:
             raise InvalidValue(f"at most {ROW_BYTES_MAX >> 20} MiB of index data for one document")
 
     def span(self, row_count: int) -> range:
@@ -160,17 +167,44 @@ class TermColumn(Column):
         raise InvalidValue("a string")
 
 
+class Blocks:
+    """Entries of one type, in several buffers. One large buffer would be copied whenever it grows."""
+
+    def __init__(self, entry_type: np.dtype[Any], entry_cost_us: float) -> None:
+        self.entry_cost_us = entry_cost_us
+        self.entries_per_block = min(BLOCK_ENTRIES, BLOCK_BYTES // entry_type.itemsize + 1)
+        self._type = entry_type
+        self._buffers = [bytearray()]
+
+    def append(self, entry: bytes) -> None:
+        if len(self._buffers[-1]) == self.entries_per_block * len(entry):
+            self._buffers.append(bytearray())
+        self._buffers[-1] += entry
+
+    def read(self, block: slice) -> Entries:
+        return np.frombuffer(self._buffers[block.start // self.entries_per_block], self._type, block.stop - block.start)
+
+    def gather(self, entries: Integers) -> Entries:
+        size = self._type.itemsize
+        places = (divmod(entry, self.entries_per_block) for entry in entries.tolist())
+        parts = [memoryview(self._buffers[block])[at * size : (at + 1) * size] for block, at in places]
+        return np.frombuffer(b"".join(parts), self._type)
+
+
 class PointColumn(Column):
     """A NUMERIC, GEO or VECTOR field: each entry has the same number of floats."""
 
     def __init__(self, field: Field) -> None:
         super().__init__(field)
-        self._blocks: list[bytearray] = []  # one large buffer would be copied whenever it grows
         if field.vector is not None:
             self._type, self._width = vectors.stored_type(field.vector), field.vector.dimensions
         else:
             self._type, self._width = np.dtype(np.float64), 2 if field.kind == "GEO" else 1
-        self._block_entries = min(BLOCK_ENTRIES, BLOCK_BYTES // (self._width * self._type.itemsize) + 1)
+        self._has_several = False  # whether any row has more than one entry
+        entry_cost_us = 0.01 if field.kind == "NUMERIC" else 0.05 + self._width / 2000
+        self._points = Blocks(np.dtype((self._type, (self._width,))), entry_cost_us)
+        record_type = None if field.vector is None else quantization.record_type(field.vector)
+        self.quantized = None if record_type is None else Blocks(record_type, 0.02 + self._width / 10_000)
 
     def add(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
         if self.field.kind == "NUMERIC":
@@ -180,13 +214,18 @@ class PointColumn(Column):
             self.sort_values.append(point)
             row.size += _STRING_OVERHEAD_BYTES + len(point)
         self.present.append(row.number)
+        self._has_several |= len(values) > 1
         for value in values:
             entry = self._encoded(value)
-            if len(self.owners) % self._block_entries == 0:
-                self._blocks.append(bytearray())
-            self._blocks[-1] += entry
+            self._points.append(entry)
             self.owners.append(row.number)
-            self._grow(row, len(entry) + self.owners.itemsize)
+            size = len(entry) + self.owners.itemsize
+            if self.quantized is not None:
+                record = quantization.quantized(np.frombuffer(entry, self._type))
+                self.quantized.append(record)
+                row.quantized_size += len(record)
+                size += len(record)
+            self._grow(row, size)
             if pace.spend(10 + self._width / 20):
                 yield
 
@@ -200,34 +239,56 @@ class PointColumn(Column):
     def select(self, within: Mask, test: Callable[[Floats], Mask], pace: SlicePace) -> Steps[Mask]:
         """Return the rows of `within` that have an entry that passes the test."""
         found = np.zeros(len(within), np.bool_)
-        yield from self._scan(within, lambda rows, points: found.put(rows.compress(test(points)), True), pace)
+
+        def visit(rows: Integers, points: Floats) -> None:
+            found.put(rows.compress(test(points)), True)
+
+        yield from self._scan(self._points, within, visit, pace)
         return found & within
 
-    def lowest(self, within: Mask, measure: Callable[[Floats], Floats], pace: SlicePace) -> Steps[Floats]:
+    def lowest(
+        self, within: Mask, measure: Callable[[Entries], Floats], pace: SlicePace, blocks: Blocks | None = None
+    ) -> Steps[Floats]:
         """Return the lowest measure among the entries of each row of `within`, or NaN. Other rows are undefined."""
         found = np.full(len(within), np.nan)
-        yield from self._scan(within, lambda rows, points: np.fmin.at(found, rows, measure(points)), pace)
+
+        def visit(rows: Integers, entries: Entries) -> None:
+            if self._has_several:
+                np.fmin.at(found, rows, measure(entries))
+            else:
+                found[rows] = measure(entries)
+
+        are_few = not self._has_several and np.count_nonzero(within) <= GATHERED_ROWS_MAX
+        traverse = self._gather if are_few else self._scan
+        yield from traverse(blocks or self._points, within, visit, pace)
         return found
 
-    def _scan(self, within: Mask, visit: Callable[[Integers, Floats], None], pace: SlicePace) -> Steps[None]:
+    def _gather(self, blocks: Blocks, within: Mask, visit: Visit, pace: SlicePace) -> Steps[None]:
+        entries = self._first_entries(within.nonzero()[0].astype(np.uint16))
+        if len(entries):
+            visit(self.owners_of(entries), blocks.gather(entries))
+        if pace.spend(30 + len(entries) * (1 + blocks.entry_cost_us)):
+            yield
+
+    def _first_entries(self, rows: Integers) -> Integers:
+        owners = np.frombuffer(self.owners, np.uint16)
+        starts = owners.searchsorted(rows)
+        return starts.compress(starts < owners.searchsorted(rows, "right"))
+
+    def _scan(self, blocks: Blocks, within: Mask, visit: Visit, pace: SlicePace) -> Steps[None]:
         stop = self.span(len(within)).stop
-        step = self._block_entries
-        entry_cost_us = 0.01 if self.field.kind == "NUMERIC" else 0.05 + self._width / 2000
+        step = blocks.entries_per_block
         for start in range(0, stop, step):
             block = slice(start, min(start + step, stop))
-            rows = np.frombuffer(self.owners[block], np.uint16)
+            rows = np.frombuffer(self.owners[block], np.uint16).astype(np.intp)
             wanted = within.take(rows)
             count = int(np.count_nonzero(wanted))
             if 4 * count > len(rows):  # copying the wanted entries would cost more than visiting all
-                visit(rows, self._points(block))
+                visit(rows, blocks.read(block))
             elif count:
-                visit(rows.compress(wanted), self._points(block).compress(wanted, axis=0))
-            if pace.spend(20 + len(rows) / 500 + count * entry_cost_us):
+                visit(rows.compress(wanted), blocks.read(block).compress(wanted, axis=0))
+            if pace.spend(20 + len(rows) / 500 + count * blocks.entry_cost_us):
                 yield
-
-    def _points(self, block: slice) -> Floats:
-        data = self._blocks[block.start // self._block_entries]
-        return np.frombuffer(data, self._type).reshape(-1, self._width)[: block.stop - block.start]
 
 
 def _number(value: object) -> float:

@@ -10,13 +10,14 @@ from functools import partial
 
 import numpy as np
 
-from raftkv import Refused, Steps
+from raftkv import Steps
 from raftkv.extensions.search.engine import vectors
 from raftkv.extensions.search.engine.columns import WEIGHT_MAX, Mask, PointColumn
+from raftkv.extensions.search.engine.neighbors import VectorScan
 from raftkv.extensions.search.engine.proximity import close_together
 from raftkv.extensions.search.engine.scoring import Scoring, rows_with
 from raftkv.extensions.search.engine.segment import IndexSegment
-from raftkv.extensions.search.engine.vectors import Floats, InvalidValue
+from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language import tree
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.model import GeoFilter, NumericFilter
@@ -57,25 +58,10 @@ class Matcher:
             case tree.Missing(field):
                 return self._missing(field, within), None
             case tree.VectorRange():
-                return within & ~np.isnan((yield from self.distances(node, within))), None
+                distances = yield from VectorScan(node, self._pace).distances(self.segment, within)
+                return ~np.isnan(distances), None
             case _:
                 return (yield from self._range(node, within)), None
-
-    def distances(self, node: tree.VectorRange, within: Mask) -> Steps[Floats]:
-        """Return the distances of the rows of `within`. NaN: the row has no vector within the radius."""
-        column = self.segment.columns.get(node.field)
-        if not isinstance(column, PointColumn) or (options := column.field.vector) is None:
-            return np.full(len(within), np.nan)
-        try:
-            target = vectors.from_blob(node.vector, options)
-        except InvalidValue as error:
-            raise Refused(f"The query vector must be {error}") from None
-        if self._pace.spend(20 + len(target) / 100):
-            yield
-        measure = partial(vectors.distances, target=target, metric=options.metric)
-        found = yield from column.lowest(within, measure, self._pace)
-        found[found > node.radius] = np.nan
-        return found
 
     def _word(self, word: tree.Word, within: Mask) -> Steps[Matches]:
         if self._scoring is None:

@@ -20,6 +20,7 @@ from raftkv.extensions.search.engine.columns import Mask
 from raftkv.extensions.search.engine.index import SearchIndex
 from raftkv.extensions.search.engine.loading import HitLoader
 from raftkv.extensions.search.engine.matching import Matcher
+from raftkv.extensions.search.engine.neighbors import VectorScan
 from raftkv.extensions.search.engine.ranking import Ranking
 from raftkv.extensions.search.engine.scoring import Scoring
 from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
@@ -139,9 +140,10 @@ class _Search:
             scoring = Scoring(self._request.scorer, self._index.schema.definition.score)
             yield from scoring.count(snapshot, self._query.words, self._pace)
         ranking = Ranking(self._count + runners_up, self._descending)
+        scans = self._vector_scans(runners_up)
         measures = {}
         for segment, alive in snapshot.items():
-            measures[segment] = yield from self._rank(Matcher(segment, scoring, self._pace), alive, ranking)
+            measures[segment] = yield from self._rank(Matcher(segment, scoring, self._pace), alive, scans, ranking)
         total = sum(each.matches for each in measures.values())
         count = min(total, self._count)
 
@@ -168,7 +170,14 @@ class _Search:
             result.total, result.nearest = count, self._count
         return pages.finish(result, in_parts=self._request.accepts_parts)
 
-    def _rank(self, matcher: Matcher, alive: Mask, ranking: Ranking) -> Steps[_Measures]:
+    def _vector_scans(self, runners_up: int) -> dict[bytes, VectorScan]:
+        nearest = self._query.nearest
+        counts = {} if nearest is None else {nearest.distance_name: nearest.count + runners_up}
+        return {name: VectorScan(each, self._pace, counts.get(name, 0)) for name, each in self._query.distances.items()}
+
+    def _rank(
+        self, matcher: Matcher, alive: Mask, scans: dict[bytes, VectorScan], ranking: Ranking
+    ) -> Steps[_Measures]:
         segment, order_by = matcher.segment, self._order_by
         if self._in_keys is not None:
             alive = alive & np.fromiter(map(self._in_keys.__contains__, segment.keys), np.bool_, len(alive))
@@ -176,8 +185,8 @@ class _Search:
                 yield
         found, scores = yield from matcher.match(self._query.root, alive)
         distances = {}
-        for name, target in self._query.distances.items():
-            distances[name] = yield from matcher.distances(target, found)
+        for name, scan in scans.items():
+            distances[name] = yield from scan.distances(segment, found)
         if self._query.nearest is not None:
             found = found & ~np.isnan(distances[self._query.nearest.distance_name])
         rows = found.nonzero()[0]

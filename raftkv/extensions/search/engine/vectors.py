@@ -18,6 +18,8 @@ from raftkv.extensions.search.model import GeoFilter, Metric, VectorOptions
 Floats = NDArray[np.floating[Any]]
 
 _CACHED_BYTES: Final = 256 * 1024  # intermediate results of this size stay in the CPU's cache
+_SUMMED_MAX: Final = 8192
+"""`einsum` splits a longer sum in a way that depends on the other rows."""
 _EARTH_RADIUS_M: Final = 6372797.560856  # as in GEODIST
 
 
@@ -58,7 +60,7 @@ def _stored(vector: Floats, options: VectorOptions) -> Floats:
         raise InvalidValue("a vector of finite numbers")
     if options.metric == "COSINE" and largest > 0:
         scaled = vector.astype(np.float64) / largest  # the squares must not overflow
-        vector = scaled / math.sqrt(np.einsum("i,i", scaled, scaled))
+        vector = scaled / math.sqrt(_dot_products(scaled, scaled))
     return vector.astype(stored_type(options), copy=False)
 
 
@@ -67,13 +69,20 @@ def distances(vectors: Floats, target: Floats, metric: Metric) -> Floats:
         if metric == "L2":
             step = _CACHED_BYTES // target.nbytes
             differences = (vectors[start : start + step] - target for start in range(0, len(vectors), step))
-            found = np.concatenate([np.einsum("ij,ij->i", part, part) for part in differences])
+            found = np.concatenate([_dot_products(part, part) for part in differences])
         else:
-            found = 1 - np.einsum("ij,j->i", vectors, target)
+            found = 1 - _dot_products(vectors, target)
     if metric == "COSINE":
         found = np.maximum(found, 0)  # rounding can make a product exceed 1
     without_nan: Floats = np.fmin(found, np.inf, dtype=np.float64)
     return without_nan
+
+
+def _dot_products(left: Floats, right: Floats) -> Floats:
+    found: Floats = np.einsum("...j,...j", left[..., :_SUMMED_MAX], right[..., :_SUMMED_MAX])
+    if left.shape[-1] > _SUMMED_MAX:
+        found += _dot_products(left[..., _SUMMED_MAX:], right[..., _SUMMED_MAX:])
+    return found
 
 
 def meters(points: Floats, center: GeoFilter) -> Floats:
