@@ -428,9 +428,9 @@ class Meter:
     def figures_of(self, argv: list[bytes]) -> CommandFigures:
         """Return the figures of the command `argv`."""
         argv = unwrap(argv)
+        if argv[0] in self.known:  # hot: the commands of restricted users are wrapped
+            return self.known[argv[0]]
         spelled = name_in_effects(argv) or argv[0]
-        if spelled in self.known:
-            return self.known[spelled]
         spec = self._specs.get(spelled) or self._specs.get(spelled.lower())
         if self._specs and spec is None:
             return self._hidden

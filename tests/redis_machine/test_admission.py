@@ -162,3 +162,17 @@ def test_a_broken_cost_bound_leads_to_a_dry_run(cost_bound):
     harness = Harness(extensions=[broken])
     assert execute(harness, *["BROKEN.WORK k 1"] * 20) == [OK] * 20
     assert execute(harness, *["BROKEN.WORK k 1000000"] * 20) == TRANSACTION_TOO_LONG
+
+
+@pytest.mark.parametrize(
+    "line", ["SUNIONSTORE d s", "SUNION s", "HGETALL h", "EVAL return(1) 0", "EVAL_RO return(1) 0"]
+)
+def test_a_transaction_inherits_no_work_from_the_previous_one(line):
+    client = MachineClient()
+    keyspace = client.machine.keyspace
+    client.call(*f"SADD s {NUMBERS}".encode().split())
+    client.call(*f"HSET h {NUMBERS}".encode().split())
+    assert not errors_in(client.call(*transaction(line)))
+    assert keyspace.budget.units + keyspace.reading_budget.units > 0
+    client.call(*transaction("SET k 1"))
+    assert keyspace.budget.units + keyspace.reading_budget.units == 0

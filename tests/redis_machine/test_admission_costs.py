@@ -6,10 +6,12 @@ from math import inf
 import pytest
 from hypothesis import HealthCheck, given, settings
 
+from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.admission import dry_run
-from raftkv.redis.admission.bound import Forecast
+from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
 from raftkv.redis.admission.calls import calls_in
 from raftkv.redis.engine import tables
+from raftkv.redis.machine import work_of
 from raftkv.testing import Harness
 from tests.hostile.extremes import PREPARATION
 from tests.redis_machine.casework import MachineClient
@@ -88,3 +90,26 @@ def test_no_json_command_exceeds_its_bound(item):
         for bound in [forecast.add(call) for call in calls_in(keyspace, [argv] * 2, {})]:
             harness._execute(argv)
             assert bound is None or keyspace.budget.units <= bound, argv[:3]
+
+
+def test_the_shortcut_for_extensions_agrees_with_the_forecast():
+    harness = Harness()
+    harness.call("JSON.SET", "k", "$", f'{{"a":{list(range(200))}}}')
+    keyspace = harness._machine.keyspace
+    simple = ["JSON.SET k $.a [1]", "json.get k $.a", "JSON.ARRAPPEND new $ 1"]
+    others = ["JSON.DEL k $..a", "JSON.MSET k $ 1", "JSON.SET", "RENAME k new"]
+    for *lines, databases in product(simple, simple + others, simple, ({}, {2: 1})):
+        commands = [line.encode().split() for line in lines]
+        forecast = Forecast(keyspace)
+        bounds = [forecast.add(call) for call in calls_in(keyspace, commands, databases)]
+        assert bound_of_extensions(keyspace, commands, databases) == (sum(bounds) if lines[1] in simple else None)
+
+
+@pytest.mark.parametrize("edit", ["SETBIT k {} 1", "SETRANGE k {} x", "BITFIELD k SET u8 {0} 1 SET u8 #{0} 1"])
+def test_the_bound_of_an_edit_holds_for_a_string_of_any_length(edit):
+    client = MachineClient()
+    keyspace = client.machine.keyspace
+    for length, power in product((0, 1000, 100_000, 10**8), range(33)):
+        client.call(b"SETRANGE", b"k", b"%d" % length, b"x")
+        commands = [edit.format(2**power).encode().split()]
+        assert work_of(keyspace, exec_command(commands, {}, []), inf) <= bound_of_edits(keyspace, commands)

@@ -78,6 +78,17 @@ CASES = cases(
             ("SET a 1 FOO", SYNTAX),
             ("SET a", arity("set")),
         ],
+        "set acquires a lock": [
+            ("SET a 1 nx px 100000", OK),
+            ("SET a 2 EX 5 NX", None),
+            ("SET b 1 ex 100 nx", OK),
+            ("SET b 2 NX EX 5", None),
+            ("MGET a b", [b"1", b"1"]),
+            ("TTL a", 100),
+            ("TTL b", 100),
+            ("SET c 1 NX PXAT 1", OK),
+            ("EXISTS c", 0),
+        ],
         "set takes repeated options": [("SET a 1 NX NX GET GET EX 5 EX 100", None), ("TTL a", 100)],
         "get arity": [("GET", arity("get")), ("GET a b", arity("get")), ("gEt", arity("get"))],
         "getset": [

@@ -50,8 +50,9 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 
 def _allowance(db: DatabaseHandle) -> Allowance:
-    locates_errors = db.machine_version >= limits.ERROR_POSITIONS_SINCE
-    is_revised = db.machine_version >= limits.REVISED_SINCE
+    version = db.machine_version
+    locates_errors = version >= limits.ERROR_POSITIONS_SINCE
+    is_revised = version >= limits.REVISED_SINCE
     return Allowance(
         db.setting(limits.BYTES_SETTING), db.setting(limits.VALUES_SETTING), db.charge, locates_errors, is_revised
     )

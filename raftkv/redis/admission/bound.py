@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
-from raftkv.commands.command import Command, fits
+from raftkv.commands.command import WRITE, Command, fits
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.redis.admission.calls import FIRST_OPTION, QueuedCall, has_metered_option
 from raftkv.redis.engine.database import Database, Keyspace
@@ -58,6 +58,29 @@ def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | Non
         else:
             return None
     return units
+
+
+def bound_of_extensions(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
+    """A shortcut for `Forecast`, with the same sum. None: not all commands have one key and a declared bound. Hot."""
+    specs, with_one_key = keyspace.registry.commands, keyspace.registry.keys.with_one_key
+    added_bytes: dict[bytes, int] = {}
+    total = 0
+    for position, argv in enumerate(commands):
+        spec = specs.get(argv[0]) if argv and argv[0] in with_one_key else None
+        if spec is None or spec.cost_bound is None or not fits(spec.arity, len(argv)):
+            return None
+        number, key = databases.get(position, 0), argv[1]
+        if not 0 <= number < len(keyspace.databases):
+            return None
+        added = added_bytes.get(key, 0)
+        stored = processed_bytes(keyspace.databases[number].values, [key])
+        units = _declared_bound(spec.cost_bound, argv, stored + added)
+        if units is None:
+            return None
+        total += units
+        if spec.kind is WRITE:
+            added_bytes[key] = added + sum(map(len, argv))
+    return total
 
 
 class Forecast:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftkv.commands.command import Command
 from raftkv.redis.admission import dry_run
-from raftkv.redis.admission.bound import Forecast, bound_of_edits
+from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
 from raftkv.redis.admission.calls import QueuedCall, calls_in, has_more_metered, scripts_in
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ADMITTED_COST_MAX, TRANSACTION_COST_MAX
@@ -32,6 +32,8 @@ def is_light(keyspace: Keyspace, commands: list[list[bytes]]) -> bool:
 def is_bounded(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
     """Whether a transaction fits whatever happens. A dry run cannot foresee scripts, chance or time."""
     units = bound_of_edits(keyspace, commands)
+    if units is None:
+        units = bound_of_extensions(keyspace, commands, databases)
     if units is not None and units <= ADMITTED_COST_MAX:
         return True
     if any(scripts_in(keyspace, commands)):

@@ -118,7 +118,7 @@ class ChunkedList:
         return self._pop(-1)
 
     def _pop(self, end: int) -> bytes:
-        chunk = self._own(end)
+        chunk = self._own(end) if self._shared else self._chunks[end]
         element = chunk.pop(end)
         if not chunk:
             del self._chunks[end]

@@ -158,14 +158,15 @@ def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: boo
     source = db.fetch_as(source_name, List) if is_rotation else db.fetch_to_remove(source_name, List)
     if source is None:
         return None
-    db.fetch_to_remove(target_name, List)  # refuses another type before anything changes
+    target = db.fetch_to_remove(target_name, List)  # refuses another type before anything changes
     element = source.elements.pop_left() if from_left else source.elements.pop_right()
-    target = db.fetch_to_add(target_name, List, [element])
-    if to_left:
-        target.elements.extend_left([element])
-    else:
-        target.elements.extend_right([element])
-    db.put_or_touch(target_name, target)
+    if type(target) is List:
+        (target.elements.push_left if to_left else target.elements.push_right)(element)
+        db.touch(target_name)
+    else:  # missing or packed
+        target = db.fetch_to_add(target_name, List, [element])
+        (target.elements.extend_left if to_left else target.elements.extend_right)([element])
+        db.put_or_touch(target_name, target)
     db.touch_or_remove(source_name, source)
     return element
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import takewhile
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -59,15 +59,15 @@ def xadd(db: Database, argv: list[bytes]) -> Reply:
     keyspace = db.keyspace
     assert keyspace.entry is not None
     options = _options_of_xadd(argv, keyspace.thresholds.stream_node_max_entries, keyspace.entry.version)
-    makes_stream, trimming, wanted, at, sender = options
-    fields = argv[at + 1 :]
+    trimming, wanted, sender = options.trimming, options.wanted, options.sender
+    fields = argv[options.at + 1 :]
     if not _are_fields(fields):
         return wrong_arity("xadd")
     if wanted == (0, True):
         return Error("ERR The ID specified in XADD must be greater than 0-0")
     stream = db.fetch_as(argv[1], Stream)
     if stream is None:
-        if not makes_stream:
+        if not options.makes_stream:
             return None
         stream = Stream()
     if sender is not None:
@@ -100,7 +100,8 @@ def xadd_together(db: Database, commands: list[list[bytes]], start: int) -> list
     stream, thresholds = db.values.get(argv[1]), keyspace.thresholds
     if type(stream) is not Stream or db.has_observers or commands[start][1] in db.watched or keyspace.entry is None:
         return []
-    _, trimming, wanted, at, sender = _options_of_xadd(argv, thresholds.stream_node_max_entries, keyspace.entry.version)
+    options = _options_of_xadd(argv, thresholds.stream_node_max_entries, keyspace.entry.version)
+    trimming, wanted, at, sender = options.trimming, options.wanted, options.at, options.sender
     first = _new_id(stream.last_id, keyspace.entry.date_ms, wanted)
     if first is None or wanted or sender or (trimming and trimming.references) or not _are_fields(argv[at + 1 :]):
         return []
@@ -135,7 +136,7 @@ def _name_of(fields: list[bytes]) -> bytes:
     return blake2b(msgspec.msgpack.encode(pairs), digest_size=16).digest()
 
 
-class _Options(NamedTuple):
+class _Options(msgspec.Struct, frozen=True, gc=False):
     """The options of an XADD. trimming: what to delete. wanted: see `_wanted_id`. at: the position of the ID. sender:
     the producer, and its name for the message, which is empty with IDMPAUTO."""
 
