@@ -137,10 +137,20 @@ def test_old_entries_pay_nothing_for_small_collections() -> None:
         assert steps_of(client, 10, *argv) < 32 * 100 <= steps_of(client, 11, *argv)
 
 
+def test_moving_elements_unpacks_only_a_list_that_is_full() -> None:
+    client, elements = MachineClient(), [b"%d" % number for number in range(300)]
+    for element in elements:
+        client.call(b"rpush", b"source", element)
+        client.call(*words("lmove source target left right"))
+        assert int(element) > 5 or unpacked_in(client.machine) == 0
+    assert unpacked_in(client.machine) == 1
+    assert list(client.call(*words("lrange target 0 -1"))) == elements
+
+
 def test_nothing_is_packed_while_a_command_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 0)
     client = MachineClient()
-    for line in ("rpush a 1 2", "rpush b 3", "lmove a b left left"):
+    for line in ("rpush a 1 2", "rpush b 3", "lmovem a b left left count 1 obo"):
         client.call(*words(line))
     assert unpacked_in(client.machine) == 2
     client.advance(0)
