@@ -153,7 +153,10 @@ class EventLoop:
                 if self._sends:
                     self.send_all()
                 is_busy = more or bool(self._ready or self._queue)
-                if (quiet and not is_busy) or self.pass_ms - started_ms > HOLD_MS:
+                if quiet and not is_busy:
+                    break
+                if self.pass_ms - started_ms > HOLD_MS:
+                    more = more or driver.somebody_waits  # a waiting batch must not sleep until the next tick
                     break
                 if not (is_busy or (worked and is_lively) or driver.somebody_waits):
                     break

@@ -32,18 +32,23 @@ class KeyspaceWatches(ProvisionalWatches):
     def __init__(self, keyspace: Callable[[], Keyspace]) -> None:
         """`keyspace`: returns the present one."""
         self.unlogged = []
+        self._guard_bytes = 0
+        """At least the size of the keys in `unlogged`."""
+
         self._keyspace = keyspace
         self._local: set[LocalWatch] = set()
 
     def watch_as_read(self, db: Database, argv: list[bytes]) -> Reply:
         """Execute the internal command PROVISIONAL as a speculative read. Raises NeedsEntry."""
         keys = argv[3:]
-        guarded = [key for _, key in self.unlogged] + keys
-        if len(guarded) > GUARD_KEYS_MAX or sum(map(len, guarded)) > GUARD_BYTES_MAX:
+        guard_bytes = (self._guard_bytes if self.unlogged else 0) + sum(map(len, keys))
+        if len(self.unlogged) + len(keys) > GUARD_KEYS_MAX or guard_bytes > GUARD_BYTES_MAX:
             raise NeedsEntry
         if db.overdue:  # the removal of a key that has already expired must not count as a change
             raise NeedsEntry
-        self.unlogged += [(db.number, key) for key in keys]
+        self._guard_bytes = guard_bytes
+        for key in keys:
+            self.unlogged.append((db.number, key))
         return -(db.keyspace.watches.version + 1)
 
     def apply(self, guard: Guard, time_ms: int) -> None:
