@@ -175,7 +175,7 @@ class Part:
         return False
 
     def on_tick(self, tick: Tick) -> None:
-        """Time has passed: half a second at most, or a few milliseconds while anything is in progress."""
+        """Time has passed: half a second at most, 50 ms while requests wait, or a few while any part is awake."""
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
         """There is a new link to another member, or its link is gone."""

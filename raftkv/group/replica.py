@@ -35,7 +35,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import Final
 
 import msgspec
 
@@ -58,6 +57,7 @@ from raftkv.group.machine_start import start_machine, stored_records
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
 from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.part_ticks import PartTicks
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.blocking.queue import WaitingQueue
@@ -96,9 +96,6 @@ from raftkv.storage.applying import Applying
 from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import LogStore, SnapshotStore, Write
 from raftkv.wire.peer import PROTOCOL_VERSION, PeerMessage
-
-LOOK_INTERVAL_MS: Final = 500
-"""How often the parts get a tick while nobody waits."""
 
 NONE_SKIPPED: Mapping[int, int] = {}
 
@@ -202,7 +199,7 @@ class Replica:
         self.awake_parts = group.awake.keys()
         """A live view of the parts that have work."""
 
-        self._look_due_ms = now_ms
+        self._part_ticks = PartTicks(group)
         self._told: tuple[object, ...] = (Role.FOLLOWER, -1, None, node.members)
         self._known_leader_id: int | None = None
         self._leads_in_term = 0
@@ -447,7 +444,7 @@ class Replica:
         """There is a new link to `peer`. `machine_version`: the version of that member's state machine. `protocol`: the
         version of the messages that both members use."""
         self.needs_turn = True
-        self._look_due_ms = 0  # all members may now have a new version
+        self._part_ticks.make_due()  # all members may now have a new version
         self.admission.versions.known[peer] = machine_version
         self.group.links.on_up(peer, protocol)
         self.node.on_link_reset(peer)
@@ -496,20 +493,24 @@ class Replica:
             begins = self.follower_reads.wants_turn
         self.needs_turn = self.needs_turn or begins
 
-    def on_tick(self, now_ms: int, *, ends_waits: bool = True) -> None:
-        """Time has passed: see to elections and heartbeats. The parts get a tick, too, if somebody waits, or if they
-        have had none lately. `now_ms` never goes back. `ends_waits`: False if the caller calls `on_quiet` itself."""
+    def on_tick(self, now_ms: int, *, is_frequent: bool = False) -> None:
+        """Time has passed: see to elections and heartbeats. The parts get some of these ticks (`part_ticks.py`).
+        `now_ms` never goes back.
+
+        is_frequent: the caller ticks every few milliseconds under load, and calls `on_quiet` itself.
+        """
         self.needs_turn = True
         self.on_clock(now_ms)
         waited_ms, settings = self._timeouts.waited_until(now_ms), self.group.settings
-        if now_ms < self._look_due_ms and self.next_tick_ms and self.state.time.deadline_due() is None:
-            self.node.on_tick(now_ms)
-            return
-        self._look_due_ms = now_ms + LOOK_INTERVAL_MS
-        if ends_waits:
+        is_for_parts = self._part_ticks.is_due(somebody_waits=not self.next_tick_ms, is_frequent=is_frequent)
+        if is_frequent:
+            self.node.on_quiet()  # reads may keep the leader from ever being quiet
+        elif is_for_parts:
             self.on_quiet()
-        self.node.on_quiet()  # reads may keep the leader from ever being quiet
         self.node.on_tick(now_ms)
+        if not is_for_parts:
+            return
+        self._part_ticks.on_ticked(now_ms)
         tick = Tick(now_ms, waited_ms - self._timeouts.request_timeout_ms, waited_ms - settings.no_leader_wait_ms)
         for part in self.group.parts:
             part.on_tick(tick)

@@ -135,7 +135,7 @@ class Driver:
             self._disk.tell()
         if quiet:
             replica.on_quiet()
-        # A tick costs about as much as an entry. It comes early only before the event loop sleeps, or for a busy part.
+        # A tick comes early only if the event loop is about to sleep, or a part has work.
         interval_ms = TICK_INTERVAL_MS // 2 if quiet or replica.awake_parts else TICK_INTERVAL_MS
         if now - self._ticked_ms >= interval_ms and self._is_tick_due(now):
             self._tick()
@@ -178,7 +178,7 @@ class Driver:
         # Otherwise nobody is silent.
         if node.role is not Role.LEADER or node.awaits_heartbeat_replies or self.replica.groups.routing is not None:
             self._hear_liveness()
-        self.replica.on_tick(now, ends_waits=False)
+        self.replica.on_tick(now, is_frequent=True)
         if now - self._owner_ticked_ms >= self._owner.pause_ms:
             self._owner_ticked_ms = now
             date_ms = wall_ms()

@@ -12,7 +12,7 @@ from raftkv.group.state import ReplicatedState, _decode_batch
 from raftkv.raft.messages import EntryKind
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches
-from raftkv.redis.provisional_watches import GUARD_KEYS_MAX, KeyspaceWatches
+from raftkv.redis.provisional_watches import GUARD_BYTES_MAX, GUARD_KEYS_MAX, KeyspaceWatches
 from raftkv.sharding.moves import hidden_keys
 from tests.frontend.test_groups import ask, pipeline, wait
 from tests.simulation.text_mutants import put_back
@@ -136,6 +136,16 @@ def test_a_failed_speculation_leaves_no_watch(cluster):
     pipeline(client, "WATCH a", "WATCH " + " ".join(map(str, range(GUARD_KEYS_MAX))))
     assert commit(client) == [OK]
     assert cluster.replicas[1].machine.keyspace.watches.count == 0
+
+
+def test_the_size_of_each_guard_is_limited(cluster):
+    key, log = "k" * (GUARD_BYTES_MAX // 2), cluster.replicas[1].node.log
+    for _ in range(2):
+        watching(cluster, key)
+        watching(cluster, key)
+        before = log.last_index
+        assert ask(cluster.connect(), "WATCH a") == OK
+        assert log.last_index == before + 1
 
 
 def test_no_guard_before_the_upgrade_is_finalized(make_cluster):
@@ -290,6 +300,12 @@ MUTANTS = {
         "not self._has_deadline_passed()",
         "True",
         test_an_earlier_expiry_does_not_abort,
+    ),
+    "a guard grows without limit": (
+        KeyspaceWatches.watch_as_read,
+        "self._guard_bytes = guard_bytes",
+        "pass",
+        test_the_size_of_each_guard_is_limited,
     ),
     "no rollback": (
         SpeculativeReads.take,

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.errors import StorageCorrupt, Unsupported
 from raftkv.group.events import KeysChanged
-from raftkv.group.replica import LOOK_INTERVAL_MS
+from raftkv.group.part_ticks import IDLE_INTERVAL_MS
 from raftkv.group.settings import SnapshotSettings
 from raftkv.group.snapshots import receiver as receiving
 from raftkv.group.snapshots import taker
@@ -158,7 +158,7 @@ def test_a_failed_snapshot_is_tried_again_after_a_while(failing: str) -> None:
     assert member.replica.snapshots.taker.last_failed
     member.advance(RETRY_MS - 100)
     assert not member.jobs
-    member.advance(100 + LOOK_INTERVAL_MS)
+    member.advance(100 + IDLE_INTERVAL_MS)
     member.do_jobs()
     assert len(member.snapshots.list()) == 1
     assert not member.replica.snapshots.taker.last_failed
@@ -263,7 +263,7 @@ def test_a_damaged_snapshot_that_somebody_needs_is_replaced(monkeypatch: pytest.
     member.reported.clear()
     assert chunks_for_2(member) == []
     assert [what for what, _ in member.reported] == ["reading a snapshot"]
-    member.advance(LOOK_INTERVAL_MS)
+    member.advance(IDLE_INTERVAL_MS)
     member.do_jobs()
     [sound] = store.list()
     [(_, offer)] = chunks_for_2(member)

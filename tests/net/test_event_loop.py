@@ -8,6 +8,7 @@ import os
 import select
 import socket
 from collections.abc import Iterator
+from itertools import count
 
 import pytest
 import trio
@@ -274,6 +275,30 @@ async def test_run_serves_events_and_turns_until_cancelled(event_loop: EventLoop
         nursery.cancel_scope.cancel()
     event_loop.remove(waker)
     os.close(waker)
+
+
+async def test_a_long_turn_is_followed_by_a_quiet_one_without_a_tick(event_loop: EventLoop) -> None:
+    clock = count(step=HOLD_MS + 1)
+    waker = Waker(event_loop, lambda: None)
+    waker.wake()
+
+    class Turns:
+        somebody_waits = True
+        pause_ms = 60_000
+        read_clock = clock.__next__
+        turns = 0
+
+        def turn(self, quiet: bool) -> bool:
+            self.turns += 1
+            if self.turns == 1:
+                waker.wake()
+            if quiet:
+                done.cancel()
+            return False
+
+    with trio.fail_after(10), trio.CancelScope() as done:
+        await event_loop.run(Turns())
+    waker.close()
 
 
 def is_awake(waker: Waker) -> bool:
