@@ -190,7 +190,7 @@ sanitize: programs env ## look for memory errors in the compiled code
 	@directory=$$(mktemp -d) && trap 'rm -rf "$$directory"' EXIT && \
 		"$(VENV)/bin/python" hatch_build.py "$$directory" -g -fsanitize=address && \
 		LD_PRELOAD=$$(cc -print-file-name=libasan.so) ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc \
-		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire
+		PYTHONPATH="$$directory" $(PYTEST) tests/test_compiled*.py tests/wire tests/search/test_vectors.py
 
 try-pythons: programs ## build a wheel with each Python at hand, use it with another one, and compare their states
 	@$(CACHED) .ci/try-pythons "$(PYTHON)"
