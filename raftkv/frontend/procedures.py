@@ -220,8 +220,8 @@ class ProcedureRun(OwnResponder):
 
     def other_members(self, group: int) -> list[int]:
         members = self._frontend.procedures.peers.reachable_in(group)
-        self.memory.random.shuffle(members)
-        return members
+        first = self._caller.id % max(len(members), 1)  # spreads the clients over them
+        return members[first:] + members[:first]
 
     def forward_to_owner(self, local_id: int) -> Steps[Encoded | None]:
         """Several members can have the ID's tag. Those that lack the item decline."""
