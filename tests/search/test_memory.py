@@ -7,16 +7,18 @@ import pytest
 import raftkv.extensions.search.engine.view
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.aggregation import pipeline as aggregation
+from raftkv.extensions.search.model import Field, IndexDefinition
 from raftkv.frontend.health_watch import own_report
 from raftkv.group.settings import GroupSettings
 from raftkv.health.problems import assess
 from raftkv.machine import query_memory
-from raftkv.redis.extensions.views import transfer
+from raftkv.redis.extensions.views import queries, transfer
 from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.runtime import memory
-from tests.frontend.test_groups import ask, pipeline, says
+from tests.frontend.test_groups import ask, pipeline, says, wait
+from tests.search.driver import Driver
 from tests.support.moving import SPREAD
-from tests.support.views import use_shortest_slices
+from tests.support.views import use_shortest_slices, views_at
 
 MIB = 1 << 20
 LIMIT = 1 << 40
@@ -155,6 +157,39 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     assert ask(client, "SET k v") == OK
     room[0] = MIB
     assert ask(client, ALL)[0] == DOCUMENTS
+
+
+def test_the_arrays_of_a_search_count():
+    index = Driver(IndexDefinition((Field(b"text", b"text", "TEXT"),)))
+    words = " ".join(f"w{n}" for n in range(20))
+    for n in range(500):
+        index.write(b"%d" % n, {"text": words.encode()})
+    expected = index.search(words).hits
+    index.keys.query_memory = query_memory.QueryMemory(default_bytes=100_000).reservation
+    assert index.search(words).hits == expected
+    with pytest.raises(raftkv.Refused, match="OOM"):
+        index.search(30 * "w1 (w2 | " + "w3" + 30 * ")")
+
+
+def test_queries_take_turns_while_memory_is_scarce(cluster, client, monkeypatch):
+    fill(client)
+    pipeline(client, CREATE, "FT.SEARCH i *")
+    limit_memory(cluster, monkeypatch, lambda: 1000)
+    monkeypatch.setattr(queries, "SLICE_NS", 0)
+    [index] = views_at(cluster, 1)
+    query = index.view.query
+
+    def query_with_large_arrays(request):
+        with index.reader.query_memory() as reserve:
+            reserve(MIB // 3)
+            yield from range(20)
+            return (yield from query(request))
+
+    monkeypatch.setattr(index.view, "query", query_with_large_arrays)
+    readers = [cluster.connect() for _ in range(8)]
+    for each in readers:
+        each.post(b"FT.SEARCH i * LIMIT 0 0".split())
+    assert list(map(wait, readers)) == 8 * [[DOCUMENTS]]
 
 
 def test_the_largest_query_fails_first():

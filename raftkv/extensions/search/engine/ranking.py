@@ -31,6 +31,7 @@ class Ranking:
     def __init__(self, count: int, descending: bool) -> None:
         self._count = count
         self._descending = descending
+        self._added_rows: list[Integers] = []
         self._runs: list[_Run] = []
         self._runs_without_value: list[_Run] = []
 
@@ -60,6 +61,11 @@ class Ranking:
             if pace.spend(len(rows[part]) / 2):
                 yield
 
+    def take_rows(self) -> Integers:
+        """Return the rows that have entered a run since the last call, in ascending order."""
+        added, self._added_rows = self._added_rows, []
+        return np.sort(np.concatenate(added))
+
     def merged(self) -> Iterator[tuple[IndexSegment, int]]:
         with_value = heapq.merge(*self._runs, reverse=self._descending)
         without_value = heapq.merge(*self._runs_without_value, reverse=self._descending)
@@ -69,6 +75,7 @@ class Ranking:
         order = segment.key_order.ranks(rows).argsort().tolist()
         order.sort(key=values.__getitem__)
         best = (order[::-1] if self._descending else order)[: self._count]
+        self._added_rows.append(rows[best])
         self._runs.append(_run(segment, rows[best], [values[at] for at in best]))
 
     def _best(self, segment: IndexSegment, rows: Integers, values: Floats) -> _Run:
@@ -78,6 +85,7 @@ class Ranking:
             rows, values = rows[kept], values[kept]
         order = np.lexsort((segment.key_order.ranks(rows), values))
         best = (order[::-1] if self._descending else order)[: self._count]
+        self._added_rows.append(rows[best])
         return _run(segment, rows[best], values[best].data)
 
 

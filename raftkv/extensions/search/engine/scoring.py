@@ -13,7 +13,7 @@ from typing import Final
 
 import numpy as np
 
-from raftkv import Steps
+from raftkv import Refused, Steps
 from raftkv.extensions.search.engine.columns import Mask, TermColumn
 from raftkv.extensions.search.engine.segment import LENGTH_SCALE, IndexSegment, Snapshot
 from raftkv.extensions.search.engine.terms import Integers
@@ -21,7 +21,7 @@ from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.patterns import TermPattern
 from raftkv.extensions.search.language.tree import Word
-from raftkv.extensions.search.model import Scorer
+from raftkv.extensions.search.model import Reserve, Scorer
 
 REMEMBERED_ROWS_MAX = 2_000_000
 """So many rows that the count has found need not be found again for their scores."""
@@ -67,7 +67,7 @@ class Scoring:
         self.idf: dict[Word, float] = {}
         self._remembered: dict[tuple[int, Word], tuple[Integers, Floats]] = {}
 
-    def count(self, snapshot: Snapshot, words: set[Word], pace: SlicePace) -> Steps[None]:
+    def count(self, snapshot: Snapshot, words: set[Word], pace: SlicePace, reserve: Reserve) -> Steps[None]:
         """Gather the statistics of all segments, which every score depends on. The snapshot must be of this slice."""
         documents = 0
         length = sum(segment.scaled_length for segment in snapshot) / LENGTH_SCALE
@@ -81,11 +81,23 @@ class Scoring:
                 rows, frequencies = yield from self.occurrences(segment, alive, word, pace)
                 containing[word] += len(rows)
                 room -= len(rows) + _ROWS_PER_ENTRY
-                if room > 0:
+                if room > 0 and self._make_room(rows.nbytes + frequencies.nbytes, reserve):
                     self._remembered[segment.number, word] = rows, frequencies
+                else:
+                    room = 0
         if length > 0:
             self._average_length = length / documents
         self.idf = {word: self._idf(documents, count) for word, count in containing.items()}
+
+    def _make_room(self, size_bytes: int, reserve: Reserve) -> bool:
+        """If memory is short, forget all rows: the search may need that memory, and can find them again."""
+        try:
+            reserve(size_bytes)
+        except Refused:
+            reserve(-sum(rows.nbytes + frequencies.nbytes for rows, frequencies in self._remembered.values()))
+            self._remembered.clear()
+            return False
+        return True
 
     def occurrences(
         self, segment: IndexSegment, within: Mask, word: Word, pace: SlicePace

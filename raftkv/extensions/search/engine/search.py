@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from typing import Final
 
 import numpy as np
@@ -28,7 +30,7 @@ from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language.grammar import TOKENS_MAX, check_limit, shown
 from raftkv.extensions.search.language.pace import SlicePace
 from raftkv.extensions.search.language.parser import parse
-from raftkv.extensions.search.language.tree import Query
+from raftkv.extensions.search.language.tree import Query, depth_of
 from raftkv.extensions.search.model import RESULT_TOO_LARGE, Hit, Reserve, Result, SearchRequest
 
 IN_KEYS_MAX: Final = 100_000
@@ -37,11 +39,14 @@ _ALL: Final = 1 << 40
 _CATCH_UP_PASSES: Final = 4
 _SLICES_JOINED: Final = 10
 """Loading the new rows has to outrun the writers, so its slices are this much longer."""
+_NUMBER_BYTES: Final = 8
 _PAGE_BYTES: Final = 16 * 1024
 _encode: Final = msgpack.Encoder().encode
 
+_Reservation = Callable[[], AbstractContextManager[Reserve]]
 
-def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Steps[bytes | list[bytes]]:
+
+def search(index: SearchIndex, request: SearchRequest, memory: _Reservation) -> Steps[bytes | list[bytes]]:
     check_limit(len(request.in_keys or ()), IN_KEYS_MAX, "keys in INKEYS")
     check_limit(len(request.load), TOKENS_MAX, "returned fields")
     pace = SlicePace()
@@ -54,15 +59,18 @@ def search(index: SearchIndex, request: SearchRequest, reserve: Reserve) -> Step
             raise Refused(f"Sorting by the {field.kind} field `{shown(field.name)}` is not supported")
     index.open_searches += 1
     try:
-        return (yield from _Search(index, request, query, pace, reserve).run())
+        with memory() as reserve:
+            loader = HitLoader(index, request, query.distances, pace, reserve)
+            return (yield from _Search(index, request, query, pace, loader, memory).run())
     finally:
         index.open_searches -= 1
 
 
 class _Measures(Struct):
-    """What a search has computed for the rows of one segment."""
+    """What a search has computed in one segment. Scores and distances are those of `rows`, which ascend."""
 
     matches: int
+    rows: Sequence[int]
     scores: Floats | None
     distances: dict[bytes, Floats]
 
@@ -97,9 +105,6 @@ class _Pages:
         result.pages += map(memoryview, self._pages)
         return _encode(result)
 
-    def discard(self) -> None:
-        self._reserve(-self._size_of_pages)
-
     def _close_page(self) -> None:
         self._reserve(self._size - self._size_of_pages)
         self._pages.append(_encode(self._open))
@@ -108,14 +113,20 @@ class _Pages:
 
 class _Search:
     def __init__(
-        self, index: SearchIndex, request: SearchRequest, query: Query, pace: SlicePace, reserve: Reserve
+        self,
+        index: SearchIndex,
+        request: SearchRequest,
+        query: Query,
+        pace: SlicePace,
+        loader: HitLoader,
+        memory: _Reservation,
     ) -> None:
         self._index = index
         self._request = request
         self._query = query
         self._pace = pace
-        self._loader = HitLoader(index, request, query.distances, pace, reserve)
-        self._reserve = reserve
+        self._loader = loader
+        self._memory = memory
         self._in_keys = None if request.in_keys is None else frozenset(request.in_keys)
         self._count = _ALL if request.count is None else request.count
         self._order_by = request.sort_by
@@ -126,28 +137,22 @@ class _Search:
     def run(self) -> Steps[bytes | list[bytes]]:
         runners_up = 0
         while True:
-            with self._index.snapshot() as snapshot:
-                result = yield from self._attempt(snapshot, runners_up)
+            with self._index.snapshot() as snapshot, self._memory() as reserve:
+                result = yield from self._attempt(snapshot, runners_up, reserve)
             if result is not None:
                 yield from self._loader.forget()
                 return result
             yield from self._catch_up({segment.number: len(alive) for segment, alive in snapshot.items()})
             runners_up = min(4 * runners_up + 64, _ALL)
 
-    def _attempt(self, snapshot: Snapshot, runners_up: int) -> Steps[bytes | list[bytes] | None]:
-        scoring = None
-        if self._count and (self._request.with_scores or self._order_by is None):
-            scoring = Scoring(self._request.scorer, self._index.schema.definition.score)
-            yield from scoring.count(snapshot, self._query.words, self._pace)
+    def _attempt(self, snapshot: Snapshot, runners_up: int, reserve: Reserve) -> Steps[bytes | list[bytes] | None]:
+        reserve(sum(map(len, snapshot.values())))
         ranking = Ranking(self._count + runners_up, self._descending)
-        scans = self._vector_scans(runners_up)
-        measures = {}
-        for segment, alive in snapshot.items():
-            measures[segment] = yield from self._rank(Matcher(segment, scoring, self._pace), alive, scans, ranking)
+        measures = yield from self._rank_all(snapshot, ranking, runners_up, reserve)
         total = sum(each.matches for each in measures.values())
         count = min(total, self._count)
 
-        pages = _Pages(self._request.result_bytes_max, self._reserve)
+        pages = _Pages(self._request.result_bytes_max, reserve)
         is_complete = True
         for rank, (segment, row) in enumerate(ranking.merged()):
             if rank >= count and (is_complete or not self._loader.has_room):
@@ -163,7 +168,6 @@ class _Search:
             if self._pace.spend(5 + len(self._loader.distances)):
                 yield
         if not is_complete:
-            pages.discard()
             return None
         result = Result(total, [], distances=list(self._query.distances))
         if self._query.nearest is not None:
@@ -174,6 +178,28 @@ class _Search:
         nearest = self._query.nearest
         counts = {} if nearest is None else {nearest.distance_name: nearest.count + runners_up}
         return {name: VectorScan(each, self._pace, counts.get(name, 0)) for name, each in self._query.distances.items()}
+
+    def _rank_all(
+        self, snapshot: Snapshot, ranking: Ranking, runners_up: int, reserve: Reserve
+    ) -> Steps[dict[IndexSegment, _Measures]]:
+        """Each level of the query holds a mask and scores, for one segment at a time."""
+        is_scored = bool(self._count) and (self._request.with_scores or self._order_by is None)
+        distance_bytes = _NUMBER_BYTES * len(self._query.distances)
+        matched_row_bytes = depth_of(self._query.root) * (1 + _NUMBER_BYTES * is_scored) + distance_bytes
+        ranked_row_bytes = 4 * _NUMBER_BYTES + distance_bytes
+        with self._memory() as reserve_meanwhile:
+            reserve_meanwhile(matched_row_bytes * max(map(len, snapshot.values()), default=0))
+            scoring = None
+            if is_scored:
+                scoring = Scoring(self._request.scorer, self._index.schema.definition.score)
+                yield from scoring.count(snapshot, self._query.words, self._pace, reserve_meanwhile)
+            scans = self._vector_scans(runners_up)
+            measures = {}
+            for segment, alive in snapshot.items():
+                matcher = Matcher(segment, scoring, self._pace)
+                measures[segment] = yield from self._rank(matcher, alive, scans, ranking)
+                reserve(ranked_row_bytes * len(measures[segment].rows))
+        return measures
 
     def _rank(
         self, matcher: Matcher, alive: Mask, scans: dict[bytes, VectorScan], ranking: Ranking
@@ -191,7 +217,7 @@ class _Search:
             found = found & ~np.isnan(distances[self._query.nearest.distance_name])
         rows = found.nonzero()[0]
         if not len(rows) or not self._count:
-            return _Measures(len(rows), None, {})
+            return _Measures(len(rows), (), None, {})
 
         if order_by in distances:
             has_value = ~np.isnan(distances[order_by][rows])
@@ -203,10 +229,13 @@ class _Search:
             ranking.add_numbers(segment, rows, np.zeros(len(rows)) if scores is None else -scores[rows])
         if self._pace.spend(20 + len(rows) / 30):
             yield
-        return _Measures(len(rows), scores, distances)
+        ranked = ranking.take_rows()
+        distances = {name: each[ranked] for name, each in distances.items()}
+        return _Measures(len(rows), ranked.data, None if scores is None else scores[ranked], distances)
 
     def _hit(self, segment: IndexSegment, row: int, measures: _Measures, values: dict[bytes, bytes]) -> Hit:
-        distances = {name: each.item(row) for name, each in measures.distances.items() if not math.isnan(each[row])}
+        at = bisect_left(measures.rows, row)
+        distances = {name: each.item(at) for name, each in measures.distances.items() if not math.isnan(each[at])}
         for name, source in self._loader.distances.items():
             if source in distances:
                 values[name] = b"%.12g" % distances[source]
@@ -216,7 +245,7 @@ class _Search:
         return Hit(
             key=segment.keys[row],
             row=0,
-            score=0.0 if measures.scores is None else measures.scores.item(row),
+            score=0.0 if measures.scores is None else measures.scores.item(at),
             sort_value=None if sort_by is None else distances.get(sort_by, _sort_value(segment, row, sort_by)),
             distance=None if nearest is None else distances[nearest.distance_name],
             values=values,

@@ -51,8 +51,7 @@ class IndexView(View):
         decoded = _decode_request(request)
         if self._expiry is not None and decoded.counts_as_use:
             self._expiry.is_used = True
-        with self._keys.query_memory() as reserve:
-            return (yield from search(self._index, decoded, reserve))
+        return (yield from search(self._index, decoded, self._keys.query_memory))
 
     def precedes(self, definition: bytes) -> bool:
         return is_altered_from(decode_definition(definition), self._index.schema.definition)

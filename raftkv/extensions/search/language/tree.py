@@ -68,6 +68,14 @@ Node = Everything | Word | Filter | Not | Optional | Weighted | Union | Intersec
 NOTHING: Final = Union(())
 
 
+def depth_of(node: Node) -> int:
+    if isinstance(node, Union | Intersection):
+        return 1 + max(map(depth_of, node.children), default=0)
+    if isinstance(node, Not | Optional | Weighted):
+        return 1 + depth_of(node.child)
+    return 1
+
+
 class Nearest(Struct, frozen=True):
     count: int
     distance_name: bytes
