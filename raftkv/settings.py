@@ -169,6 +169,14 @@ class ClientSettings:
         le=16 * GIB,
         set_for="member",
     )
+    query_timeout_ms: int = _setting(
+        5000,
+        "Time limit for an FT.SEARCH or FT.AGGREGATE that has no TIMEOUT.",
+        "ms",
+        ge=1,
+        le=3_600_000,
+        set_for="member",
+    )
     query_buffer_bytes_max: int = _setting(
         GIB,
         "Maximum size of a client's query buffer, which holds incomplete commands and pipelined commands that have"

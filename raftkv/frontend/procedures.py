@@ -102,6 +102,7 @@ class ProcedureRun(OwnResponder):
         self.commands = frontend.replica.machine_view.commands
         self.command_bytes_max = frontend.commands.bytes_max
         self.result_bytes_max = frontend.settings.client.query_result_bytes_max
+        self.query_timeout_ms = frontend.settings.client.query_timeout_ms
         self.search_default_dialect = frontend.settings.redis.search_default_dialect
         self._caller, self._argv = caller, argv
         self._client = caller if isinstance(caller, ClientState) else None

@@ -25,6 +25,8 @@ HOST_SHARE: Final = 4
 
 ALLOWANCE_BYTES_MIN: Final = 1 << 20
 _MEASURE_INTERVAL_BYTES: Final = 64 * 1024
+_GRANTED_BYTES: Final = 16 * 1024
+"""A reservation always gets this much, so that FT.INFO works while the budget is exhausted."""
 
 _BUILD_SLACK: Final = 2
 _QUERY_SLACK: Final = 3
@@ -121,7 +123,7 @@ class QueryMemory:
 
         def reserve(size_bytes: int) -> None:
             nonlocal held_bytes
-            if size_bytes > 0:
+            if size_bytes > 0 and held_bytes + size_bytes > _GRANTED_BYTES:
                 self._check(size_bytes, held_bytes)
             held_bytes += size_bytes
             self.reserved_bytes += size_bytes

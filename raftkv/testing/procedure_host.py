@@ -36,6 +36,7 @@ class HarnessHost:
         self.commands = commands
         self.command_bytes_max = command_bytes_max(Settings())
         self.result_bytes_max = Settings().client.query_result_bytes_max
+        self.query_timeout_ms = Settings().client.query_timeout_ms
         self.now_ms = now_ms
 
     def machine_version(self) -> int:

@@ -3,11 +3,13 @@
 from itertools import count
 
 import pytest
+from msgspec import msgpack
 
 import raftkv.extensions.search.engine.view
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.aggregation import pipeline as aggregation
-from raftkv.extensions.search.model import Field, IndexDefinition
+from raftkv.extensions.search.commands.shards import Matches
+from raftkv.extensions.search.model import Field, Hit, IndexDefinition, Result, SearchRequest
 from raftkv.frontend.health_watch import own_report
 from raftkv.group.settings import GroupSettings
 from raftkv.health.problems import assess
@@ -131,6 +133,16 @@ def test_a_full_member_answers_small_queries_and_refuses_large_ones(cluster, cli
     assert ask(client, "SET k v") == OK
 
 
+def test_ft_info_works_while_the_budget_is_exhausted(cluster, client, monkeypatch):
+    fill(client)
+    pipeline(client, CREATE, "FT.SEARCH i *")
+    limit_memory(cluster, monkeypatch, lambda: 1000)
+    cluster.frontend.query_memory.reserved_bytes = 2 * MIB
+    assert says(ask(client, ALL), "OOM")
+    assert b"num_docs" in ask(client, "FT.INFO i")
+    assert ask(client, "SET k v") == OK
+
+
 def test_a_cursor_gives_way_to_the_data(cluster, client, monkeypatch):
     fill(client)
     _, (_, cursor) = pipeline(client, CREATE, CURSOR)
@@ -157,6 +169,18 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     assert ask(client, "SET k v") == OK
     room[0] = MIB
     assert ask(client, ALL)[0] == DOCUMENTS
+
+
+def test_large_hits_are_decoded_one_at_a_time():
+    pages = [msgpack.encode([Hit(b"key", 0, 0, None, None, {b"text": bytes(MIB)})])] * 3
+    matches = Matches(SearchRequest(b"*"), [Result(3, pages)])
+    assert list(map(len, matches.hits(200))) == [1, 1, 1]
+
+
+def test_the_default_timeout_is_a_setting(cluster, client):
+    cluster.replicas[1].machine_view.extensions.views.load_modules = lambda _: False
+    pipeline(client, CREATE, "CONFIG SET client-query-timeout-ms 70")
+    assert says(ask(client, ALL), "LOADING", "70 ms")
 
 
 def test_the_arrays_of_a_search_count():

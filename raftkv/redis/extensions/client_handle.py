@@ -58,6 +58,9 @@ class ClientHandle:
         self.result_bytes_max: Final = host.result_bytes_max
         """The setting `client.query_result_bytes_max`, which a view should apply to its results."""
 
+        self.query_timeout_ms: Final = host.query_timeout_ms
+        """The setting `client.query_timeout_ms`, for queries whose client names no time limit."""
+
         self._host = host
         self._extension, self._version = extension, version
         self._may_write = may_write

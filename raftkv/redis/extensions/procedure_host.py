@@ -41,6 +41,7 @@ class ProcedureHost(Protocol):
     commands: Mapping[bytes, Command]
     command_bytes_max: int
     result_bytes_max: int
+    query_timeout_ms: int
     reply_bytes: int
 
     def now_ms(self) -> int: ...

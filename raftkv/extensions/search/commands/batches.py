@@ -22,10 +22,10 @@ _INVERTED: Final = bytes(reversed(range(256)))
 
 
 class Deadline:
-    def __init__(self, client: raftkv.ClientHandle, timeout_ms: int) -> None:
+    def __init__(self, client: raftkv.ClientHandle, timeout_ms: int | None = None) -> None:
         self._client = client
-        self._timeout_ms = timeout_ms
-        self._end_ms = client.now_ms + timeout_ms
+        self._timeout_ms = timeout_ms or client.query_timeout_ms
+        self._end_ms = client.now_ms + self._timeout_ms
 
     def remaining_ms(self) -> int:
         return max(1, self._end_ms - self._client.now_ms)

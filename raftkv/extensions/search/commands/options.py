@@ -9,7 +9,6 @@ import raftkv
 from raftkv.extensions.search.commands.arguments import Arguments, error, shown, unsupported
 from raftkv.extensions.search.model import FIELDS_MAX, HITS_MAX, LANGUAGES, REVISED_SINCE, IndexDefinition
 
-TIMEOUT_MS_DEFAULT: Final = 5000
 TIMEOUT_MS_MAX: Final = 3_600_000
 _SLOP_MAX: Final = 2**31 - 1
 _FIELD_LIST_BYTES_MAX: Final = 32 * 1024
@@ -21,7 +20,7 @@ _LEFT_OUT: Final = frozenset(
 
 class QueryOptions:
     def __init__(self) -> None:
-        self.timeout_ms = TIMEOUT_MS_DEFAULT
+        self.timeout_ms: int | None = None
         self.request: dict[str, Any] = {}
         """Attributes of `SearchRequest`."""
 

@@ -19,6 +19,8 @@ _decode_result: Final = msgspec.msgpack.Decoder(Result).decode
 _SPARE_RANKS: Final = 16
 """So many hits around a page are loaded, too, because writes shift the page between two searches."""
 _BATCH_SIZE: Final = 200
+_VALUE_BYTES: Final = 256
+"""In a batch, so many bytes count as one more value."""
 
 
 class Matches:
@@ -81,7 +83,7 @@ def _key_order(key: bytes, descending: bool = False) -> tuple[int, object]:
 
 
 def _count_values(hit: Hit) -> int:
-    return len(hit.values)
+    return len(hit.values) + sum(map(len, hit.values.values())) // _VALUE_BYTES
 
 
 def find_matches(

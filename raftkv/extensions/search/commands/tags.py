@@ -12,7 +12,6 @@ from raftkv.extensions.search.aggregation.values import LIST_ITEMS_MAX, size_of
 from raftkv.extensions.search.commands.arguments import error
 from raftkv.extensions.search.commands.batches import Batches, Deadline
 from raftkv.extensions.search.commands.catalog import NamedIndex
-from raftkv.extensions.search.commands.options import TIMEOUT_MS_DEFAULT
 from raftkv.extensions.search.commands.shards import Matches, find_matches
 from raftkv.extensions.search.language.words import indexed_tags
 from raftkv.extensions.search.model import ARRAY_DIALECT, Field, SearchRequest
@@ -32,8 +31,8 @@ def distinct_tags(client: raftkv.ClientHandle, index: NamedIndex, name: bytes) -
     request = SearchRequest(
         b"*", count=None, load=((name, name),), dialect=ARRAY_DIALECT, result_bytes_max=client.result_bytes_max
     )
-    deadline = Deadline(client, TIMEOUT_MS_DEFAULT)
-    matches = yield from find_matches(client, index, request, TIMEOUT_MS_DEFAULT)
+    deadline = Deadline(client)
+    matches = yield from find_matches(client, index, request, deadline.remaining_ms())
     with client.query_memory() as reserve:
 
         def add(tag: bytes) -> None:
