@@ -42,6 +42,9 @@ ENVELOPE_NAMES: Final = frozenset(
 )
 """The names of the commands that contain others, in lower and in upper case. Hot paths skip all other commands."""
 
+ONLY_TRANSACTIONS: Final = frozenset({EXEC.lower()})
+"""The `names_of` commands that are all transactions without wrappers."""
+
 ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - {
     LIMITED,
     WITH_MESSAGES,

@@ -23,9 +23,8 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, WHOLE_SLOT, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
-from raftkv.machine.envelope import ROUTED_BY_CONTENT, decode_envelope, unwrap
+from raftkv.machine.envelope import ONLY_TRANSACTIONS, ROUTED_BY_CONTENT, decode_envelope, unwrap
 from raftkv.machine.internal_commands import (
-    EXEC,
     INTERNAL_SCOPES,
     LAST_CHANGE,
     WatchedTransaction,
@@ -62,7 +61,6 @@ stays a plain integer, because compiled code finds it for nearly every command."
 _CROSS_SHARD: Final = Fanout.CROSS_SHARD
 """For the hot path: Python 3.11 is slow to look up a member of an enum."""
 
-_TRANSACTIONS: Final = frozenset({EXEC.lower()})
 _SCRIPT_NAMES: Final = frozenset(spelled.encode() for name in SCRIPTS for spelled in (name, name.upper()))
 
 _FEW: Final = 8
@@ -115,7 +113,7 @@ class Placement:
         if self.spread and (simple := self._routes_of_simple(commands, databases)):
             return _common_group(simple)
         names = names_of(commands)
-        are_transactions = names == _TRANSACTIONS
+        are_transactions = names == ONLY_TRANSACTIONS
         if not are_transactions and not self._special.isdisjoint(names):
             return None
         routes: set[CommandRoute | None] = set(map(self.groups.get, databases_of(commands, databases)))
