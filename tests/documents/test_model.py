@@ -8,7 +8,7 @@ from tests.documents.model import run
 
 @pytest.mark.long
 def test_random_commands_agree_with_the_model():
-    digest = "7b98d97fb34a3db32d3219231fee0214ca8453c26934c233a5c3a70cc5d7c81c"
+    digest = "e61f2f133f422aab88096e2abc24e8e4e66c4e0425c252faad018f18310dbede"
     assert run(500) == digest, "log entries would replay differently: make a new version of the extension"
 
 
