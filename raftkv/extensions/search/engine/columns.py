@@ -258,9 +258,11 @@ class PointColumn(Column):
             else:
                 found[rows] = measure(entries)
 
-        are_few = not self._has_several and np.count_nonzero(within) <= GATHERED_ROWS_MAX
+        blocks = blocks or self._points
+        gathered_max = min(GATHERED_ROWS_MAX, blocks.entries_per_block // 4)  # they are copied without a pause
+        are_few = not self._has_several and np.count_nonzero(within) <= gathered_max
         traverse = self._gather if are_few else self._scan
-        yield from traverse(blocks or self._points, within, visit, pace)
+        yield from traverse(blocks, within, visit, pace)
         return found
 
     def _gather(self, blocks: Blocks, within: Mask, visit: Visit, pace: SlicePace) -> Steps[None]:
