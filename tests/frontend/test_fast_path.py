@@ -127,6 +127,18 @@ def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster, monkey
     assert [clients[2].receive(), clients[2].receive()] == [b"x", 0]
 
 
+def test_input_after_a_full_buffer_of_whole_commands_is_read(cluster: Cluster) -> None:
+    """The kernel does not report it again. The fast path relies on `whole_commands` to refuse so much input."""
+    [client] = idle(cluster, 1)
+    command = b"*2\r\n$3\r\nGET\r\n$44\r\n%b\r\n" % (b"k" * 44)
+    count, rest = divmod(fast_path.RECEIVE_BYTES, len(command))
+    assert not rest
+    client._socket.sendall(command * (count + 1))
+    cluster.run()
+    assert cluster.frontend.stats.traffic.received_bytes >= len(command) * (count + 1)
+    assert [client.receive() for _ in range(count + 1)] == [None] * (count + 1)
+
+
 def test_pipelines_that_fail_together(desk: Desk, cluster: Cluster) -> None:
     clients = idle(cluster, 2)
     for client in clients:
