@@ -245,6 +245,7 @@ def test_a_step_that_comes_late_is_refused() -> None:
     simulation.members[4].set_memory(False)
     begin_move(simulation, 2, 2, ((1, 16383),))
     step_until(simulation, lambda: hidden_at(simulation, 4))
+    simulation.members[1].replica.on_quiet()  # if the flush waited for other clients, the portion would move first
     send(simulation, 1, 2, "FLUSHDB", *(f"SET {key} 1" for key in "abcdef"))
     assert not finish(simulation)
     assert answers
