@@ -1,12 +1,14 @@
 """A TEMPORARY index goes with its documents once no member has used it for its idle time, and never earlier."""
 
+from collections.abc import Callable
+
 import pytest
 
 import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.commands import expiry
 from raftkv.frontend.procedures import Await
-from tests.frontend.test_groups import ask
+from tests.frontend.test_groups import ask, pipeline
 from tests.support.moving import SPREAD
 
 CREATE = "FT.CREATE i PREFIX 1 d: TEMPORARY 5 FILTER @n>0 SCHEMA n NUMERIC"
@@ -43,6 +45,16 @@ def test_it_lives_as_long_as_any_member_uses_it(cluster, use):
         ask(cluster.connect(at=2), use)
     assert state_after(cluster, 12_000) == EXPIRED
     assert not cluster.replicas[1].machine.keyspace.databases[0].catalog.entries
+    assert not any(replica.machine.keyspace.watches.count for replica in cluster.replicas.values())
+
+
+def test_it_expires_in_the_database_that_it_was_swapped_into(make_cluster):
+    cluster = filled(make_cluster(newest=True))
+    assert state_after(cluster, 7000) == ALIVE
+    client = cluster.connect()
+    assert pipeline(client, "SWAPDB 0 1", "HSET d:{a} n 1", "SELECT 1") == [OK, 1, OK]
+    assert state_after(cluster, 12_000) == ([], 1)
+    assert ask(client, "DBSIZE") == 2
 
 
 def test_a_permanent_index_with_the_same_name_stays(cluster):
@@ -76,3 +88,25 @@ def test_its_creator_must_be_allowed_to_delete_its_keys(make_cluster, rules, may
     assert client.pipeline(f"ACL SETUSER ann on nopass +@all -@dangerous {rules}", "AUTH ann any") == [OK, OK]
     reply = ask(client, CREATE)
     assert reply == OK if may else reply.text.startswith("NOPERM")
+
+
+@pytest.mark.parametrize("removal", ["FT.DROPINDEX i", "FLUSHDB"])
+def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatch, removal):
+    paused: list[Callable[[None], None]] = []
+    replace_mark = expiry.IndexExpiry._replace_mark
+
+    def pause_before_deleting(self, client, old, state):
+        mark = yield from replace_mark(self, client, old, state)
+        if state == expiry._EXPIRED:
+            yield Await(paused.append)
+        return mark
+
+    monkeypatch.setattr(expiry.IndexExpiry, "_replace_mark", pause_before_deleting)
+    assert state_after(cluster, 12_000) == ALIVE
+    client = cluster.connect()
+    pipeline(client, removal, CREATE.replace("TEMPORARY 5 ", ""), "HSET d:{a} n 7", "HSET d:{b} n 8")
+    [resume] = paused
+    resume(None)
+    cluster.advance(1000, 100)
+    assert ask(client, "FT.SEARCH i *")[0] == 2
+    assert not any(replica.machine.keyspace.watches.count for replica in cluster.replicas.values())

@@ -6,7 +6,7 @@ harness.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Any, Final
@@ -16,7 +16,7 @@ import msgspec
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import wrong_arity
-from raftkv.machine.internal_commands import CHANGE_CATALOG, READ_CATALOG
+from raftkv.machine.internal_commands import CHANGE_CATALOG, READ_CATALOG, exec_command, watch_command
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogChanges
 from raftkv.redis.extensions.calls import as_bytes
 from raftkv.redis.extensions.procedure_host import OWNER_TAGS, PAUSE, ProcedureHost, Submit
@@ -169,6 +169,25 @@ class ClientHandle:
         if spec.kind is WRITE:
             self._check_may_write(f"call {command}")
         return (yield Submit(min(spec.kind, READ), argv))
+
+    def delete_unchanged(self, keys: Sequence[bytes], check: Steps[object]) -> Steps[bool]:
+        """WATCH the keys, run `check`, which may raise `Refused`, and UNLINK them in a transaction. Return False, and
+        delete nothing, if one has changed meanwhile. The keys must pass `check_deletion`."""
+        self._check_may_write("delete keys")
+        self.check_deletion(keys)
+        if not keys:
+            yield from check
+            return True
+        reply = yield Submit(WRITE, watch_command(list(keys)))
+        stamps = reply if isinstance(reply, list) else [reply] * len(keys)  # a list, if they are in several shards
+        watched = [(self.database, key, stamp) for key, stamp in zip(keys, stamps, strict=True)]
+        try:
+            yield from check
+        except Refused:
+            yield Submit(WRITE, exec_command([], {}, watched))  # releases the watches
+            raise
+        replies = yield Submit(WRITE, exec_command([[b"unlink", *keys]], {0: self.database}, watched))
+        return replies is not None
 
     def check_prefixes(self, prefixes: Iterable[bytes]) -> None:
         """Raise `Refused` with NOPERM unless the user may read all keys with these prefixes. The empty prefix stands

@@ -5,8 +5,8 @@ mark into the catalog, and a member that has used the index deletes the mark. Th
 stayed for the idle time. No two clocks are compared, and a restart or an error only postpones the expiry. A use can be
 reported even above `maxmemory`, because it adds nothing.
 
-One member deletes the keys, because a late UNLINK of a second one could hit the documents of a recreated index. It
-replaces the mark before each batch, and another member takes over if that stops.
+One member deletes the keys. It replaces the mark before each batch, and another member takes over if that stops. It
+watches a batch before it replaces the mark, so a late UNLINK cannot delete what was written for a recreated index.
 """
 
 from __future__ import annotations
@@ -82,13 +82,16 @@ class IndexExpiry:
         end_ms = client.now_ms + _TURN_MS
         while client.now_ms < end_ms:
             matches = yield from find_matches(client, self._index, request, _SEARCH_TIMEOUT_MS)
-            self._mark = yield from self._replace_mark(client, self._mark, _EXPIRED)
-            for hits in matches.hits(KEYS_PER_BATCH):
-                yield from client.call("UNLINK", *(hit.key for hit in hits))
+            keys = [hit.key for hits in matches.hits(KEYS_PER_BATCH) for hit in hits]
+            if not (yield from client.delete_unchanged(keys, self._mark_expired(client))):
+                return
             if matches.total <= KEYS_PER_BATCH:
                 yield from client.change_catalog(self._drop)
                 self._mark = None
                 return
+
+    def _mark_expired(self, client: ClientHandle) -> Steps[None]:
+        self._mark = yield from self._replace_mark(client, self._mark, _EXPIRED)
 
     def _replace_mark(self, client: ClientHandle, old: bytes | None, state: bytes) -> Steps[bytes]:
         new = state + client.random.randbytes(8)
