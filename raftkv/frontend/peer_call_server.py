@@ -10,7 +10,7 @@ from raftkv.commands.failures import DECLINED
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.frontend import Frontend
-from raftkv.frontend.huge_replies import pieces_of
+from raftkv.frontend.huge_replies import kept_bytes, pieces_of
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.procedure_transactions import TransactionRun, is_allowed
 from raftkv.frontend.procedures import ProcedureRun, is_procedure
@@ -56,7 +56,7 @@ def serve(frontend: Frontend, peer: int, call: PeerCall) -> None:
     else:
         argv = call.commands[0]
         run = ProcedureRun(caller, argv)
-        run.begin(_read(argv) if call.purpose == "query" else run.call(argv), answer)
+        run.begin(_read(run, argv) if call.purpose == "query" else run.call(argv), answer)
 
 
 def _accepts(frontend: Frontend, call: PeerCall, argv: list[bytes]) -> bool:
@@ -70,8 +70,10 @@ def _accepts(frontend: Frontend, call: PeerCall, argv: list[bytes]) -> bool:
     return is_procedure(spec) and "write" not in spec.flags
 
 
-def _read(argv: list[bytes]) -> Steps[Reply]:
+def _read(run: ProcedureRun, argv: list[bytes]) -> Steps[Reply]:
     reply: Reply = yield Submit(READ, argv)
+    answers = reply if isinstance(reply, list) else [reply]
+    run.reply_bytes = sum(map(kept_bytes, answers))
     return reply
 
 
@@ -84,9 +86,9 @@ def _send(caller: _RemoteCaller, reply: Reply) -> Steps[None]:
     links, peer = caller.frontend.links, caller.peer
     for data in pieces_of([reply], caller.resp3):
         for start in range(0, len(data), PIECE_BYTES):
-            links.send_all([(peer, PeerCallReply(caller.id, bytes(data[start : start + PIECE_BYTES])))])
-            yield
             while (link := links.get(peer)) is not None and link.out_bytes > UNSENT_BYTES_MAX:
                 yield PAUSE
+            links.send_all([(peer, PeerCallReply(caller.id, bytes(data[start : start + PIECE_BYTES])))])
+            yield
         yield
     links.send_all([(peer, PeerCallReply(caller.id, b""))])

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftkv.commands.replies import Encoded
+from raftkv.machine.query_memory import Charge
 from raftkv.runtime.member import Member
 from raftkv.wire.peer import CALLS_PROTOCOL, FOR_PROCEDURES, PeerCall, PeerCallReply
 
@@ -26,6 +27,7 @@ OnReply = Callable[[Encoded | None], None]
 class _Pending(NamedTuple):
     on_reply: OnReply
     pieces: list[bytes]
+    charges: list[Charge]
 
 
 class PeerCalls:
@@ -65,7 +67,7 @@ class PeerCalls:
             on_reply(None)
             return
         request_id = next(self._numbers)
-        self._pending[peer, request_id] = _Pending(on_reply, [])
+        self._pending[peer, request_id] = _Pending(on_reply, [], [])
         self._member.links.send_all([(peer, replace(message, request_id=request_id))])
 
     def give_up_unreachable(self) -> None:
@@ -87,6 +89,7 @@ class PeerCalls:
             self.serve(peer_id, message)
         elif (pending := self._pending.get((peer_id, message.request_id))) is not None:
             pending.pieces.append(message.piece)
+            pending.charges.append(self._member.query_memory.charge(len(message.piece)))
             if not message.piece:
                 del self._pending[peer_id, message.request_id]
                 pending.on_reply(Encoded(b"".join(pending.pieces)))

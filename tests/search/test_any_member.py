@@ -5,7 +5,7 @@ import pytest
 from raftkv.commands.failures import DECLINED
 from raftkv.commands.replies import OK, Encoded
 from raftkv.frontend import peer_call_server, procedures
-from raftkv.wire.peer import PeerCall
+from raftkv.wire.peer import PeerCall, PeerCallReply
 from raftkv.wire.resp_values import error_in
 from tests.frontend.test_groups import ask, pipeline, says, wait
 from tests.support.cluster import kill
@@ -93,6 +93,25 @@ def test_a_member_declines_calls_that_write_or_are_unknown(cluster):
     assert list(map(error_in, replies)) == [DECLINED] * 16
 
 
+def test_replies_wait_for_a_congested_link_and_count_towards_the_budget(cluster, client, monkeypatch):
+    lose_indexes(cluster, 1)
+    monkeypatch.setattr(peer_call_server, "UNSENT_BYTES_MAX", -1)
+    client.send(ALL.encode().split())
+    cluster.advance(100)
+    peers = cluster.frontend.procedures.peers
+    [((member, request_id), call)] = peers._pending.items()
+    assert not call.pieces
+    del call
+    peers.on_message(member, PeerCallReply(request_id, bytes(5000)))
+    here, there = (cluster.connect(at=each).connection.frontend.query_memory for each in (1, member))
+    assert here.reserved_bytes >= 5000
+    assert there.reserved_bytes
+    client.connection.close("closed by client")
+    cluster.link(1, member)
+    cluster.advance(6000, 200)
+    assert here.reserved_bytes == there.reserved_bytes == 0
+
+
 # ---- rebuilds
 
 
@@ -124,6 +143,21 @@ def test_a_search_waits_for_the_first_member_that_has_the_index(cluster, client)
     allow_builds(cluster, 3, 5)
     assert wait(client) == [6, *KEYS]
     assert says(ask(client, "FT.SEARCH i (("), "Syntax error")
+
+
+def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
+    def stop_builds(*members):
+        for member in members:
+            cluster.replicas[member].machine_view.extensions.views.memory.room_for_views = lambda: -1
+        lose_indexes(cluster, *members)
+        allow_builds(cluster, *members)
+        cluster.advance(1000, 100)
+
+    stop_builds(1, 2, 4)
+    assert [at(cluster, member, ALL) for member in MEMBERS] == [[6, *KEYS]] * 5
+    assert "OOM" in str(ask(client, "FT.INFO i"))
+    stop_builds(3)
+    assert says(ask(client, ALL), "OOM", "does not fit")
 
 
 # ---- FT.ALTER

@@ -78,6 +78,8 @@ class ViewQueries:
         if slot.stopped is not None:
             if query.is_partial:
                 return self._run_slice(db, slot.stopped, query)
+            if query.tries_others:
+                return "loading"
             raise Refused(VIEW_TOO_LARGE.format(name=printable(query.view.name)))
         if slot.retry_ms > keeper.now_ms:
             raise _failed(query)

@@ -32,7 +32,7 @@ class QueryRun:
     ) -> None:
         # The name is unique, because an abandoned equal query would go on with an outdated state.
         name = f"{host.member_id}:{host.memory.random.getrandbits(64)}"
-        self._query = ViewQuery(view, name, request, is_partial=False, progress={})
+        self._query = ViewQuery(view, name, request, is_partial=False, progress={}, tries_others=not is_partial)
         self._accepts_partial = is_partial
         self._host = host
         self._timeout_ms = timeout_ms
@@ -77,6 +77,7 @@ class QueryRun:
             self._ask_ms = self._host.now_ms() + ASK_INTERVAL_MS
             query.is_partial = self._accepts_partial
         query.accepts_predecessor = True
+        query.tries_others = False
 
     def _ask(self, member: int, group: int) -> Steps[bool]:
         """Return whether the member has given the result. The other shards count as done, so that they do no work."""
