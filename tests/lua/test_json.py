@@ -159,6 +159,7 @@ CASES: list[Case] = [
 
 
 @pytest.mark.slow
+@pytest.mark.redis
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 

@@ -103,6 +103,7 @@ CASES: list[Case] = [
 
 
 @pytest.mark.slow
+@pytest.mark.redis
 def test_cases(redis_eval: Callable[..., Any]) -> None:
     check(CASES, redis_eval)
 
