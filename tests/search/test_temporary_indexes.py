@@ -8,6 +8,7 @@ import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would 
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.commands import expiry
 from raftkv.frontend.procedures import Await
+from raftkv.redis.extensions.procedure_host import PAUSE
 from tests.frontend.test_groups import ask, pipeline
 from tests.support.moving import SPREAD
 
@@ -110,3 +111,26 @@ def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatc
     cluster.advance(1000, 100)
     assert ask(client, "FT.SEARCH i *")[0] == 2
     assert not any(replica.machine.keyspace.watches.count for replica in cluster.replicas.values())
+
+
+@pytest.mark.long
+def test_a_member_reports_a_use_while_it_deletes_many_other_indexes(make_cluster, monkeypatch):
+    find_matches = expiry.find_matches
+
+    def slow_at_member_1(client, index, *arguments):
+        if index.name == b"i":
+            return (yield from find_matches(client, index, *arguments))
+        end_ms = client.now_ms + 600
+        while client._host.member_id == 1 and client.now_ms < end_ms:
+            yield PAUSE
+        raise raftkv.Refused("TRYAGAIN")
+
+    monkeypatch.setattr(expiry, "find_matches", slow_at_member_1)
+    cluster = filled(make_cluster(voters=3, newest=True))
+    assert state_after(cluster, 100, at=2) == ALIVE
+    client = cluster.connect(at=1)
+    for number in range(30):
+        assert ask(client, f"FT.CREATE idle{number} PREFIX 1 x: TEMPORARY 1 SCHEMA n NUMERIC") == OK
+    for _ in range(20):
+        cluster.advance(1000, 100)
+        assert ask(client, "FT.SEARCH i * LIMIT 0 0") == [2]

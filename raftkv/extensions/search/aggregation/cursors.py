@@ -103,8 +103,9 @@ class Cursors:
         self._index = index
 
     def open(self, output: FinishedRows, count: int, idle_ms: int) -> int:
-        size = output.size + sum(cursor.output.size for cursor in self._all.values())
-        if len(self._all) >= CURSORS_MAX or size > CURSORS_BYTES_MAX:
+        cursors = [each for each in self._client.local.values() if isinstance(each, _Cursor)]
+        size = output.size + sum(cursor.output.size for cursor in cursors)
+        if len(cursors) >= CURSORS_MAX or size > CURSORS_BYTES_MAX:
             raise error(
                 f"A member can have at most {CURSORS_MAX} cursors with {CURSORS_BYTES_MAX >> 20} MiB of rows."
                 " Read them to the end, or close them with FT.CURSOR DEL"

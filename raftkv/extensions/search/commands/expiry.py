@@ -26,7 +26,10 @@ KEYS_PER_BATCH: Final = 1000
 
 _CHECKS_PER_IDLE_TIME: Final = 20
 _TURN_MS: Final = 500
-"""The member's other indexes wait meanwhile."""
+_REST_MS: Final = 250
+"""All indexes of a member share one turn for deleting, because its reports of uses wait meanwhile."""
+_TURN_END: Final = "end of the turn for deleting"
+"""A key of `ClientHandle.local`."""
 _SEARCH_TIMEOUT_MS: Final = 5000
 _IDLE: Final = b"idle:"
 _EXPIRED: Final = b"expired:"
@@ -50,7 +53,7 @@ class IndexExpiry:
             if client.now_ms >= self._check_ms:
                 yield from self._check_mark(client, is_idle)
             if self._mark is not None and client.now_ms >= self._due_ms:
-                yield from self._delete_some(client)
+                yield from self._take_turn(client)
         except Refused:
             self._mark = None
 
@@ -76,10 +79,19 @@ class IndexExpiry:
             self._due_ms = client.now_ms + (self._idle_ms + REPORT_MS if mark.startswith(_IDLE) else TAKEOVER_MS)
         self._mark = mark
 
-    def _delete_some(self, client: ClientHandle) -> Steps[None]:
+    def _take_turn(self, client: ClientHandle) -> Steps[None]:
+        end_ms = client.local.get(_TURN_END, client.now_ms + _TURN_MS)
+        if client.now_ms >= end_ms:
+            return
+        try:
+            yield from self._delete_some(client, end_ms)
+        finally:
+            client.local[_TURN_END] = end_ms
+            client.expire_local(_TURN_END, _REST_MS)
+
+    def _delete_some(self, client: ClientHandle, end_ms: int) -> Steps[None]:
         """The search comes first, so that no index expires while a shard cannot report its uses."""
         request = SearchRequest(query=b"*", count=KEYS_PER_BATCH, counts_as_use=False)
-        end_ms = client.now_ms + _TURN_MS
         while client.now_ms < end_ms:
             matches = yield from find_matches(client, self._index, request, _SEARCH_TIMEOUT_MS)
             keys = [hit.key for hits in matches.hits(KEYS_PER_BATCH) for hit in hits]
