@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
+import raftkv.extensions.search.engine.view  # simulated time would outrun the import thread
 from raftkv.commands.replies import OK
 from raftkv.extensions.search.commands import expiry
 from raftkv.frontend.procedures import Await
