@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import trio
 
 import raftkv
 from raftkv.wire.peer import Knock, Proof, encode_frame
@@ -114,3 +115,14 @@ def test_everything_of_raftkv_works_with_tls(ca: CertificateAuthority, tmp_path:
     finally:
         first.kill()
         second.kill()
+
+
+async def test_a_caller_that_fails_after_the_tls_handshake_is_closed(ca: CertificateAuthority, tmp_path: Path) -> None:
+    """A socket that is only dropped sends no close_notify, so the caller's stream would raise."""
+    settings = {"tls.members": "required", "tls.cert_file": ca.member_file, "tls.ca_cert_file": ca.ca_file}
+    with raftkv.local_members(1) as addresses:
+        async with raftkv.open_server(data=tmp_path / "data", id=1, members=addresses, settings=settings):
+            host, port = addresses[1].split(":")
+            async with await trio.open_ssl_over_tcp_stream(host, int(port), ssl_context=ca.client_context()) as stream:
+                await stream.send_all(b"\xff" * 64)
+                assert await stream.receive_some() == b""

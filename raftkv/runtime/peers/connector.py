@@ -24,7 +24,7 @@ from __future__ import annotations
 import random
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -52,6 +52,7 @@ from raftkv.runtime.peers.streams import (
     PROBE,
     PROBE_REPLY,
     ByteStream,
+    TlsStream,
     encrypted,
     first_bytes,
     take_plain_socket,
@@ -319,7 +320,7 @@ class Peers:
         caller: int | None = None
         try:
             close_on_fork(plain.socket.fileno())
-            with self._handshake.time_limit():
+            with ExitStack() as on_failure, self._handshake.time_limit():
                 with self._among_unauthenticated(plain):
                     first = await first_bytes(plain)
                     if first == PROBE:
@@ -327,11 +328,15 @@ class Peers:
                         return await plain.send_all(PROBE_REPLY)
                     address = join_address(*plain.socket.getpeername()[:2])
                     stream = await self._encrypted_if_wanted(plain, wants_tls=first.startswith(HANDSHAKE_BYTE))
+                    if isinstance(stream, TlsStream):  # trio closes only `plain`, which has given its socket away
+                        on_failure.callback(stream.sock.close)
                     knock = await self._handshake.as_listener(stream)
                 if knock.peer_id == ANYBODY:
+                    on_failure.pop_all()
                     return self._accept_commands(take_socket(stream), address)
                 caller = knock.member_id
                 hello = await self._answer_hello(stream, knock)
+                on_failure.pop_all()
             if hello.purpose == Purpose.LIVENESS:
                 self._liveness.add(caller, hello.instance, take_socket(stream))
             elif hello.purpose == Purpose.RELAY:
