@@ -90,7 +90,9 @@ class TimeToLive(Invariant):
 
     def _compare(self, index: int, batch: Batch, written_ms: float) -> None:
         time_ms = batch.time_ms
-        sent_ms = max((self._sent_ms.get(tuple(argv), -inf) for argv in batch.commands), default=-inf)
+        # A member can log a command of its own, such as a part of an MGET, before a client sends an equal one.
+        sent = (self._sent_ms.get(tuple(argv), -inf) for argv in batch.commands)
+        sent_ms = max((each_ms for each_ms in sent if each_ms <= written_ms), default=-inf)
         _, set_ms, since_ms = self._earliest
         if self._earliest[0] < inf and time_ms - set_ms > (written_ms - since_ms) * self._fastest + ROUNDING_MS:
             self.fail(f"entry {index} expires a key of {time_ms - set_ms} ms after {written_ms - since_ms:.0f} ms")
