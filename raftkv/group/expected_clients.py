@@ -22,6 +22,9 @@ WAIT_MS_MAX: Final = 4
 FORWARDED_WAIT_MS_MAX: Final = 1
 """After unexpected requests of followers. `Pace` keeps waiting for their clients, even if they arrive at random."""
 
+LARGE_BATCH_CLIENTS: Final = 16
+"""After such a batch the leader is busy, and the shorter wait would cost it CPU time."""
+
 
 class ExpectedClients:
     def __init__(self, pace: Pace, *, waits_for_rounds: bool = False) -> None:
@@ -105,7 +108,8 @@ class ExpectedClients:
         self.absent += clients
         self._connections.update(map(id, connections))
         self._pace.on_answered(clients, self._unexpected, is_forwarded=is_forwarded)
-        self._wait_ms = FORWARDED_WAIT_MS_MAX if is_forwarded and self._unexpected else WAIT_MS_MAX
+        waits_briefly = is_forwarded and self._unexpected and clients < LARGE_BATCH_CLIENTS
+        self._wait_ms = FORWARDED_WAIT_MS_MAX if waits_briefly else WAIT_MS_MAX
         self._returned = self._departed = self._unexpected = self._due_ms = 0
         self._is_overdue = False
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from itertools import count
 
+import pytest
+
+from raftkv.group.expected_clients import ExpectedClients
 from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
 
 CLOCK = count(step=1000)
@@ -97,3 +100,13 @@ def test_near_members_pipeline_with_spare_cpu_time_until_batches_queue() -> None
     assert not pace.allows(BATCHES_PER_TRIP, 5001)
     run(pace, 1, late=3, trip_ms=10)
     assert not pace.allows(1, 5001)
+
+
+@pytest.mark.parametrize(("clients", "goes"), [(3, True), (50, False)])
+def test_only_a_small_forwarded_batch_stops_waiting_early(clients: int, goes: bool) -> None:
+    expected = ExpectedClients(Pace())
+    expected.on_arrived(1, [])
+    expected.on_answered(clients, [], is_forwarded=True)
+    for now_ms in (100, 102):
+        expected.on_clock(now_ms, 1)
+    assert expected.is_complete is goes
