@@ -96,6 +96,7 @@ def blocks(result: Result) -> dict[str, str]:
         "applications": _table(samples, SYSTEMS, APPLICATION_LOADS, RATE),
         "latency": _latency_table(samples),
         "cpu": _table(samples, SYSTEMS, SHOWN[OURS], "cpu_us"),
+        "batches": _batches_table(samples),
     }
 
 
@@ -130,6 +131,15 @@ def _latency_table(samples: Samples) -> str:
     }
     lines = [[LABELS[row], *(_cell(samples.summary(row, *column)) for column in columns.values())] for row in LABELS]
     return markdown(["System", *columns], lines)
+
+
+def _batches_table(samples: Samples) -> str:
+    columns = {"Log entries": "entries_per_op", "Read rounds": "read_rounds_per_op"}
+    lines = []
+    for load in _measured(samples, ("set", "get", *APPLICATION_LOADS)):
+        summaries = [samples.summary(OURS, load, value) for value in columns.values()]
+        lines.append([TITLES[load], *("" if each is None else f"{each.median:.3f}" for each in summaries)])
+    return markdown(["Workload", *columns], lines)
 
 
 def _cell(summary: Summary | None, with_range: bool = True) -> str:
