@@ -318,9 +318,10 @@ class Peers:
     async def _accept(self, plain: trio.SocketStream) -> None:
         """Do the handshake with a new connection. An exception in here must never harm another connection."""
         caller: int | None = None
+        on_failure = ExitStack()
         try:
             close_on_fork(plain.socket.fileno())
-            with ExitStack() as on_failure, self._handshake.time_limit():
+            with self._handshake.time_limit():
                 with self._among_unauthenticated(plain):
                     first = await first_bytes(plain)
                     if first == PROBE:
@@ -350,6 +351,8 @@ class Peers:
                 self._unauthenticated.say("stranger", "peer_handshake_failed", _reason(error))
             elif str(error) not in (CONNECTED_ALREADY, CANNOT_RELAY):
                 self._complaints.say(caller, "peer_refused", _reason(error))
+        finally:
+            on_failure.close()  # after the log has the reason
 
     async def _encrypted_if_wanted(self, stream: trio.SocketStream, *, wants_tls: bool) -> ByteStream:
         """The member that dials decides about TLS."""
