@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.part import ReplicaContext
+from raftkv.group.part import Part, ReplicaContext
 
 IDLE_INTERVAL_MS: Final = 500
 BUSY_INTERVAL_MS: Final = 40
@@ -19,13 +19,17 @@ class PartTicks:
     def make_due(self) -> None:
         self._last_ms = None
 
-    def on_ticked(self, now_ms: int) -> None:
-        self._last_ms = now_ms
-
-    def is_due(self, *, somebody_waits: bool, is_frequent: bool) -> bool:
-        """`is_frequent`: see `Replica.on_tick`."""
+    def take_due(self, *, somebody_waits: bool, is_frequent: bool) -> list[Part]:
+        """Return the parts that get this tick. `is_frequent`: see `Replica.on_tick`."""
         group = self._group
-        if self._last_ms is None or group.awake or group.state.time.deadline_due() is not None:
+        if self._are_all_due(somebody_waits=somebody_waits, is_frequent=is_frequent):
+            self._last_ms = group.node.now_ms
+            return group.parts
+        return [part for part in group.parts if part in group.awake] if group.awake else []
+
+    def _are_all_due(self, *, somebody_waits: bool, is_frequent: bool) -> bool:
+        group = self._group
+        if self._last_ms is None or group.state.time.deadline_due() is not None:
             return True
         elapsed_ms = group.node.now_ms - self._last_ms
         if not somebody_waits:

@@ -502,17 +502,16 @@ class Replica:
         self.needs_turn = True
         self.on_clock(now_ms)
         waited_ms, settings = self._timeouts.waited_until(now_ms), self.group.settings
-        is_for_parts = self._part_ticks.is_due(somebody_waits=not self.next_tick_ms, is_frequent=is_frequent)
+        parts = self._part_ticks.take_due(somebody_waits=not self.next_tick_ms, is_frequent=is_frequent)
         if is_frequent:
             self.node.on_quiet()  # reads may keep the leader from ever being quiet
-        elif is_for_parts:
+        elif parts:
             self.on_quiet()
         self.node.on_tick(now_ms)
-        if not is_for_parts:
+        if not parts:
             return
-        self._part_ticks.on_ticked(now_ms)
         tick = Tick(now_ms, waited_ms - self._timeouts.request_timeout_ms, waited_ms - settings.no_leader_wait_ms)
-        for part in self.group.parts:
+        for part in parts:
             part.on_tick(tick)
 
     @property

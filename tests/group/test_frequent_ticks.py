@@ -56,3 +56,13 @@ def test_only_a_part_with_work_needs_each_tick(is_awake, interval_ms):
         submit(lone)
         tick(lone, 10)
     assert part.ticks == 400 // interval_ms
+
+
+def test_a_part_with_work_causes_no_ticks_of_sleeping_parts():
+    lone = Alone(RedisMachine())
+    awake, asleep = CountingPart(lone.replica.group), CountingPart(lone.replica.group)
+    lone.replica.group.parts += (awake, asleep)
+    awake.wake()
+    for _ in range(40):
+        tick(lone, 10)
+    assert (awake.ticks, asleep.ticks) == (40, 400 // BUSY_INTERVAL_MS)
