@@ -29,6 +29,11 @@ DATABASES = range(4)
 GROUPS = {0: 1, 1: 2, 2: 2, 3: 1}
 
 
+def wait_for_archives(archive):
+    for pattern in ("*-1/*.backup", "*.group2/*/*.backup"):
+        wait_until("each group has an archive", lambda pattern=pattern: any(archive.glob(pattern)), PATIENCE_S)
+
+
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
     directory = tmp_path_factory.mktemp("groups")
@@ -36,8 +41,7 @@ def running(tmp_path_factory):
     with GroupedCluster(directory, (1, 1), *flags(archive, "--redis-databases", "4")) as cluster:
         cluster.move(1, 2)
         cluster.move(2, 2)
-        for pattern in ("*-1/*.backup", "*.group2/*/*.backup"):
-            wait_until("each group has an archive", lambda pattern=pattern: any(archive.glob(pattern)), PATIENCE_S)
+        wait_for_archives(archive)
         with cluster.members[1].client(PATIENCE_S) as client:
             at = f"127.0.0.1:{cluster.members[2].port}"
             yield SimpleNamespace(archive=archive, client=client, at=at, move=cluster.move)
@@ -328,6 +332,7 @@ def test_files_and_restores_fill_spread_databases(cluster, spread, tmp_path):
 def test_the_other_group_goes_on_with_one_that_was_recovered(tmp_path, number):
     with GroupedCluster(tmp_path, (2, 1) if number == 1 else (1, 2), *flags(tmp_path / "archive")) as cluster:
         cluster.move(1, 2)
+        wait_for_archives(tmp_path / "archive")
         [other], (survivor, lost) = cluster.groups[3 - number], cluster.groups[number]
         with other.client(PATIENCE_S) as client:
             fill(client)
