@@ -30,7 +30,7 @@ from raftkv.commands.replies import OK, Reply
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, NEW_BYTES_PER_UNIT
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.keys import place
 from raftkv.redis.types.stream.value import ID_MAX, SEQUENCE_BITS, Stream
 
@@ -167,7 +167,7 @@ def record(keyspace: Keyspace) -> int:
     name, patterns, fits, key_cost = choice_of(keyspace.stream_setting.text)
     entries = []
     key_bytes = 0
-    names_fields = not keyspace.is_before(NEWER_REPLIES_SINCE)
+    names_fields = not keyspace.is_before(REDIS_8_REPLIES_SINCE)
     for _, event, number, key, fields in events:
         key_bytes += len(key)
         if fits(key) and (key != name or number != _home(keyspace)):

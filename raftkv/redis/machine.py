@@ -49,8 +49,8 @@ from raftkv.redis.engine.versions import (
     CHANGE_STREAM_SINCE,
     CLUSTER_SCRIPTS_SINCE,
     LONG_SCRIPTS_SINCE,
-    NEWER_REPLIES_SINCE,
     NEWEST,
+    REDIS_8_REPLIES_SINCE,
     SCRIPTS_CHECK_MEMORY_SINCE,
     SECOND_RELEASE,
 )
@@ -601,7 +601,7 @@ def _with_limits(handlers: _Handlers) -> _Handlers:
 
     def limited(db: Database, argv: list[bytes]) -> Reply:
         caller = db.keyspace.host.runner.caller
-        rights_of = _rights_reader(db.keyspace.registry, db.keyspace.is_before(NEWER_REPLIES_SINCE))
+        rights_of = _rights_reader(db.keyspace.registry, db.keyspace.is_before(REDIS_8_REPLIES_SINCE))
         caller.rights = rights_of(argv[1])
         try:
             return _run_inside(handlers, db, argv, argv[2:])

@@ -35,7 +35,7 @@ from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, count, 
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import IN_ALL, NOT_IN_ALL, KeyEvent, Notifier
 from raftkv.redis.engine.values import type_name
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
 from raftkv.redis.types.module.value import MODULE
@@ -139,7 +139,7 @@ def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[K
         for (number, key), types in notifier.touched.items()
     ]
     try:
-        is_too_late = name == b"set" and not changes[0].exists and not keyspace.is_before(NEWER_REPLIES_SINCE)
+        is_too_late = name == b"set" and not changes[0].exists and not keyspace.is_before(REDIS_8_REPLIES_SINCE)
         named = (_set_too_late if is_too_late else events_in(keyspace.registry)[name.decode()])(argv, changes)
         events: list[KeyEvent] = [
             (letter, event.encode(), change.number, change.key, _fields(notifier, event, argv) if letter == "h" else ())

@@ -37,7 +37,7 @@ from raftkv.raft.messages import Number, RaftMessage
 from raftkv.wire.limits import FRAME_BYTES_MAX
 from raftkv.wording import counted
 
-PROTOCOL_VERSION: Final = 10
+PROTOCOL_VERSION: Final = 11
 PROTOCOL_VERSION_OLDEST: Final = 7
 """The protocol versions that this member speaks. Two members use the newest version that both speak, so members can be
 upgraded one after the other. The oldest version is that of the previous release. A message that it does not have may

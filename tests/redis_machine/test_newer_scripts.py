@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.envelope import Envelope
-from raftkv.redis.engine.versions import NEWER_SCRIPTS_SINCE
+from raftkv.redis.engine.versions import REDIS_7_4_LUA_SINCE
 from tests.redis_machine.casework import NOT_INTEGER, Case, MachineClient, cases, context, error, run_on_machine
 from tests.redis_machine.test_scripts import load, script
 
@@ -127,21 +127,21 @@ def test_older_entries_keep_their_results(text: str, older: str) -> None:
     """The same machine runs both kinds in turn: during an upgrade, reads follow the newest version."""
     client = MachineClient()
     client.call(b"ZADD", b"z", b"0.1", b"m")
-    for version in (NEWER_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE - 1) * 2:
+    for version in (REDIS_7_4_LUA_SINCE, REDIS_7_4_LUA_SINCE - 1) * 2:
         reply = in_version(client, version, b"EVAL", f"return {text}".encode(), b"0")
-        assert (older in repr(reply)) == (version < NEWER_SCRIPTS_SINCE), reply
+        assert (older in repr(reply)) == (version < REDIS_7_4_LUA_SINCE), reply
 
 
 def test_an_older_entry_cannot_load_a_library_that_uses_server() -> None:
     client, command = MachineClient(), (b"FUNCTION", b"LOAD", b"REPLACE", WITH_SERVER.encode())
     assert client.call(*command) == b"lib"
-    assert "variable 'server'" in in_version(client, NEWER_SCRIPTS_SINCE - 1, *command).text
+    assert "variable 'server'" in in_version(client, REDIS_7_4_LUA_SINCE - 1, *command).text
 
 
 def test_a_library_that_looks_at_the_version_keeps_its_functions() -> None:
     client = MachineClient()
     text = b"#!lua name=a\nredis.register_function('f' .. redis.REDIS_VERSION_NUM % 256, function() return 1 end)"
-    assert in_version(client, NEWER_SCRIPTS_SINCE - 1, b"FUNCTION", b"LOAD", text) == b"a"
+    assert in_version(client, REDIS_7_4_LUA_SINCE - 1, b"FUNCTION", b"LOAD", text) == b"a"
     assert client.call(b"FCALL", b"f15", b"0") == 1
 
 
@@ -190,7 +190,7 @@ def test_the_rules_of_users_hold_for_commands_about_the_server(words: str) -> No
     client, argv = MachineClient(), [b"EVAL", f"return redis.call({words})".encode(), b"0"]
     denied = Envelope(argv, permissions=b"+eval").encode()
     assert "executing the script" in client.call(*denied).text
-    assert "executing the script" not in in_version(client, NEWER_SCRIPTS_SINCE - 1, *denied).text
+    assert "executing the script" not in in_version(client, REDIS_7_4_LUA_SINCE - 1, *denied).text
     assert not isinstance(
         client.call(*Envelope(argv, permissions=b"+eval +info +@pubsub +wait +cluster|keyslot").encode()), Error
     )

@@ -83,10 +83,11 @@ COMMANDS_OF_VERSION: Final = {
     12: {},
     13: {},
     14: {},
+    15: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 13
+RELEASED: Final = 14
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {

@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 FORMAT_0_6: Final = 1
-NEWEST_FORMAT: Final = FORMAT_0_6
+FORMAT_0_7: Final = 2
+NEWEST_FORMAT: Final = FORMAT_0_7
 
 
 def needs_finalization(feature: str) -> str:

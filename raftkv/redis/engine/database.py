@@ -72,8 +72,8 @@ from raftkv.redis.engine.versions import (
     CAPPED_THRESHOLDS_SINCE,
     CROSS_SLOT_SINCE,
     DEFER_SINCE,
-    NEW_OPTIONS_SINCE,
     NEWEST,
+    OPTIONS_0_3_SINCE,
     ROUNDS_SINCE,
 )
 from raftkv.redis.engine.watches import Watches
@@ -264,9 +264,9 @@ class Keyspace:
         return self.entry is not None and self.entry.version == 1
 
     @property
-    def has_new_options(self) -> bool:
-        """Whether the present entry knows the options that came after Redis 7.0. If not, they are syntax errors."""
-        return not self.is_before(NEW_OPTIONS_SINCE)
+    def has_0_3_options(self) -> bool:
+        """Whether the present entry knows the options that raftkv 0.3.0 added. If not, they are syntax errors."""
+        return not self.is_before(OPTIONS_0_3_SINCE)
 
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and

@@ -15,7 +15,7 @@ SECOND_RELEASE: Final = 10
 """The version of raftkv 0.2.0. It brought scripts, streams, waiting clients, eviction, notifications about keys, and
 limits on work (`limits.py`). Where it changed a command of version 1, the code asks `Keyspace.is_first_version`."""
 
-NEWEST_PAYLOADS_SINCE: Final = 11
+REDIS_8_6_PAYLOADS_SINCE: Final = 11
 """RESTORE reads payloads of Redis 8.6 and later, and of Valkey 9, and hashes with fields that expire."""
 
 DATABASES_COUNT_SINCE: Final = 11
@@ -36,8 +36,8 @@ SMALL_COLLECTIONS_SINCE: Final = 11
 DEFER_SINCE: Final = 11
 """An entry that is much work defers its last commands."""
 
-NEW_OPTIONS_SINCE: Final = 11
-"""Commands have options that Redis 7.0 does not have, such as IFEQ of SET."""
+OPTIONS_0_3_SINCE: Final = 11
+"""Commands have the options that raftkv 0.3.0 added, such as IFEQ of SET. A later option needs its own constant."""
 
 CHANGE_STREAM_SINCE: Final = 11
 """A stream can record the changes of keys (`notify-stream`)."""
@@ -60,10 +60,10 @@ PREPARED_LIBRARIES_SINCE: Final = 12
 LONG_SCRIPTS_SINCE: Final = 12
 """A script may run for about five seconds, and its memory has a limit of its own."""
 
-NEWER_SCRIPTS_SINCE: Final = 12
+REDIS_7_4_LUA_SINCE: Final = 12
 """Scripts have the names, libraries, commands and number formats of Redis 7.4 and Valkey."""
 
-NEWER_REPLIES_SINCE: Final = 12
+REDIS_8_REPLIES_SINCE: Final = 12
 """Old commands answer as in Redis 8, where that differs from Redis 7.0."""
 
 GROUPS_SINCE: Final = 12
@@ -123,5 +123,5 @@ RECORD_REPLIES_SINCE: Final = 14
 PROVISIONAL_WATCHES_SINCE: Final = 14
 """A batch can have a guard, and the internal command PROVISIONAL exists (`redis/provisional_watches.py`)."""
 
-NEWEST: Final = 14
-"""Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, and 13 that of 0.5.0. No release has version 14 yet."""
+NEWEST: Final = 15
+"""Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

@@ -24,7 +24,7 @@ from raftkv.commands.specs import Specs
 from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import remembering
 from raftkv.redis.math.long_double import parse_long_double
 from raftkv.redis.types.list import commands as lists
@@ -246,7 +246,7 @@ class _GroupEntries(Wait):
         return reads_again or any(self.is_ready(db, name) for name in self.keys)
 
     def take(self, db: Database, name: bytes) -> Reply:
-        if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        if db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
             stream = db.fetch(name)
             if not isinstance(stream, Stream):
                 return _STREAM_GONE
@@ -301,7 +301,7 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
             try:
                 wait = read(argv)
             except Refused as refused:
-                is_old = refused.reply is _TIMEOUT_TOO_LONG and db.keyspace.is_before(NEWER_REPLIES_SINCE)
+                is_old = refused.reply is _TIMEOUT_TOO_LONG and db.keyspace.is_before(REDIS_8_REPLIES_SINCE)
                 raise Refused(_NEGATIVE_TIMEOUT if is_old else refused.reply) from None
             for each in wait.keys:
                 if db.fetch_as(each, wait.value_type) is not None:

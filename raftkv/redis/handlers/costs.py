@@ -28,7 +28,7 @@ from raftkv.commands.replies import Reply
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, edit_cost
 from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
-from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, NEWER_REPLIES_SINCE, SMALL_COLLECTIONS_SINCE
+from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, REDIS_8_REPLIES_SINCE, SMALL_COLLECTIONS_SINCE
 from raftkv.redis.handlers.arguments import asks_for_names, remembering
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.hash.expiring import ExpiringHash
@@ -232,7 +232,7 @@ def _scan(cursor_position: int) -> CostFunction:
             return Cost()
         members = _members(db, argv[1]) if cursor_position == 2 else len(db.values)
         args = argv[cursor_position + 1 :]
-        is_in_pairs = not (db.keyspace.has_new_options and asks_for_names(args))
+        is_in_pairs = not (db.keyspace.has_0_3_options and asks_for_names(args))
         pattern_bytes = sum(map(len, args[1::2] if is_in_pairs else args))
         names = min(_count_option(argv, cursor_position + 1, 0), members)
         return Cost(names + pattern_bytes * _PATTERN_BYTE_COST)
@@ -496,7 +496,7 @@ def stream_read(db: Database, argv: list[bytes]) -> Cost:
         if arg == b"COUNT":
             count = _number_at(argv, at + 1)
             count = count if count > 0 else INT64_MAX
-        elif arg in (b"MAXCOUNT", b"CLAIM") and db.keyspace.has_new_options:
+        elif arg in (b"MAXCOUNT", b"CLAIM") and db.keyspace.has_0_3_options:
             claims = claims or arg == b"CLAIM"
             if arg == b"MAXCOUNT" and count == INT64_MAX:
                 count = max(1, _number_at(argv, at + 1))
@@ -545,7 +545,7 @@ CLAIMED_IDS_MAX: Final = 50_000
 def stream_claim(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XCLAIM and XNACK. Each ID may be in another node, and the whole node has to be read."""
     ids = max(0, len(argv) - 5)
-    if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         return Cost(_NODE_COST * ids, _NODE_COST * ids)
     return Cost(_NODE_COST * min(ids, CLAIMED_IDS_MAX))  # the handlers refuse more
 

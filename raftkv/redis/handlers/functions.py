@@ -21,8 +21,8 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.versions import (
     MEASURED_STEPS_SINCE,
-    NEWER_SCRIPTS_SINCE,
     PREPARED_LIBRARIES_SINCE,
+    REDIS_7_4_LUA_SINCE,
     SECOND_RELEASE,
 )
 from raftkv.redis.handlers import costs
@@ -52,7 +52,7 @@ _UNITS_PER_FUNCTION: Final = 3
 
 
 def _libraries(db: Database, version: int) -> Libraries:
-    return host_of(db).older_libraries if version < NEWER_SCRIPTS_SINCE else host_of(db).libraries
+    return host_of(db).older_libraries if version < REDIS_7_4_LUA_SINCE else host_of(db).libraries
 
 
 def _cost(db: Database, argv: list[bytes]) -> Cost:

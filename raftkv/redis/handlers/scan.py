@@ -17,7 +17,7 @@ from raftkv.commands.replies import Error, Reply, as_replies
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import NAMES_ONLY, asks_for_names, integer
 from raftkv.redis.types.dict_collection import DictCollection
@@ -116,7 +116,7 @@ def _read_options(db: Database, argv: list[bytes], start: int) -> _Options:
     page_size, pattern, type_, names_only = _PAGE_SIZE_DEFAULT, b"*", None, False
     rest = iter(argv[start:])
     for arg in map(bytes.upper, rest):
-        if arg in NAMES_ONLY and db.keyspace.has_new_options:
+        if arg in NAMES_ONLY and db.keyspace.has_0_3_options:
             if argv[0].upper() != NAMES_ONLY[arg]:
                 raise Refused(Error(f"ERR {arg.decode()} option can only be used in {NAMES_ONLY[arg].decode()}"))
             names_only = True
@@ -137,7 +137,7 @@ def _read_cursor(db: Database, text: bytes) -> int:
     """Read a cursor as C's strtoul does: a sign is allowed, and the number ends at a NUL byte. In older entries, an
     empty text is 0, and a negative number counts down from 2**64. Raises Refused."""
     text = text.split(b"\0", 1)[0]
-    if db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         text = text or b"0"
     elif (parse_integer(text) or 0) < 0:
         raise Refused(_INVALID_CURSOR)

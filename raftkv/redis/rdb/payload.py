@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
-from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, EXTENSIONS_SINCE, NEWEST, NEWEST_PAYLOADS_SINCE
+from raftkv.redis.engine.versions import CANDIDATE_HASHES_SINCE, EXTENSIONS_SINCE, NEWEST, REDIS_8_6_PAYLOADS_SINCE
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -71,7 +71,7 @@ def value_of(
     reader = FieldReader(payload, members_max, date_ahead_ms, 0, on_members, on_unpacked, machine_version)
     type_number = type_numbers.meant(reader.byte(), _version_of(payload))
     unknown = _NOT_IN_VERSION_1 if machine_version == 1 else _NOT_IN_VERSION_10
-    if machine_version < NEWEST_PAYLOADS_SINCE and type_number in unknown:
+    if machine_version < REDIS_8_6_PAYLOADS_SINCE and type_number in unknown:
         raise Malformed("a type of a newer version")
     if type_number in type_numbers.CANDIDATE_HASHES and (
         machine_version < CANDIDATE_HASHES_SINCE or _version_of(payload) >= type_numbers.VERSION_OF_VALKEY
@@ -100,7 +100,7 @@ def check_footer(payload: bytes, machine_version: int) -> None:
     """Raise WrongFooter if the checksum of a payload is wrong, or if this version of the machine does not read its
     version of RDB."""
     version_max = _NEWEST_VERSION
-    if machine_version < NEWEST_PAYLOADS_SINCE:
+    if machine_version < REDIS_8_6_PAYLOADS_SINCE:
         version_max = VERSION if machine_version == 1 else VERSION_OF_REDIS_8
     content, checksum = payload[:-_CHECKSUM_BYTES], payload[-_CHECKSUM_BYTES:]
     if len(content) < _VERSION_BYTES or _version_of(payload) > version_max:

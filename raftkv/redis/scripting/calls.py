@@ -22,7 +22,7 @@ from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.specs import Spec
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection, Packed
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_SCRIPTS_SINCE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_7_4_LUA_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.scripting import server_commands
 
@@ -41,7 +41,7 @@ _NAMES_NOT_ALLOWED: Final = (
 """Commands that Redis does not allow in scripts, and that this machine does not have."""
 
 _DIFFERENT_ON_EACH_MEMBER: Final = "asking cluster command dirtyget info lastsave lolwut memory readonly readwrite"
-"""Commands that Redis allows, and that are refused before NEWER_SCRIPTS_SINCE (`server_commands.py`)."""
+"""Commands that Redis allows, and that are refused before REDIS_7_4_LUA_SINCE (`server_commands.py`)."""
 
 DRAWS: Final = frozenset({"srandmember", "hrandfield", "zrandmember", "spop"})
 _DRAW_COST: Final = 12
@@ -93,10 +93,10 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
     """Return the commands as members of this version have them. During a rolling upgrade, these members execute the
     same scripts."""
     known = {name: each for name, each in commands.items() if each.version <= version}
-    if version >= NEWER_SCRIPTS_SINCE:
+    if version >= REDIS_7_4_LUA_SINCE:
         for name, (handler, arity) in server_commands.table(lambda name: commands[name].handler).items():
             known[name] = known[name.upper()] = ScriptCommand(handler, arity)
-    if version < NEW_OPTIONS_SINCE:
+    if version < OPTIONS_0_3_SINCE:
         known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
         known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}
     return known
@@ -126,7 +126,7 @@ def _is_for_scripts(spec: Command) -> bool:
 
 def _without_waiting(handler: Callable[..., Reply]) -> Handler:
     """XREAD and XREADGROUP with BLOCK reply at once. Older entries refuse the option."""
-    return lambda db, argv: handler(db, argv, in_script=db.keyspace.is_before(NEWER_SCRIPTS_SINCE))
+    return lambda db, argv: handler(db, argv, in_script=db.keyspace.is_before(REDIS_7_4_LUA_SINCE))
 
 
 def _working(handler: Handler, steps: int) -> Handler:

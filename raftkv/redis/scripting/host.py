@@ -40,7 +40,7 @@ class ScriptHost:
 
     @cached_property
     def older_libraries(self) -> Libraries:
-        """The libraries as entries before NEWER_SCRIPTS_SINCE have them."""
+        """The libraries as entries before REDIS_7_4_LUA_SINCE have them."""
         return Libraries(self.runner, None)
 
     @cached_property

@@ -63,7 +63,7 @@ class Library(NamedTuple):
 class Libraries:
     """Loads libraries and calls their functions, for one `Runner`.
 
-    older: those for entries before NEWER_SCRIPTS_SINCE. None: these are the ones.
+    older: those for entries before REDIS_7_4_LUA_SINCE. None: these are the ones.
     """
 
     def __init__(self, runner: Runner, older: Libraries | None) -> None:

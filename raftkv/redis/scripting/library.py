@@ -39,7 +39,7 @@ from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTabl
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.reach import Reach
-from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, LONG_SCRIPTS_SINCE, NEWER_SCRIPTS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, LONG_SCRIPTS_SINCE, REDIS_7_4_LUA_SINCE, SECOND_RELEASE
 from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
     OTHER_SHARD,
@@ -249,7 +249,7 @@ class Caller:
         self.runtime.spend_bytes(len(text))
         text = text.removeprefix(b"-")
         code, message = text.split(b" ", 1) if b" " in text else (b"ERR", text)
-        if not self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE):
+        if not self.database.keyspace.is_before(REDIS_7_4_LUA_SINCE):
             message = message.strip(b"\r\n")
         return Table({b"err": code + b" " + message})
 
@@ -263,15 +263,15 @@ class Caller:
         found = self.commands.get(argv[0][:_NAME_BYTES_MAX].lower())  # the name may have 60 MB
         if found is None:
             raise failure("Invalid command passed to redis.acl_check_cmd()")
-        if not fits(found[1], len(argv)) and not self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE):
+        if not fits(found[1], len(argv)) and not self.database.keyspace.is_before(REDIS_7_4_LUA_SINCE):
             raise failure("Wrong number of args for redis.acl_check_cmd()")
         return self._denial(argv) is None
 
     def _denial(self, argv: list[bytes]) -> Denial | None:
-        if self.database.keyspace.is_before(NEWER_SCRIPTS_SINCE) and argv[0].lower() in UNCHECKED_BEFORE:
+        if self.database.keyspace.is_before(REDIS_7_4_LUA_SINCE) and argv[0].lower() in UNCHECKED_BEFORE:
             return None
         denial = None if self.rights is None else self.rights.denial(argv, self.database.number)
-        if denial is None or self.database.keyspace.has_new_options:
+        if denial is None or self.database.keyspace.has_0_3_options:
             return denial
         return None if was_unchecked(argv, denial.reason) else denial
 
@@ -315,7 +315,7 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
 
 
 def engine_with(caller: Caller, fields: dict[bytes, Value], *, is_newer: bool) -> Engine:
-    """Return an engine whose table `redis` has these fields. is_newer: for entries from NEWER_SCRIPTS_SINCE on."""
+    """Return an engine whose table `redis` has these fields. is_newer: for entries from REDIS_7_4_LUA_SINCE on."""
     names = names_for(ReadonlyTable(fields), is_newer=is_newer)
     calls = {f"{name.decode()}.call": caller.execute for name in names}
     return Engine(names, caller.runtime, with_list=calls, is_newer=is_newer)

@@ -40,7 +40,7 @@ from raftkv.machine.inspection import NeedsEntry
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, ENTRY_COST_MAX, SCRIPT_COST_MAX, Budget
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, SCRIPT_BYTES_MAX, STEPS_MAX
-from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWER_SCRIPTS_SINCE, NEWEST
+from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, MEASURED_STEPS_SINCE, NEWEST, REDIS_7_4_LUA_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
 from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -76,7 +76,7 @@ class Script:
     source: what error texts call its text.
     may_write: whether its flags do not forbid this.
     must_write: whether it cannot run as a read, such as EVAL_RO.
-    older: returns the program for entries before NEWER_SCRIPTS_SINCE. None: `program` fits the present entry.
+    older: returns the program for entries before REDIS_7_4_LUA_SINCE. None: `program` fits the present entry.
     flags: those that it declares. None: it is a script without a shebang line.
     """
 
@@ -164,7 +164,7 @@ class Runner:
                 # Like that release, leave the script's budget in place for the rest of the entry.
                 keyspace.budget, budget.units = budget, 0
                 raise IndexError("raftkv 0.3.0 ran no scripts in a subclass with a higher version")
-        program = script.older() if version < NEWER_SCRIPTS_SINCE and script.older else script.program
+        program = script.older() if version < REDIS_7_4_LUA_SINCE and script.older else script.program
         keyspace.budget = budget
         if budget.units:
             budget.units = 0

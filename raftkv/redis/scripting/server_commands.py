@@ -1,4 +1,4 @@
-"""Commands with which scripts ask about the server, from NEWER_SCRIPTS_SINCE on.
+"""Commands with which scripts ask about the server, from REDIS_7_4_LUA_SINCE on.
 
 Every member runs a script, and must get the same replies. So these commands tell only what follows from the data, and
 the others are refused with this reason. A script can write such a reply into a key, so a change needs a new version.
@@ -177,7 +177,7 @@ _CATEGORIES: Final = {
 }
 
 UNCHECKED_BEFORE: Final = frozenset(name.encode() for name in _CATEGORIES)
-"""Before NEWER_SCRIPTS_SINCE, the rules of users know nothing of these commands."""
+"""Before REDIS_7_4_LUA_SINCE, the rules of users know nothing of these commands."""
 
 
 def specs_for_rights() -> dict[bytes, Command]:

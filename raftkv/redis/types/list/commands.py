@@ -17,7 +17,7 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import (
     NO_COUNT,
@@ -350,7 +350,7 @@ def lpos(db: Database, argv: list[bytes]) -> Reply:
 
 def _from_either_end(db: Database, text: bytes) -> int:
     """Read a number whose sign tells at which end to begin. Raises Refused."""
-    return integer(text) if db.keyspace.is_before(NEWER_REPLIES_SINCE) else signed_count(text)
+    return integer(text) if db.keyspace.is_before(REDIS_8_REPLIES_SINCE) else signed_count(text)
 
 
 def _position_options(db: Database, args: list[bytes]) -> tuple[int, int | None, int]:

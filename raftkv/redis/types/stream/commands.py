@@ -21,7 +21,7 @@ from raftkv.commands.replies import (
 from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import integer, option_pairs
 from raftkv.redis.types.stream.deleting import NEEDED_IN_XADD_MAX, TrimOptions, spend_on_groups, trim
 from raftkv.redis.types.stream.ids import parse_id
@@ -53,7 +53,7 @@ def _has_new_option(argv: list[bytes]) -> bool:
     -5,
     "write denyoom fast",
     keys="RW update: UPDATE instead of INSERT because of the optional trimming feature",
-    new_options=(NEW_OPTIONS_SINCE, _has_new_option),
+    new_options=(OPTIONS_0_3_SINCE, _has_new_option),
 )
 def xadd(db: Database, argv: list[bytes]) -> Reply:
     keyspace = db.keyspace
@@ -173,8 +173,8 @@ def _usual_options(args: tuple[bytes, ...], node_entries_max: int, version: int)
 
 
 def _read_options_of_xadd(argv: list[bytes], node_entries_max: int, version: int) -> _Options:
-    is_new = version >= NEW_OPTIONS_SINCE
-    options, makes_stream, sender, at = TrimOptions(has_new_options=is_new), True, None, 2
+    is_new = version >= OPTIONS_0_3_SINCE
+    options, makes_stream, sender, at = TrimOptions(has_0_3_options=is_new), True, None, 2
     while at < len(argv) and argv[at] != b"*":
         behind, arg = options.take(argv, at), argv[at].upper()
         if behind > at:
@@ -271,7 +271,7 @@ def xsetid(db: Database, argv: list[bytes]) -> Reply:
     stream.last_id = last_id
     if entries_added is not None:
         stream.entries_added = entries_added
-        if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        if not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
             db.keyspace.budget.add(len(stream.groups))
             for name in [name for name, each in stream.groups.items() if (each.entries_read or 0) > entries_added]:
                 group = stream.own_group(name)

@@ -25,7 +25,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.types.stream.ids import counted_ids, parse_id
 from raftkv.redis.types.stream.value import ID_MAX, Stream, Trimming, has_id
@@ -89,9 +89,9 @@ def spend_on_groups(db: Database, stream: Stream, references: bytes) -> None:
 class TrimOptions:
     """Reads MAXLEN, MINID, LIMIT and the option for references, with the error texts of Redis."""
 
-    def __init__(self, *, has_new_options: bool) -> None:
+    def __init__(self, *, has_0_3_options: bool) -> None:
         self.references = b""
-        self._has_new_options = has_new_options
+        self._has_0_3_options = has_0_3_options
         self.strategy: bytes = b""
         self._threshold = 0
         self._by_nodes = False
@@ -118,7 +118,7 @@ class TrimOptions:
             if self._limit < 0:
                 raise Refused(Error("ERR The LIMIT argument must be >= 0."))
             return at + 2
-        if arg in _REFERENCES and self._has_new_options and not self.references:
+        if arg in _REFERENCES and self._has_0_3_options and not self.references:
             self.references = arg
             return at + 1
         return at
@@ -193,10 +193,10 @@ def _oldest_nodes(
     -4,
     "write",
     keys="RW delete",
-    new_options=(NEW_OPTIONS_SINCE, lambda argv: any(arg.upper() in _REFERENCES for arg in argv[2:])),
+    new_options=(OPTIONS_0_3_SINCE, lambda argv: any(arg.upper() in _REFERENCES for arg in argv[2:])),
 )
 def xtrim(db: Database, argv: list[bytes]) -> Reply:
-    options, at = TrimOptions(has_new_options=db.keyspace.has_new_options), 2
+    options, at = TrimOptions(has_0_3_options=db.keyspace.has_0_3_options), 2
     while at < len(argv):
         behind = options.take(argv, at)
         if behind == at:

@@ -17,7 +17,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.types.stream.group_commands import (
     DELIVERED_MAX,
@@ -49,11 +49,11 @@ _MEANINGLESS: Final = (
     keys="RO access half after STREAMS from 4",
     cost=costs.stream_read,
     wait_ms=lambda argv: read_options(argv).timeout_ms,
-    new_options=(NEW_OPTIONS_SINCE, has_new_read_option),
+    new_options=(OPTIONS_0_3_SINCE, has_new_read_option),
 )
 def xreadgroup(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREADGROUP. This never waits: with BLOCK, `blocking.py` calls `read_as_group` when there are entries."""
-    return read_as_group(db, read_options(argv, in_script=in_script, has_new_options=db.keyspace.has_new_options))
+    return read_as_group(db, read_options(argv, in_script=in_script, has_0_3_options=db.keyspace.has_0_3_options))
 
 
 def read_as_group(db: Database, options: ReadOptions) -> Reply:
@@ -62,7 +62,7 @@ def read_as_group(db: Database, options: ReadOptions) -> Reply:
     for name, text in zip(options.names, options.ids, strict=True):
         db.fetch_as(name, Stream)
         stream, group = found_group(db, name, options.group, " in XREADGROUP with GROUP option")
-        if text == b"$" or (text == b"+" and db.keyspace.has_new_options):
+        if text == b"$" or (text == b"+" and db.keyspace.has_0_3_options):
             return Error(_MEANINGLESS.format(text.decode()))
         start = ID_MAX if text == b">" else parse_id(text)  # as in Redis, both mean the same
         reads.append((name, stream, group, None if start == ID_MAX else start))
@@ -108,7 +108,7 @@ def _deliver(
         return []
     note_consumer(db, key, group, options.consumer, is_active=not options.no_ack)
     ids = [entry[0] for entry in entries]
-    if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         _count_read(stream, group, ids)
     elif group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
         group.entries_read += len(ids)

@@ -27,9 +27,9 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.engine.versions import (
     CLAIM_WITHOUT_MINIMUM_SINCE,
-    NEW_OPTIONS_SINCE,
-    NEWER_REPLIES_SINCE,
+    OPTIONS_0_3_SINCE,
     REDIS_7_4_SINCE,
+    REDIS_8_REPLIES_SINCE,
     SECOND_RELEASE,
 )
 from raftkv.redis.handlers import costs
@@ -97,7 +97,7 @@ def note_attempt(db: Database, key: bytes, group: ConsumerGroup, name: bytes) ->
 
 def once_more(db: Database, deliveries: int) -> int:
     """Return the number of deliveries after another one. It stays at the highest number, which XNACK FATAL sets."""
-    return deliveries if deliveries == INT64_MAX and not db.keyspace.is_before(NEW_OPTIONS_SINCE) else deliveries + 1
+    return deliveries if deliveries == INT64_MAX and not db.keyspace.is_before(OPTIONS_0_3_SINCE) else deliveries + 1
 
 
 def is_idle(db: Database, pending: Pending, idle_ms_min: int) -> bool:
@@ -151,7 +151,7 @@ def _group_options(argv: list[bytes], *, takes_mkstream: bool) -> tuple[bool, in
 
 
 def _at_most_added(db: Database, stream: Stream, entries_read: int | None) -> int | None:
-    if entries_read is None or db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if entries_read is None or db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         return entries_read
     return min(entries_read, stream.entries_added)
 
@@ -496,7 +496,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, v
         return {
             b"name": name,
             b"seen-time": consumer.seen_ms + ahead_ms,
-            **({b"active-time": active_ms} if version >= NEW_OPTIONS_SINCE else {}),
+            **({b"active-time": active_ms} if version >= OPTIONS_0_3_SINCE else {}),
             b"pel-count": len(consumer.pending),
             b"pending": own,
         }
@@ -527,7 +527,7 @@ def _progress(stream: Stream, group: ConsumerGroup, version: int) -> dict[bytes,
 
 def _shown_counter(number: int | None, version: int) -> int | None:
     """After XSETID, a counter can outgrow the integers of the protocol. It then overflows, as in Redis."""
-    return number if number is None or version < NEWER_REPLIES_SINCE else as_int64(number)
+    return number if number is None or version < REDIS_8_REPLIES_SINCE else as_int64(number)
 
 
 def _lag(stream: Stream, group: ConsumerGroup, version: int) -> int | None:
@@ -536,7 +536,7 @@ def _lag(stream: Stream, group: ConsumerGroup, version: int) -> int | None:
     if not stream.entries_added:
         return 0
     is_before_all = not stream.length or max(group.last_id, stream.max_deleted_id) < stream.first_id
-    if is_before_all and version >= NEWER_REPLIES_SINCE:
+    if is_before_all and version >= REDIS_8_REPLIES_SINCE:
         return stream.length
     read = group.entries_read
     if read is None or stream.may_lack_entries_after(group.last_id):
@@ -566,7 +566,7 @@ def info_groups(db: Database, argv: list[bytes]) -> Reply:
 @command("xinfo|consumers", 4, "readonly", keys="RO access at 2")
 def info_consumers(db: Database, argv: list[bytes]) -> Reply:
     group = _group_of(_stream_to_show(db, argv), argv, only_reads=True)
-    now_ms, is_new = db.keyspace.clock_ms, db.keyspace.has_new_options
+    now_ms, is_new = db.keyspace.clock_ms, db.keyspace.has_0_3_options
 
     def since(time_ms: int | None) -> int:
         return -1 if time_ms is None else max(0, now_ms - time_ms)

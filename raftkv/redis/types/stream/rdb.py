@@ -39,7 +39,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
-from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, NEWER_REPLIES_SINCE, REDIS_7_4_SINCE
+from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.rdb.forms import RdbCodec, RdbForm
@@ -255,7 +255,7 @@ def _id(reader: FieldReader) -> int:
 
 def _entries_max(reader: FieldReader) -> int:
     """XSETID can set the number of added entries to INT64_MAX, and XADD goes on counting."""
-    return INT64_MAX if reader.machine_version < NEWER_REPLIES_SINCE else INT64_MAX + 2**62
+    return INT64_MAX if reader.machine_version < REDIS_8_REPLIES_SINCE else INT64_MAX + 2**62
 
 
 def _counter(reader: FieldReader, highest: int = INT64_MAX) -> int:

@@ -21,7 +21,7 @@ from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import NEW_OPTIONS_SINCE, NEWER_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, option_pairs, remembering
 from raftkv.redis.types.stream.ids import parse_id, parse_interval
@@ -163,14 +163,14 @@ def _array_bytes(strings: list[bytes] | None) -> int:
     return _header_bytes(len(strings)) + sum(lengths) + len("".join(map(str, lengths))) + 5 * len(strings)
 
 
-def read_options(argv: list[bytes], *, in_script: bool = False, has_new_options: bool = True) -> ReadOptions:
+def read_options(argv: list[bytes], *, in_script: bool = False, has_0_3_options: bool = True) -> ReadOptions:
     """Read the options of XREAD and XREADGROUP. Raises Refused. Scripts must not use BLOCK."""
     if in_script:
-        return _read_options(argv, in_script, has_new_options)
-    return _usual_read_options(argv) if has_new_options else _usual_old_options(argv)
+        return _read_options(argv, in_script, has_0_3_options)
+    return _usual_read_options(argv) if has_0_3_options else _usual_old_options(argv)
 
 
-def _read_options(argv: list[bytes], in_script: bool = False, has_new_options: bool = True) -> ReadOptions:
+def _read_options(argv: list[bytes], in_script: bool = False, has_0_3_options: bool = True) -> ReadOptions:
     name = argv[0].lower().decode()
     only_group = "ERR The {} option is only supported by XREADGROUP. You called XREAD instead."
     count = timeout_ms = group = claim_ms = None
@@ -202,14 +202,14 @@ def _read_options(argv: list[bytes], in_script: bool = False, has_new_options: b
                 raise Refused(Error(only_group.format("NOACK")))
             no_ack = True
             at += 1
-        elif arg == b"CLAIM" and more and has_new_options:
+        elif arg == b"CLAIM" and more and has_0_3_options:
             if name == "xread":
                 raise Refused(Error(only_group.format("CLAIM")))
             claim_ms = integer(argv[at + 1], Error("ERR min-idle-time is not an integer or out of range"))
             if claim_ms < 0:
                 raise Refused(Error("ERR min-idle-time must be a positive integer"))
             at += 2
-        elif arg in (b"MAXCOUNT", b"MAXSIZE") and more and has_new_options:
+        elif arg in (b"MAXCOUNT", b"MAXSIZE") and more and has_0_3_options:
             limits[arg] = integer(argv[at + 1])
             if limits[arg] < 1:
                 raise Refused(Error(f"ERR {arg.decode()} must be a positive integer"))
@@ -233,7 +233,7 @@ def _read_options(argv: list[bytes], in_script: bool = False, has_new_options: b
 _usual_read_options: Final = remembering(_read_options)
 """Consumers send the same command again and again. While one waits, its options are read several times."""
 
-_usual_old_options: Final = remembering(lambda argv: _read_options(argv, has_new_options=False))
+_usual_old_options: Final = remembering(lambda argv: _read_options(argv, has_0_3_options=False))
 
 
 def has_new_read_option(argv: list[bytes]) -> bool:
@@ -252,14 +252,14 @@ def has_new_read_option(argv: list[bytes]) -> bool:
     keys="RO access half after STREAMS from 1",
     cost=costs.stream_read,
     wait_ms=lambda argv: read_options(argv).timeout_ms,
-    new_options=(NEW_OPTIONS_SINCE, has_new_read_option),
+    new_options=(OPTIONS_0_3_SINCE, has_new_read_option),
 )
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREAD. This never waits: with BLOCK, the connection repeats the read (`frontend/parts/blocking/`)."""
     try:
-        options = read_options(argv, in_script=in_script, has_new_options=db.keyspace.has_new_options)
+        options = read_options(argv, in_script=in_script, has_0_3_options=db.keyspace.has_0_3_options)
     except Refused as refused:
-        is_old = refused.reply is _UNBALANCED["xread"] and db.keyspace.is_before(NEWER_REPLIES_SINCE)
+        is_old = refused.reply is _UNBALANCED["xread"] and db.keyspace.is_before(REDIS_8_REPLIES_SINCE)
         raise Refused(_UNBALANCED["older xread"] if is_old else refused.reply) from None
     found: list[tuple[bytes, Reply]] = []
     ids: list[int] = []
@@ -267,7 +267,7 @@ def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
         stream = db.peek_as(name, Stream)
         if text == b"$":
             ids.append(0 if stream is None else stream.last_id)
-        elif text == b"+" and db.keyspace.has_new_options:
+        elif text == b"+" and db.keyspace.has_0_3_options:
             ids.append(0 if stream is None else stream.newest_id - 1)
         elif text == b">":
             return Error(

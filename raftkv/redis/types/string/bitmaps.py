@@ -21,7 +21,7 @@ from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_cost
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, remembering
 from raftkv.redis.types.string.rope import CHUNK_BYTES, ROPE_BYTES_MIN, STRING_BYTES_MAX, Rope, String, overwritten
@@ -173,7 +173,7 @@ def count_ones(block: bytes) -> int:
 def _string_for_range(db: Database, name: bytes, args: list[bytes], counts: tuple[int, ...]) -> String | None:
     """Like `string_at`, but a mistake in the range `args` is refused before the key is looked at. `counts`: how many
     arguments a range may have."""
-    if args and not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if args and not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         if len(args) not in counts:
             raise Refused(SYNTAX)
         _bit_range(args, 0)
@@ -231,7 +231,7 @@ _COMPOSED: Final = frozenset({b"DIFF", b"DIFF1", b"ANDOR", b"ONE"})
 )
 def bitop(db: Database, argv: list[bytes]) -> Reply:
     operation, target, names = argv[1].upper(), argv[2], argv[3:]
-    is_composed = operation in _COMPOSED and db.keyspace.has_new_options
+    is_composed = operation in _COMPOSED and db.keyspace.has_0_3_options
     if operation not in _OPERATIONS and operation != b"NOT" and not is_composed:
         return SYNTAX
     if is_composed and operation != b"ONE" and len(names) < 2:

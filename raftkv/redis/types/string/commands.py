@@ -168,7 +168,7 @@ def _set_if_missing(db: Database, argv: list[bytes], amount: bytes, unit: bytes)
 
 
 def _set_with_any_options(db: Database, argv: list[bytes]) -> Reply:
-    options = extended_options(argv, 3, SET_OPTIONS if db.keyspace.has_new_options else _OLD_SET_OPTIONS)
+    options = extended_options(argv, 3, SET_OPTIONS if db.keyspace.has_0_3_options else _OLD_SET_OPTIONS)
     deadline_ms = deadline_from_options(options, db.keyspace, "set")
     name = argv[1]
     if b"GET" in options:

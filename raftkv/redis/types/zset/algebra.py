@@ -91,7 +91,7 @@ def _read_request(db: Database, argv: list[bytes], at: int, allowed: frozenset[b
             position += count
         elif arg == b"AGGREGATE" and left and args[position].upper() in _AGGREGATES:
             aggregate = args[position].upper()
-            if aggregate == b"COUNT" and not db.keyspace.has_new_options:
+            if aggregate == b"COUNT" and not db.keyspace.has_0_3_options:
                 raise Refused(SYNTAX)
             position += 1
         elif arg == b"WITHSCORES":

@@ -13,7 +13,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Pairs, Reply, as_replies, wrong_arity
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.handlers.scan import NAMES_ONLY_OPTION, scan_members
@@ -174,7 +174,7 @@ def zrevrank(db: Database, argv: list[bytes]) -> Reply:
 def _rank(db: Database, argv: list[bytes], *, from_top: bool) -> Reply:
     """``ZRANK key member [WITHSCORE]``"""
     with_score = len(argv) > 3
-    if with_score and (len(argv) > 4 or not db.keyspace.has_new_options):
+    if with_score and (len(argv) > 4 or not db.keyspace.has_0_3_options):
         return wrong_arity(argv[0].lower().decode())
     if with_score and argv[3].upper() != b"WITHSCORE":
         return SYNTAX
@@ -192,7 +192,7 @@ def zscan(db: Database, argv: list[bytes]) -> Reply:
     cursor, found, names = scan_members(db, argv, SortedSet)
     if found is None:
         return [cursor, [*names]]
-    is_short = found.is_compact and not db.keyspace.is_before(NEWER_REPLIES_SINCE)  # as in Redis
+    is_short = found.is_compact and not db.keyspace.is_before(REDIS_8_REPLIES_SINCE)  # as in Redis
     text_of = shortest_text if is_short else b"%.17g".__mod__
     return [cursor, [item for name in names for item in (name, text_of(found.members[name]))]]
 

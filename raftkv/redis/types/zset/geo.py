@@ -15,7 +15,7 @@ from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, SpelledDouble
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import double
 from raftkv.redis.math import geohash
 from raftkv.redis.types.zset.commands import zadd
@@ -87,7 +87,7 @@ def _scores(db: Database, key_name: bytes, names: list[bytes]) -> list[float | N
 
 def coordinates(db: Database, longitude: float, latitude: float) -> Reply:
     """The reply for a place. In older entries, it has up to 17 digits after the decimal point."""
-    if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+    if not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         return [SpelledDouble(shortest_text(longitude)), SpelledDouble(shortest_text(latitude))]
     texts = [(b"%.17f" % number).rstrip(b"0").rstrip(b".") for number in (longitude, latitude)]
     return [SpelledDouble(text) for text in texts]

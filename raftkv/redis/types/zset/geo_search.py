@@ -24,7 +24,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REPEATED_COST_MAX
-from raftkv.redis.engine.versions import NEWER_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import double, integer, integer32
 from raftkv.redis.math import geohash
@@ -253,7 +253,7 @@ def _polygon_option(start: int) -> tuple[int, Callable[[list[bytes]], bool]]:
 @command("geosearch", -7, "readonly", keys="RO access", new_options=_polygon_option(2))
 def geosearch(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.peek_as(argv[1], SortedSet))
-    search.read(argv[2:], _SEARCH_OPTIONS, has_polygons=db.keyspace.has_new_options)
+    search.read(argv[2:], _SEARCH_OPTIONS, has_polygons=db.keyspace.has_0_3_options)
     _check(search, "GEOSEARCH", argv[0])
     return _answer(db, search)
 
@@ -269,7 +269,7 @@ def geosearch(db: Database, argv: list[bytes]) -> Reply:
 )
 def geosearchstore(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.fetch_as(argv[2], SortedSet), target=argv[1])
-    search.read(argv[3:], _SEARCH_STORE_OPTIONS, has_polygons=db.keyspace.has_new_options)
+    search.read(argv[3:], _SEARCH_STORE_OPTIONS, has_polygons=db.keyspace.has_0_3_options)
     _check(search, "GEOSEARCHSTORE", argv[0])
     return _answer(db, search)
 
@@ -317,7 +317,7 @@ def _find(db: Database, search: Search) -> list[_Found]:
         return []
     corners, budget = len(search.corners), db.keyspace.budget
     if corners:
-        if not db.keyspace.is_before(NEWER_REPLIES_SINCE):
+        if not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
             _check_polygon(source, search.corners)
         budget.spend(corners * _CORNER_COST, corners * _CORNER_COST)
     shape = search.shape(is_first_version=db.keyspace.is_first_version)
