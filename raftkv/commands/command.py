@@ -79,6 +79,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """The version that added options, and a predicate that detects them in argv. Such a call is rejected like a new
     command. The predicate must be false for every call that was valid without these options."""
 
+    later_options: tuple[tuple[int, Callable[[list[bytes]], bool]], ...] = ()
+    """Like `new_options`, for each later version that added more, oldest first."""
+
     deprecated_since: str = ""
     replaced_by: str = ""
 
@@ -153,8 +156,10 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     def version_for(self, argv: list[bytes]) -> int:
         """Return the machine version that this call requires, given its subcommand and options."""
         spec = self.meant(argv)
-        if spec.new_options is not None and spec.takes(len(argv)) and spec.new_options[1](argv):
-            return spec.new_options[0]
+        if spec.new_options is not None and spec.takes(len(argv)):
+            for version, has_option in reversed((spec.new_options, *spec.later_options)):
+                if has_option(argv):
+                    return version
         return max(self.version, spec.version)
 
     def chosen(self, argv: list[bytes]) -> Command | Error:

@@ -25,7 +25,12 @@ from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
 pytestmark = pytest.mark.processes
 
 from_sharded_releases = pytest.mark.parametrize(
-    ("release", "version"), [("46b5b564", 12), pytest.param(LAST_RELEASE, 13, marks=pytest.mark.deep)]
+    ("release", "version"),
+    [
+        ("46b5b564", 12),
+        pytest.param("255a8354", 13, marks=pytest.mark.deep),
+        pytest.param(LAST_RELEASE, 14, marks=pytest.mark.deep),
+    ],
 )
 """In CI, the rollback test upgrades the last release."""
 
@@ -168,8 +173,9 @@ def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
 
 
 @pytest.mark.long
-def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path):
-    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE, flags=PATIENT)
+@pytest.mark.parametrize("release", [LAST_RELEASE, pytest.param("255a8354", marks=pytest.mark.deep)])
+def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path, release):
+    topology = Topology(shards=2, archive="directory", release=release, flags=PATIENT)
     workloads = [Documents(), Transfers(scripts=True, restores=2), Queues()]
     counts = run(tmp_path, workloads, topology, ["rollback"])
     assert (counts["stages verified"], counts["restores by the release"]) == (5, 2)

@@ -20,10 +20,15 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 DATA = Path(__file__).parent.parent / "data"
 
 
-@pytest.fixture(params=["255a8354"])
-def replies(request, tmp_path):
+@pytest.fixture(params=["255a8354", "906ae97a"])
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def replies(release, tmp_path):
     """Unpacks the data, and returns what its release has replied."""
-    shutil.unpack_archive(DATA / request.param / "extensions.zip", tmp_path)
+    shutil.unpack_archive(DATA / release / "extensions.zip", tmp_path)
     return json.loads((tmp_path / "read.json").read_text("utf-8"))
 
 
@@ -36,7 +41,7 @@ def assert_replies(client, replies):
         assert wait_until("the index is built", lambda line=line: reply_to(line)) == expected, line
 
 
-def test_the_data_directories_open(replies, tmp_path):
+def test_the_data_directories_open(release, replies, tmp_path):
     with two_groups(tmp_path) as members:
         for member in members:
             member.start(*EXTENSION)
@@ -46,7 +51,7 @@ def test_the_data_directories_open(replies, tmp_path):
             search = ("FT.SEARCH", "log-docs", "@tags:{y} shoes|boots", "NOCONTENT")
             in_dialect_2 = client(*search, "DIALECT", 2)
             wait_until("the upgrade is finalized", lambda: client(*search, "DIALECT", 1) != in_dialect_2)
-            assert client(*search) == in_dialect_2
+            assert client(*search) == client(*search, "DIALECT", 2 if release == "255a8354" else 1)
             assert client("WALLET.DEPOSIT", f"{PREFIX}log:account", 1, "upgraded") == 121
             members[0].kill()
             assert client("SET", f"{PREFIX}new", "in shard 2") == b"OK"

@@ -46,7 +46,8 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
     use_release(member, checkout)
     with cluster:
         call(cluster, write)
-        assert "member 1 runs 0.5.0 or earlier" in finalize(member, "--yes")[1]
+        answer = "nothing is pending" if release == LAST_RELEASE else "member 1 runs 0.5.0 or earlier"
+        assert answer in finalize(member, "--yes")[1]
 
         restart(member, None)
         call(cluster, write, "RAFT.SNAPSHOT NOW", write)
@@ -65,6 +66,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
             member.log.write_text("")
             restart(member, checkout)
             assert member.wait_exit(60) == 3, source
-            assert "start this member with the newer software" in member.log_text()
+            remedy = "use that release" if release == LAST_RELEASE else "start this member with the newer software"
+            assert remedy in member.log_text()
             restart(member, None)
             assert call(cluster, "RAFT.SNAPSHOT NOW", read) == expected

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import Error, unknown_command
@@ -18,12 +19,13 @@ from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, MachineClient, arity, context, error, words
+from tests.redis_machine.test_released_versions import RELEASED
 from tests.support.cluster import Cluster
 
 DATA: Final = ("SET k a", "HSET h a 1", "ZADD z 1 a", "GEOADD g 1 1 bypolygon", "XADD s 1 f v", "XGROUP CREATE s g 0")
 INVALID_ID: Final = error("Invalid stream ID specified as stream command argument")
 
-NEW_OPTIONS: Final[dict[str, Error]] = {
+OPTIONS_0_3: Final[dict[str, Error]] = {
     "SET k b IFEQ a": SYNTAX,
     "SET k b EX 0 IFNE x": SYNTAX,
     "SET k b GET IFDEQ 0123456789abcdef": SYNTAX,
@@ -54,7 +56,10 @@ NEW_OPTIONS: Final[dict[str, Error]] = {
     "XREADGROUP GROUP g c MAXCOUNT 1 STREAMS s >": SYNTAX,
     "SCRIPT SHOW 1": error("unknown subcommand 'SHOW'. Try SCRIPT HELP."),
 }
-"""A line with a new option or subcommand -> the reply of raftkv 0.2.0 after `DATA`."""
+OPTIONS_OF_VERSION: Final = {11: OPTIONS_0_3}
+"""Version -> a line with an option or subcommand that it added -> the reply of the version before, after `DATA`."""
+
+NEW_OPTIONS: Final = {line: reply for lines in OPTIONS_OF_VERSION.values() for line, reply in lines.items()}
 
 OLD_LINES: Final = (
     "SET ifeq ifeq NX",
@@ -97,6 +102,26 @@ def test_each_spec_with_new_options_has_a_line() -> None:
     specs = {each.name for spec in SPECS for each in (spec, *spec.subcommands) if each.new_options}
     specs |= {each.name for spec in SPECS for each in spec.subcommands if each.version > SECOND_RELEASE}
     assert specs <= {COMMANDS[argv[0]].meant(argv).name for argv in map(words, NEW_OPTIONS)}
+
+
+def test_no_option_is_added_to_a_released_version() -> None:
+    released = {version: len(lines) for version, lines in OPTIONS_OF_VERSION.items() if version <= RELEASED}
+    assert released == {11: 31}, f"Members of that version reject the option: give it version {RELEASED + 1}."
+
+
+@pytest.mark.parametrize(
+    ("version", "line"), [(version, line) for version, lines in OPTIONS_OF_VERSION.items() for line in lines]
+)
+def test_an_option_begins_with_its_version(version: int, line: str) -> None:
+    argv = words(line)
+    assert COMMANDS[argv[0]].version_for(argv) == version
+    assert executed(argv, version - 1) == (NEW_OPTIONS[line], True)
+
+
+def test_a_command_can_get_options_in_several_versions() -> None:
+    spec = replace(COMMANDS[b"SET"], later_options=((99, lambda argv: b"SOON" in argv[3:]),))
+    lines = ("SET k v", "SET k v IFEQ a", "SET k v SOON", "SET k v IFEQ a SOON")
+    assert [spec.version_for(words(line)) for line in lines] == [1, 11, 99, 99]
 
 
 @pytest.mark.parametrize("line", OLD_REPLIES)

@@ -1,4 +1,4 @@
-"""Search on real members, of which one in each shard runs the last release."""
+"""Search on real members, of which one in each shard runs 0.5.0, the first release with search."""
 
 import contextlib
 import json
@@ -10,7 +10,7 @@ import pytest
 from tests.faults.topology import check_out
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import GroupedCluster, named
-from tests.support.releases import LAST_RELEASE, use_release
+from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
@@ -80,7 +80,7 @@ def make_leader(group, member):
 @pytest.mark.parametrize("shards", [1, 2])
 def test_old_and_new_members_give_the_replies_of_the_release(tmp_path, shards):
     cluster = GroupedCluster(tmp_path, (2,) * shards)
-    checkout = check_out(LAST_RELEASE, tmp_path / "release")
+    checkout = check_out("255a8354", tmp_path / "release")
     for member in cluster:
         use_release(member, checkout)
     old, new = zip(*cluster.groups.values(), strict=True)

@@ -4,13 +4,13 @@ from pathlib import Path
 
 from tests.integration.cluster import Member
 
-LAST_RELEASE = "255a8354"
-EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564"]
+LAST_RELEASE = "906ae97a"
+EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354"]
 """Those that support a rolling upgrade."""
 
 
 def use_release(member: Member, checkout: Path | None) -> None:
-    """Takes effect at the next start. None: this checkout, with a hold. The releases refuse that setting."""
+    """Takes effect at the next start. None: this checkout, with a hold. Releases up to 0.5.0 refuse that."""
     member.checkout = checkout
     if checkout is None:
         member.env["RAFTKV_CLUSTER_UPGRADE"] = "manual"

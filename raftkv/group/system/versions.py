@@ -42,7 +42,8 @@ class Versions:
         self._machine = machine
         self._system_machine = system_machine
         specs = [each for spec in machine.commands.values() for each in (spec, *spec.subcommands)]
-        self._newest = max((spec.new_options[0] if spec.new_options else spec.version for spec in specs), default=1)
+        of_options = [each[0] for spec in specs if spec.new_options for each in (spec.new_options, *spec.later_options)]
+        self._newest = max([spec.version for spec in specs] + of_options, default=1)
 
     @property
     def has_too_new(self) -> bool:
