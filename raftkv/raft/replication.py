@@ -28,6 +28,7 @@ from raftkv.raft.election import become_follower
 from raftkv.raft.membership import MEMBERSHIP, Membership, decode_membership, last_step
 from raftkv.raft.messages import Append, AppendReply, Entry, EntryKind, Heartbeat, SnapshotChunk, SnapshotReply
 from raftkv.raft.state import Mode, Progress, RaftState, Role, agreed
+from raftkv.raft.stopping import without_new_entries
 from raftkv.raft.transfer import leave
 
 _match_of = attrgetter("match")
@@ -73,6 +74,8 @@ def on_append(state: RaftState, sender: int, message: Append) -> None:
     """Accept the leader's entries if the logs agree at `prev_index`. Otherwise answer where they may agree."""
     _check_entries(message)
     follow(state, sender)
+    if state.is_stopping:
+        message = without_new_entries(state, message)
     log = state.log
     prev = message.prev_index
     if not log.has(prev, message.prev_term):

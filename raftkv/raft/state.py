@@ -350,6 +350,9 @@ class RaftState:
 
         # ---- every member
 
+        self.is_stopping = False
+        """Whether this member takes no more entries than it needs to learn what is committed (`stopping.py`)."""
+
         self.no_vote_before_ms = now_ms + (settings.election_timeout_ms_min if settings.lease_drift_percent_max else 0)
         """Grant no vote before this time: a leader may hold a lease that counts on this member. Also set at the start,
         because this member may have confirmed a lease just before it stopped."""

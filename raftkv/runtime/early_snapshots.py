@@ -3,9 +3,9 @@
 A restart executes the entries after the newest snapshot again, with whatever the code is by then. If there are none,
 an edit cannot change the past.
 
-Members that stop together must also stop at the same entry. Otherwise one would execute with the new code what another
-has executed with the old. So a stopping member proposes nothing, and stays connected until the log is quiet. By then
-the leader has announced its commit index.
+No member may execute with the new code what another has executed with the old. So a stopping member proposes nothing,
+and applies every entry in its log that gets committed (`raft/stopping.py`). At its next start, it gets the later ones
+as a snapshot (`group/changes/recorder.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import trio
 
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.user_code import class_of, is_custom
+from raftkv.raft.stopping import has_entries_in_doubt, may_leave
 from raftkv.runtime.member import Member
 from raftkv.runtime.source_check import SourceCheck
 
@@ -24,10 +25,10 @@ PAUSE_MS: Final = 1000
 INTERVAL_MS_MIN: Final = 10_000
 """Limits the disk traffic of a service whose writes pause all the time."""
 
-QUIET_MS: Final = 200
-SETTLE_MS_MAX: Final = 1500
-"""The log does not become quiet if the other members keep serving."""
+LINGER_MS: Final = 200
+"""A member stays connected this long after it may leave, so that its last messages arrive."""
 
+SETTLE_MS_MAX: Final = 5000
 POLL_S: Final = 0.005
 
 
@@ -83,12 +84,14 @@ class EarlySnapshots:
         if self._settings.stop_timeout_ms and self._replica.node.peers:
             self._snapshots.stop_proposing()
 
-    async def take_last(self, disconnect: Callable[[], None]) -> None:
-        """Take the snapshot of a member that stops. `disconnect` cuts it off from clients and members."""
+    async def take_last(self, close_clients: Callable[[], None], close_links: Callable[[], None]) -> None:
+        """Take the snapshot of a member that stops."""
         if not self._settings.stop_timeout_ms:
             return
+        self._snapshots.stop_proposing()
+        close_clients()  # their replies would need new entries
         await self._settle()
-        disconnect()
+        close_links()
         self._source.on_tick()
         reason = self._obstacle
         with trio.move_on_after(self._settings.stop_timeout_ms / 1000):
@@ -105,12 +108,23 @@ class EarlySnapshots:
 
     async def _settle(self) -> None:
         node = self._replica.node
+        node.is_stopping = True
         with trio.move_on_after(SETTLE_MS_MAX / 1000):
-            while any(self._member.links.get(peer) for peer in node.peers):
-                commit = node.log.commit
-                await trio.sleep(QUIET_MS / 1000)
-                if node.log.last_index == commit:
-                    return
+            while self._connected:
+                could_leave = may_leave(node, self._connected)
+                await trio.sleep(LINGER_MS / 1000 if could_leave else POLL_S)
+                if could_leave and may_leave(node, self._connected):
+                    break
+        if has_entries_in_doubt(node):
+            self._member.log.warning(
+                "stop_incomplete",
+                reason=f"no leader has told this member whether the entries from {node.log.commit + 1} are committed",
+                to_do="Before you edit a write without a new version, start all members, and stop them again",
+            )
+
+    @property
+    def _connected(self) -> set[int]:
+        return {peer for peer in self._replica.node.peers if self._member.links.get(peer)}
 
     async def _take(self) -> str:
         """Return why the snapshot has failed, if it has."""

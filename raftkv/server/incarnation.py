@@ -462,12 +462,9 @@ class Incarnation:
         self._early_snapshots.on_stopping()
         with self._stopping:
             await self.drain()
-            await self._early_snapshots.take_last(self._disconnect)
+            await self._early_snapshots.take_last(self._close_clients, self._close_links)
 
-    def _disconnect(self) -> None:
-        self.replica.snapshots.stop_proposing()
-        self.replica.close()
-        self._close_clients()
+    def _close_links(self) -> None:
         self._linking.cancel()
         self._links.close()
 
@@ -579,6 +576,7 @@ class Incarnation:
         self._store.close()
 
     def _close_clients(self) -> None:
+        self.replica.effects.release_all()
         self.event_loop.send_all()
         for client in list(self.frontend.clients.values()):
             client.close("stopping")

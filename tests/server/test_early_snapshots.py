@@ -42,8 +42,7 @@ async def test_a_member_without_user_code_takes_no_snapshot(tmp_path):
 
 
 @pytest.mark.long
-async def test_members_that_stop_together_under_load_keep_the_same_state(tmp_path, monkeypatch):
-    monkeypatch.setattr(early_snapshots, "SETTLE_MS_MAX", 5000)  # for a busy machine
+async def test_members_that_stop_together_under_load_keep_the_same_state(tmp_path):
     machine = imported(tmp_path, COUNTER).Counter
 
     async def write_until_closed(port):

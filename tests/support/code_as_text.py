@@ -40,8 +40,9 @@ class Counter(raftkv.StateMachine):
     total = 0
 
     def handle_write(self, context, commands):
+        before = self.total
         self.total += STEP * len(commands)
-        return [self.total] * len(commands)
+        return list(range(before + STEP, self.total + 1, STEP))
 
     def handle_read(self, context, commands):
         return [self.total] * len(commands)

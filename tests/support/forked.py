@@ -171,6 +171,7 @@ def _run(request: dict[str, Any], output: int) -> None:
     os.chdir(request["directory"])
     os.environ.clear()
     os.environ.update(request["env"])
+    sys.path += filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
     resource.setrlimit(resource.RLIMIT_NOFILE, request["open_files"])
     module, *arguments = request["argv"]
     sys.argv = [module, *arguments]

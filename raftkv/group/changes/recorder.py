@@ -12,6 +12,7 @@ from raftkv.group.events import ReplayAccepted
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.machine.interface import Context
+from raftkv.machine.user_code import user_code_of
 from raftkv.raft.messages import Entry
 from raftkv.storage.digest_log import DigestLog, DigestRecord
 
@@ -37,8 +38,8 @@ class ChangeRecorder(Part):
         self.unchecked_until = 0
         """Entries up to here may have been executed by other user code than the present one."""
 
-        if chain.value:
-            self._set_unchecked_until(group.state.applied)
+        self._has_user_code = user_code_of(group.state.machine) is not None
+        self._on_snapshot_loaded()
 
         self._has_accepted = False
         self._chain_known_from = 0
@@ -120,6 +121,11 @@ class ChangeRecorder(Part):
         self._set_unchecked_until(self.replay_end)
         self.group.events.append(ReplayAccepted(difference.index, difference.commands))
 
+    def _on_snapshot_loaded(self) -> None:
+        """A low-level machine may have no chain, and a chain may come from an extension that was removed."""
+        if self._has_user_code or self._chain.value:
+            self._set_unchecked_until(self.group.state.applied)
+
     def _set_unchecked_until(self, index: int) -> None:
         """A member that lacks these entries gets a snapshot, because it probably has the present code."""
         self.unchecked_until = self.group.node.unreadable = index
@@ -131,8 +137,7 @@ class ChangeRecorder(Part):
 
     def on_restored(self) -> None:
         self.replay_end = self.answered = 0
-        if self._chain.value:
-            self._set_unchecked_until(self.group.state.applied)
+        self._on_snapshot_loaded()
         self._end_replay()
         with self._reporting_errors():
             self.log.clear()
