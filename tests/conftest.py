@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from hypothesis import settings
 
+from raftkv.redis.engine import lazy_free
 from tests.support import programs
 
 if TYPE_CHECKING:
@@ -70,6 +71,13 @@ def signal_handlers() -> Iterator[None]:
     yield
     for number, handler in zip(numbers, before, strict=True):
         signal.signal(number, handler)
+
+
+@pytest.fixture(autouse=True)
+def nothing_to_free() -> None:
+    """The discarded values of earlier tests would be freed in the middle of this one."""
+    while lazy_free.free_some():
+        pass
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ from typing import Final
 
 from raftkv import compiled
 from raftkv.portable.resources import release_free_pages, resident_bytes
+from raftkv.redis.engine import lazy_free
 from raftkv.runtime.clock import computed_ms
 
 LOOK_INTERVAL_MS: Final = 100
@@ -64,6 +65,7 @@ def _count_allocations() -> Callable[[], int] | None:
 
 
 _live_bytes: Final = _count_allocations()
+lazy_free.pace.live_bytes = _live_bytes
 
 
 class BaseMemory:

@@ -6,8 +6,8 @@
     the leader      has the machine choose keys for the member with the largest excess (`machine/eviction.py`)
     the next entry  begins with these deletions. They get an entry of their own if no client writes, or if they lag
 
-A measurement counts only if the member had executed all deletions that were ordered before. Otherwise a member that
-lags would report the same excess again and again, and each report would delete more.
+A measurement can raise an excess only if the member had executed all deletions that were ordered before. Otherwise a
+member that lags would report the same excess again and again, and each report would delete more.
 
 Some memory does not count (`uncounted_bytes`), because deleting keys would not make it free: the newest entries of the
 log, and old values that a snapshot still needs. Redis does not count such memory, either.
@@ -150,10 +150,14 @@ class Eviction(Part, OwnResponder):
         return self.is_on and self._finds_some and self._keeps_up and self._room_bytes > 0
 
     @property
+    def held_bytes(self) -> int:
+        """About how much memory waits for a snapshot to end, or to be freed."""
+        return 0 if self._evictor is None else self._evictor.held_bytes()
+
+    @property
     def uncounted_bytes(self) -> int:
         """About how much of this member's memory does not count."""
-        held_bytes = 0 if self._evictor is None else self._evictor.held_bytes()
-        return held_bytes + self._node.log.memory_bytes
+        return self.held_bytes + self._node.log.memory_bytes
 
     # ---- how much is too much
 
@@ -165,11 +169,13 @@ class Eviction(Part, OwnResponder):
         self._room_bytes = room_bytes = max(0, room_bytes)
         self._is_fragmented = withheld_bytes > 0
         is_tight = excess_bytes > 0 or self._is_fragmented or self._snapshot_holds_much
-        self._snapshot_holds_much = is_tight and self._evictor.held_bytes() > room_bytes // KEPT_FREE
+        self._snapshot_holds_much = is_tight and self.held_bytes > room_bytes // KEPT_FREE
         excess_bytes += room_bytes // KEPT_FREE - self.uncounted_bytes
         leader_id = self._node.leader_id
         if self._node.role is Role.LEADER:
-            self._on_excess(self._node.id, self._state.applied, excess_bytes)
+            # Evicting cannot lower RSS while a snapshot keeps the values, and would only delay that snapshot.
+            postponed_bytes = withheld_bytes if self._snapshot_holds_much else 0
+            self._on_excess(self._node.id, self._state.applied, excess_bytes - postponed_bytes)
             excess_bytes -= withheld_bytes
             least_bytes = excess_bytes if self._least_bytes is None else min(self._least_bytes, excess_bytes)
             self._least_bytes = max(0, least_bytes)
@@ -192,6 +198,8 @@ class Eviction(Part, OwnResponder):
         if applied >= self._ordered_index:
             self._excess_bytes[member] = excess_bytes
             self._choose()
+        elif excess_bytes < self._excess_bytes.get(member, 0):
+            self._excess_bytes[member] = excess_bytes
 
     def on_tick(self, tick: Tick) -> None:
         self._has_memory_to_free = self._state.machine.free_memory()

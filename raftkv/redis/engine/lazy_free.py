@@ -5,6 +5,10 @@ large value may end in many ways: DEL, a SET over it, FLUSHALL, its deadline. In
 puts the container with its members here. Each log entry then frees some members. So does each tick of the clock,
 because a member whose memory is full accepts no entries, and would stay full.
 
+Commands can make and discard values faster than that, even within one entry. So while containers wait, the process may
+not grow: whatever it allocates is first made up for here (`keep_pace`). That work is proportional to the allocation,
+and deleting alone never causes it.
+
 There is one list for the whole process, because a finalizer does not know its machine. The list is not part of the
 state.
 """
@@ -12,15 +16,25 @@ state.
 from __future__ import annotations
 
 import atexit
-from collections.abc import Callable, Iterator, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from sys import getrefcount
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
+
+T = TypeVar("T")
 
 LARGE_MEMBERS: Final = 4096
 """A smaller container is freed at once, which takes at most a quarter of a millisecond."""
 
 FREED_MEMBERS_MAX: Final = 4096
-"""One log entry frees at most this many members."""
+"""One step frees at most this many members."""
+
+GROWTH_BYTES_MIN: Final = 4 * 1024 * 1024
+GROWTH_SHARE: Final = 32
+"""While containers wait, memory may grow by GROWTH_BYTES_MIN, or by one part in this many, because it is estimated."""
+
+UNPACED_CONTAINERS_MAX: Final = 4
+"""Where memory cannot be measured, each container after so many frees as many members as it brings. One value has up to
+this many containers."""
 
 
 class _Cuttable(Protocol):
@@ -64,9 +78,43 @@ freed = 0
 """How many containers were freed here."""
 
 
+class _Pace:
+    """live_bytes: measures the memory of all objects. `runtime/memory.py` sets it if compiled code can do that.
+    bytes_max, containers: the bound for that measure, and how many containers have come, since nothing was waiting.
+    """
+
+    live_bytes: Callable[[], int] | None = None
+    bytes_max: int | None = None
+    containers = 0
+    is_freeing = False
+
+
+pace: Final = _Pace()
+
+
+def keep_pace(members: int = 0) -> None:
+    """Make up for what was allocated since containers began to wait. `members`: the size of one that is about to join
+    them."""
+    if pace.is_freeing:  # the container is a part of one that has been waiting
+        return
+    if not waiting:
+        pace.bytes_max, pace.containers = None, 0
+    if pace.live_bytes is None:
+        pace.containers += members > 0
+        if pace.containers > UNPACED_CONTAINERS_MAX:
+            _free(members)
+        return
+    while (bytes_max := pace.bytes_max) is not None and pace.live_bytes() > bytes_max:
+        _free(FREED_MEMBERS_MAX)
+    if pace.bytes_max is None and (members or waiting):
+        live_bytes = pace.live_bytes()
+        pace.bytes_max = live_bytes + max(GROWTH_BYTES_MIN, live_bytes // GROWTH_SHARE)
+
+
 def free_later(container: dict[Any, Any] | list[Any] | _Cuttable) -> None:
     """Take over a container that nobody else refers to. A small one is freed at once."""
     if len(container) > LARGE_MEMBERS:
+        keep_pace(len(container))
         waiting.append(container)
 
 
@@ -75,6 +123,7 @@ def free_values_later(values: MutableMapping[bytes, Any], members_of: Callable[[
     rest = _Values(values, members_of)
     rest.free(LARGE_MEMBERS)
     if rest:
+        keep_pace(len(rest))
         waiting.append(rest)
 
 
@@ -82,28 +131,46 @@ def free_parts_later(parts: list[list[Any]]) -> None:
     """Like `free_later`, for a container that consists of many lists. Lists that somebody else also uses are left
     alone."""
     if len(parts) > 1:
-        ending = _not_shared(parts)
-        if sum(map(len, ending)) > LARGE_MEMBERS:
+        ending = not_shared(parts)
+        if (members := sum(map(len, ending))) > LARGE_MEMBERS:
+            keep_pace(members)
             waiting.extend(ending)
 
 
-def _not_shared(parts: list[list[Any]]) -> list[list[Any]]:
+def not_shared(parts: Iterable[T]) -> list[T]:
+    """Return the items of a container that nothing else refers to."""
     return [part for part, references in _references(parts) if references == _ALONE]
 
 
-def _references(parts: list[list[Any]]) -> list[tuple[list[Any], int]]:
+def _references(parts: Iterable[T]) -> list[tuple[T, int]]:
     return [(part, getrefcount(part)) for part in parts]
 
 
-_ALONE: Final = _references([[]])[0][1]
-"""The reference count of a list that nobody else uses. It is measured, because it differs between versions of
+_ALONE: Final = _references([object()])[0][1]
+"""The reference count of an item that nobody else uses. It is measured, because it differs between versions of
 Python."""
 
 
 def free_some() -> bool:
     """Free some of the waiting members. Return whether more are left."""
+    if waiting:
+        keep_pace()
+        _free(FREED_MEMBERS_MAX)
+    return bool(waiting)
+
+
+def _free(budget: int) -> None:
+    pace.is_freeing = True
+    try:
+        _free_members(budget)
+    finally:
+        pace.is_freeing = False
+    if not waiting:
+        pace.bytes_max = None
+
+
+def _free_members(budget: int) -> None:
     global freed
-    budget = FREED_MEMBERS_MAX
     while waiting and budget:
         try:
             container = waiting.pop()  # its members may put their own containers here
@@ -124,7 +191,6 @@ def free_some() -> bool:
             waiting.append(container)
         else:
             freed += 1
-    return bool(waiting)
 
 
 def release_in_slices(nested: object) -> Iterator[None]:

@@ -69,3 +69,11 @@ def copy_of(mapping: Mapping[bytes, V]) -> MutableMapping[bytes, V]:
     if len(mapping) > DICT_KEYS_MAX:
         return HashTable(mapping.items())
     return dict(mapping if type(mapping) is dict else mapping.items())
+
+
+def free_mapping_later(mapping: MutableMapping[bytes, Any]) -> None:
+    """Like `lazy_free.free_later`, for a dict or a table that the caller is about to drop."""
+    if type(mapping) is dict:
+        lazy_free.free_later(mapping)
+    elif type(mapping) is HashTable and len(mapping) > lazy_free.LARGE_MEMBERS:
+        lazy_free.keep_pace(len(mapping))  # a table joins the waiting containers by itself

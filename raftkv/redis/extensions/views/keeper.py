@@ -248,10 +248,15 @@ class ViewKeeper(Views):
         return bool(self._busy or self._closing)
 
     def _free_some(self) -> None:
-        steps, size_bytes = self._closing.popleft()
-        with self._keyspace().meter.contained("closing a view"):
-            for _ in steps:
-                self._closing.appendleft((steps, size_bytes))
+        """Take a step for each closed view, so that freeing keeps up with clients that create and drop many."""
+        has_time = self.timer(WORK_NS)
+        for _ in range(len(self._closing)):
+            steps, size_bytes = self._closing.popleft()
+            with self._keyspace().meter.contained("closing a view"):
+                for _step in steps:
+                    self._closing.appendleft((steps, size_bytes))
+                    break
+            if not has_time():
                 break
 
     def advance(self, slot: ViewSlot, has_time: HasTime, *, maintains: bool = False) -> None:

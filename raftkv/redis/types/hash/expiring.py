@@ -12,10 +12,9 @@ from itertools import chain
 from random import Random
 from typing import Any, Final, Protocol, Self, cast
 
-from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.tables import HashTable, copy_of, grown
+from raftkv.redis.engine.tables import HashTable, copy_of, free_mapping_later, grown
 from raftkv.redis.engine.values import LISTED_MAX, WithTimes, later
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -80,11 +79,10 @@ class ExpiringHash(Hash, WithTimes):
         made._index, plain._index = plain._index, None
         return made
 
-    def __del__(self, free_later: Callable[[dict[Any, Any]], None] = free_later) -> None:
+    def __del__(self, free_later: Callable[[MutableMapping[bytes, Any]], None] = free_mapping_later) -> None:
         self.leave_queue()
         for table in (self.members, self.deadlines):
-            if type(table) is dict:
-                free_later(table)
+            free_later(table)
 
     @property
     def encoding(self) -> str:
