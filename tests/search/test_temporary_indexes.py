@@ -13,6 +13,7 @@ from tests.frontend.test_groups import ask, pipeline
 from tests.support.moving import SPREAD
 
 CREATE = "FT.CREATE i PREFIX 1 d: TEMPORARY 5 FILTER @n>0 SCHEMA n NUMERIC"
+PERMANENT = CREATE.replace("TEMPORARY 5 ", "")
 ALIVE, EXPIRED = ([b"i"], 4), ([], 2)
 
 
@@ -39,7 +40,7 @@ def state_after(cluster, ms, at=1):
     return ask(client, "FT._LIST"), ask(client, "DBSIZE")
 
 
-@pytest.mark.parametrize("use", ["FT.SEARCH i *", "HSET d:{a} n 1"])
+@pytest.mark.parametrize("use", ["FT.SEARCH i *", "HSET d:{a} n 1", "FT.INFO i", "FT.ALIASUPDATE a i"])
 def test_it_lives_as_long_as_any_member_uses_it(cluster, use):
     for _ in range(4):
         assert state_after(cluster, 4900) == ALIVE
@@ -60,7 +61,7 @@ def test_it_expires_in_the_database_that_it_was_swapped_into(make_cluster):
 
 def test_a_permanent_index_with_the_same_name_stays(cluster):
     assert state_after(cluster, 7000) == ALIVE
-    for line in ("FT.DROPINDEX i", CREATE.replace("TEMPORARY 5 ", "")):
+    for line in ("FT.DROPINDEX i", PERMANENT):
         assert ask(cluster.connect(), line) == OK
     assert state_after(cluster, 12_000) == ALIVE
 
@@ -78,7 +79,7 @@ def test_another_member_finishes_the_deletion(make_cluster, monkeypatch):
 
     monkeypatch.setattr(expiry, "find_matches", stop_after_one_batch)
     cluster = filled(make_cluster(voters=3, newest=True))
-    assert state_after(cluster, 12_000) == ([b"i"], 3)
+    assert state_after(cluster, 12_000) == ([], 3)
     ask(cluster.connect(at=2), "FT.SEARCH i *")
     assert state_after(cluster, 12_000) == EXPIRED
 
@@ -91,21 +92,25 @@ def test_its_creator_must_be_allowed_to_delete_its_keys(make_cluster, rules, may
     assert reply == OK if may else reply.text.startswith("NOPERM")
 
 
-@pytest.mark.parametrize("removal", ["FT.DROPINDEX i", "FLUSHDB"])
-def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatch, removal):
+@pytest.mark.parametrize("creation", [[CREATE], [PERMANENT], ["FLUSHDB", PERMANENT]])
+def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatch, creation):
     paused: list[Callable[[None], None]] = []
     replace_mark = expiry.IndexExpiry._replace_mark
 
     def pause_before_deleting(self, client, old, state):
         mark = yield from replace_mark(self, client, old, state)
-        if state == expiry._EXPIRED:
+        if state == expiry.EXPIRED:
             yield Await(paused.append)
         return mark
 
     monkeypatch.setattr(expiry.IndexExpiry, "_replace_mark", pause_before_deleting)
-    assert state_after(cluster, 12_000) == ALIVE
     client = cluster.connect()
-    pipeline(client, removal, CREATE.replace("TEMPORARY 5 ", ""), "HSET d:{a} n 7", "HSET d:{b} n 8")
+    assert ask(client, "FT.ALIASADD alias i") == OK
+    assert state_after(cluster, 12_000) == ([], 4)
+    for line in ("FT.SEARCH i *", "FT.INFO alias", "FT.ALIASADD b i", "FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD t TAG"):
+        assert ask(client, line).text.lower().startswith(("unknown index", "no such index")), line
+    assert pipeline(client, *creation, "HSET d:{a} n 7", "HSET d:{b} n 8")[-3] == OK
+    assert ask(client, "FT.INFO alias").text == "Unknown index name"
     [resume] = paused
     resume(None)
     cluster.advance(1000, 100)
@@ -134,3 +139,12 @@ def test_a_member_reports_a_use_while_it_deletes_many_other_indexes(make_cluster
     for _ in range(20):
         cluster.advance(1000, 100)
         assert ask(client, "FT.SEARCH i * LIMIT 0 0") == [2]
+
+
+def test_a_command_counts_as_a_use_even_if_it_reaches_no_view(cluster):
+    client = cluster.connect(at=2)
+    _, cursor = ask(client, "FT.AGGREGATE i * WITHCURSOR COUNT 1")
+    assert state_after(cluster, 7000) == ALIVE
+    assert ask(client, f"FT.CURSOR DEL i {cursor}") == OK
+    assert state_after(cluster, 7000) == ALIVE
+    assert state_after(cluster, 5000) == EXPIRED

@@ -108,7 +108,7 @@ def drop_index(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> ra
 def list_indexes(client: raftkv.ClientHandle) -> raftkv.Steps[object]:
     """Returns the names of the database's indexes."""
     entries = yield from client.catalog()
-    return set(catalog.index_names(entries))
+    return {name for name in catalog.index_names(entries) if catalog.is_index(entries, name)}
 
 
 @search.procedure(name="ft.info", in_transactions=True)

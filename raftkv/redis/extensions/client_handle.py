@@ -112,10 +112,14 @@ class ClientHandle:
         catalog = yield from self._read_catalog()
         return MappingProxyType(catalog.of(self._extension))
 
-    def change_catalog(self, edit: Callable[[dict[bytes, bytes]], object]) -> Steps[None]:
+    def change_catalog(self, edit: Callable[[dict[bytes, bytes]], object], *, in_read: bool = False) -> Steps[None]:
         """Change the catalog atomically. `edit` changes a copy in place, or raises `Refused`. It is called again if
-        another client has changed the catalog meanwhile."""
-        self._check_may_write("change the catalog")
+        another client has changed the catalog meanwhile.
+
+        in_read: allow this in a read-only procedure outside of a transaction, for bookkeeping such as a last use.
+        """
+        if not in_read or self.in_transaction:
+            self._check_may_write("change the catalog")
         while True:
             catalog = yield from self._read_catalog()
             changes = _changes_by(edit, catalog.of(self._extension))

@@ -1,7 +1,8 @@
 """Index definitions and aliases, which are the only replicated state of search.
 
 The catalog maps ``index:NAME`` to a definition in MessagePack, and ``alias:NAME`` to the name of an index. Snapshots
-and backups contain it, so this layout must not change. ``mark:NAME`` belongs to `expiry.py`.
+and backups contain it, so this layout must not change. ``mark:NAME`` says that a TEMPORARY index is idle or has
+expired (`expiry.py`). An expired index stays until its documents are deleted, but no command sees it or its aliases.
 
 A database that had indexes before `REVISED_SINCE` keeps dialect 2 as its default, also for new indexes. The entry
 ``keeps-dialect-2`` remembers that when they are dropped, because libraries drop and recreate their indexes.
@@ -10,6 +11,7 @@ A database that had indexes before `REVISED_SINCE` keeps dialect 2 as its defaul
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -28,6 +30,9 @@ INDEX: Final = b"index:"
 _ALIAS: Final = b"alias:"
 _MARK: Final = b"mark:"
 _KEEPS_DIALECT_2: Final = b"keeps-dialect-2"
+IDLE: Final = b"idle:"
+EXPIRED: Final = b"expired:"
+"""A mark begins with one of these."""
 
 # Redis's commands word this error differently, and client libraries compare the whole text.
 UNKNOWN: Final = "Unknown index name"
@@ -61,16 +66,28 @@ def index_names(entries: Mapping[bytes, bytes]) -> list[bytes]:
     return sorted(entry.removeprefix(INDEX) for entry in entries if entry.startswith(INDEX))
 
 
+def is_index(entries: Mapping[bytes, bytes], name: bytes) -> bool:
+    return INDEX + name in entries and not entries.get(_MARK + name, b"").startswith(EXPIRED)
+
+
+def _is_idle(entries: Mapping[bytes, bytes], name: bytes) -> bool:
+    return entries.get(_MARK + name, b"").startswith(IDLE)
+
+
+def note_use(entries: dict[bytes, bytes], name: bytes) -> None:
+    if _is_idle(entries, name):
+        del entries[_MARK + name]
+
+
 def find(
     client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], name: bytes, unknown: str = UNKNOWN
 ) -> NamedIndex:
     """Return the index with this name or alias, if the user may read all its keys. An index hides an alias."""
-    if INDEX + name not in entries:
-        name = entries.get(_ALIAS + name, name)
-    encoded = entries.get(INDEX + name)
-    if encoded is None:
-        raise error(unknown.format(name=shown(name)))
-    index = NamedIndex(name, encoded)
+    if not is_index(entries, name):
+        if not is_alias(entries, name):
+            raise error(unknown.format(name=shown(name)))
+        name = entries[_ALIAS + name]
+    index = NamedIndex(name, entries[INDEX + name])
     client.check_prefixes(index.definition.prefixes)
     return index
 
@@ -85,6 +102,13 @@ def find_again(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], earl
 
 
 def look_up(client: raftkv.ClientHandle, name: bytes, unknown: str = UNKNOWN) -> raftkv.Steps[NamedIndex]:
+    """Find an index, and log this use before the command succeeds, so that it cannot race with the expiry."""
+    entries = yield from client.catalog()
+    index = find(client, entries, name, unknown)
+    if not _is_idle(entries, index.name):
+        return index
+    with suppress(raftkv.Refused):  # in a transaction, or while writes fail, the index's view reports the use later
+        yield from client.change_catalog(lambda entries: note_use(entries, index.name), in_read=True)
     entries = yield from client.catalog()
     return find(client, entries, name, unknown)
 
@@ -102,6 +126,8 @@ def revised(client: raftkv.ClientHandle, entries: Mapping[bytes, bytes], new: In
 
 def add_index(entries: dict[bytes, bytes], name: bytes, definition: IndexDefinition) -> None:
     _check_new_name(entries, name)
+    if INDEX + name in entries:  # it has expired, and removing it ends the deletion of its documents
+        remove_index(entries, NamedIndex(name, entries[INDEX + name]))
     if len(index_names(entries)) >= INDEXES_MAX:
         raise error(f"A database can have at most {INDEXES_MAX} indexes")
     store_index(entries, name, definition)
@@ -124,33 +150,34 @@ def remove_index(entries: dict[bytes, bytes], index: NamedIndex) -> None:
 
 
 def is_alias(entries: Mapping[bytes, bytes], name: bytes) -> bool:
-    return _ALIAS + name in entries
+    return _ALIAS + name in entries and is_index(entries, entries[_ALIAS + name])
 
 
 def add_alias(client: raftkv.ClientHandle, entries: dict[bytes, bytes], alias: bytes, name: bytes) -> None:
-    if INDEX + name not in entries:
+    if not is_index(entries, name):
         raise error("Unknown index name (or name is an alias itself)")
     index = find(client, entries, name)
-    if INDEX + alias in entries and client.machine_version >= REVISED_SINCE:  # in 0.5.0, the alias would hide the index
+    if is_index(entries, alias) and client.machine_version >= REVISED_SINCE:  # in 0.5.0, an alias would hide the index
         find(client, entries, alias)  # checks the user's permissions
     else:
         _check_new_name(entries, alias)
     if is_alias(entries, alias):
         raise error("Alias already exists")
     entries[_ALIAS + alias] = index.name
+    note_use(entries, index.name)
 
 
 def remove_alias(client: raftkv.ClientHandle, entries: dict[bytes, bytes], alias: bytes) -> None:
     if not is_alias(entries, alias):
         raise error("Alias does not exist")
     find(client, entries, entries[_ALIAS + alias])  # checks the user's permissions
-    del entries[_ALIAS + alias]
+    note_use(entries, entries.pop(_ALIAS + alias))
 
 
 def _check_new_name(entries: Mapping[bytes, bytes], name: bytes) -> None:
     if len(name) > NAME_BYTES_MAX:
         raise error(f"The name of an index or alias can have at most {NAME_BYTES_MAX} bytes")
-    if INDEX + name in entries:
+    if is_index(entries, name):
         raise error("Index already exists")
     if is_alias(entries, name):
         raise error("Alias already exists")

@@ -3,7 +3,7 @@
 Each member sees only its own searches and the writes of its shard. So a member that finds the index idle puts a random
 mark into the catalog, and a member that has used the index deletes the mark. The index has expired when one mark has
 stayed for the idle time. No two clocks are compared, and a restart or an error only postpones the expiry. A use can be
-reported even above `maxmemory`, because it adds nothing.
+reported even above `maxmemory`, because it adds nothing. An FT command deletes the mark itself (`catalog.look_up`).
 
 One member deletes the keys. It replaces the mark before each batch, and another member takes over if that stops. It
 watches a batch before it replaces the mark, so a late UNLINK cannot delete what was written for a recreated index.
@@ -15,7 +15,7 @@ from typing import Final
 
 from raftkv import ClientHandle, Refused, Steps
 from raftkv.extensions.search.commands.arguments import error
-from raftkv.extensions.search.commands.catalog import NamedIndex, remove_index
+from raftkv.extensions.search.commands.catalog import EXPIRED, IDLE, NamedIndex, note_use, remove_index
 from raftkv.extensions.search.commands.shards import find_matches
 from raftkv.extensions.search.model import SearchRequest
 
@@ -31,8 +31,6 @@ _REST_MS: Final = 250
 _TURN_END: Final = "end of the turn for deleting"
 """A key of `ClientHandle.local`."""
 _SEARCH_TIMEOUT_MS: Final = 5000
-_IDLE: Final = b"idle:"
-_EXPIRED: Final = b"expired:"
 
 
 class IndexExpiry:
@@ -58,13 +56,9 @@ class IndexExpiry:
             self._mark = None
 
     def _report_use(self, client: ClientHandle) -> Steps[None]:
-        def unmark(entries: dict[bytes, bytes]) -> None:
-            if entries.get(self._index.mark_entry, b"").startswith(_IDLE):
-                del entries[self._index.mark_entry]
-
         self.is_used = False
         try:
-            yield from client.change_catalog(unmark)
+            yield from client.change_catalog(lambda entries: note_use(entries, self._index.name))
         except Refused:
             self.is_used = True
             raise
@@ -74,9 +68,9 @@ class IndexExpiry:
         entries = yield from client.catalog()
         mark = entries.get(self._index.mark_entry)
         if mark is None and is_idle:
-            mark = yield from self._replace_mark(client, None, _IDLE)
+            mark = yield from self._replace_mark(client, None, IDLE)
         if mark is not None and mark != self._mark:
-            self._due_ms = client.now_ms + (self._idle_ms + REPORT_MS if mark.startswith(_IDLE) else TAKEOVER_MS)
+            self._due_ms = client.now_ms + (self._idle_ms + REPORT_MS if mark.startswith(IDLE) else TAKEOVER_MS)
         self._mark = mark
 
     def _take_turn(self, client: ClientHandle) -> Steps[None]:
@@ -103,7 +97,7 @@ class IndexExpiry:
                 return
 
     def _mark_expired(self, client: ClientHandle) -> Steps[None]:
-        self._mark = yield from self._replace_mark(client, self._mark, _EXPIRED)
+        self._mark = yield from self._replace_mark(client, self._mark, EXPIRED)
 
     def _replace_mark(self, client: ClientHandle, old: bytes | None, state: bytes) -> Steps[bytes]:
         new = state + client.random.randbytes(8)

@@ -46,11 +46,11 @@ class IndexView(View):
 
     def query(self, request: bytes) -> Steps[bytes | list[bytes]]:
         """Answer a `SearchRequest` with a `Result`, and an empty request with `Statistics`, all in MessagePack."""
-        if not request:
-            return (yield from self._statistics())
-        decoded = _decode_request(request)
-        if self._expiry is not None and decoded.counts_as_use:
+        decoded = _decode_request(request) if request else None
+        if self._expiry is not None and (decoded is None or decoded.counts_as_use):
             self._expiry.is_used = True
+        if decoded is None:
+            return (yield from self._statistics())
         return (yield from search(self._index, decoded, self._keys.query_memory))
 
     def precedes(self, definition: bytes) -> bool:
