@@ -9,9 +9,9 @@ that know the command decide alike. Scripts rely on this, because every member r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from raftkv.acl.rules import ALL_CHANNELS, ALL_KEYS, BOTH, READ, WRITE, Find, Selector, User
 from raftkv.commands.command import ADMIN, LOCAL, Command
@@ -117,6 +117,20 @@ def _has_special(pattern: bytes) -> bool:
     return any(mark in pattern for mark in b"*?[\\")
 
 
+def judge(selector: Selector, name: bytes, covering: Container[bytes]) -> Literal[True] | tuple[bytes, ...]:
+    """Return True if the rules allow a command, or else the first arguments with which they do. `covering`: its
+    categories and its parent."""
+    is_allowed = selector.begins_with_all
+    first_arguments: tuple[bytes, ...] = ()
+    for rule in selector.commands:
+        target = rule[1:]
+        if target == name or target in covering:
+            is_allowed, first_arguments = rule.startswith(b"+"), ()
+        elif target.startswith(name + b"|"):
+            first_arguments += (target[len(name) + 1 :].lower(),)
+    return is_allowed or first_arguments
+
+
 class _Scope:
     """A selector, prepared for decisions."""
 
@@ -143,18 +157,9 @@ class _Scope:
         return allowed
 
     def _judge(self, spec: Command, parent: Command | None) -> bool | tuple[bytes, ...]:
-        name = spec.name.encode()
-        also = b"" if parent is None else parent.name.encode()
-        categories = {each.encode() for each in (*spec.categories, *(() if parent is None else parent.categories))}
-        is_allowed = self._selector.begins_with_all
-        first_arguments: tuple[bytes, ...] = ()
-        for rule in self._selector.commands:
-            target = rule[1:]
-            if target in (name, also) or target in categories:
-                is_allowed, first_arguments = rule.startswith(b"+"), ()
-            elif not spec.subcommands and parent is None and target.startswith(name + b"|"):
-                first_arguments += (target[len(name) + 1 :].lower(),)
-        return is_allowed or first_arguments
+        covering = spec.categories if parent is None else (*spec.categories, parent.name, *parent.categories)
+        allowed = judge(self._selector, spec.name.encode(), {each.encode() for each in covering})
+        return allowed if allowed is True or (parent is None and not spec.subcommands) else ()
 
     def denial(
         self, spec: Command, parent: Command | None, argv: list[bytes], keys: list[tuple[bytes, int]], db: int | None

@@ -7,6 +7,7 @@ from typing import TypeVar, get_args
 from raftkv.commands.replies import Reply
 from raftkv.group.system.state import SystemState
 from raftkv.machine.interface import Context
+from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import execute, note_changes, on_restored, versions_of
 from raftkv.sharding.entries import OpenSession, change_with_branch, is_change
 from raftkv.sharding.moves.entries import Fill
@@ -33,6 +34,9 @@ class ShardingExtension(ShardState):
 
     def after_entry(self, index: int) -> None:
         note_changes(self, index, self._versions)
+
+    def copies_users(self) -> bool:
+        return self.groups is not None and self.groups.number != FIRST_GROUP
 
     def on_machine_restored(self) -> None:
         on_restored(self)

@@ -180,6 +180,11 @@ class Groups(Part):
         return [number for number in table.present if number != FIRST_GROUP and number not in confirmed]
 
     @property
+    def cluster_version(self) -> int:
+        """A machine version that is in force in all groups."""
+        return self.group.state.system_machine.version if self.table is None else self.table.cluster_version
+
+    @property
     def shared_index(self) -> int:
         """The newest `GroupTable.shared_index` that this member has heard of."""
         first = None if self.routing is None else self.routing.remote.get(FIRST_GROUP)

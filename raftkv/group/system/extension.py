@@ -27,6 +27,10 @@ class StateExtension:
     def after_entry(self, index: int) -> None:
         pass
 
+    def copies_users(self) -> bool:
+        """Whether another group decides on the users."""
+        return False
+
     def snapshot(self) -> StoredFields | None:
         """None: there is nothing to store."""
         return None

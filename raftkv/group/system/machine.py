@@ -38,6 +38,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.acl.old_categories import GRANTS_SINCE
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.group.system.commands import SYSTEM_COMMANDS, once_refusal, opens_session, session_refusal
@@ -233,10 +234,13 @@ class SystemMachine(SystemState):
 
     def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         before = self.own_version
+        had_search_of_0_5 = self.has_search_of_0_5
         if record := record_in(argv):
             self.apply_record(record)
         else:
             self.raise_version(int(argv[1]))
+        if had_search_of_0_5 and self.version >= GRANTS_SINCE and not self.extension.copies_users():
+            self.users.keep_commands_of_0_5(context.index)
         run_migrations(self.machine, context, before, self.own_version)
         return OK
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.acl.old_categories import VERSION_0_5
 from raftkv.errors import MachineTooOld, ReplayNeeded, WrongMachine
 from raftkv.group.system.extension import StateExtension, StoredFields
 from raftkv.group.system.formats import NEWEST_FORMAT
@@ -184,6 +185,10 @@ class SystemState:
     @property
     def active_extensions(self) -> ActiveVersions:
         return {} if self.record is None else self.record.extensions
+
+    @property
+    def has_search_of_0_5(self) -> bool:
+        return self.version == VERSION_0_5 and "search" in self.active_extensions
 
     @property
     def schemas(self) -> Schemas | None:

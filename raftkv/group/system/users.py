@@ -14,10 +14,12 @@ texts again.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 
+from raftkv.acl.old_categories import with_grants
 from raftkv.acl.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
 from raftkv.commands.failures import CHANGED_MEANWHILE
 from raftkv.commands.numbers import parse_integer
@@ -70,6 +72,17 @@ class UserTable:
                 user_of(text), needs_no_password=new.needs_no_password, passwords=new.passwords
             )
             self.texts = {**self.texts, DEFAULT_USER: user.text()}
+
+    def keep_commands_of_0_5(self, index: int) -> None:
+        """The entry `index` finalizes an upgrade from 0.5.0 (`acl/old_categories.py`)."""
+        changes = {}
+        for name, text in self.texts.items():
+            with suppress(BadRule, Unclosed):  # such a user may do nothing
+                user = user_of(text)
+                if (granted := with_grants(user)) != user:
+                    changes[name] = granted.text()
+        if changes:
+            self.index, self.texts = index, {**self.texts, **changes}
 
 
 def _is_well_formed(argv: list[bytes]) -> bool:
