@@ -321,7 +321,7 @@ def _value(outcome: Value | RaftkvError) -> Value:
 def _newest_entries(member: Incarnation) -> list[dict[str, Any]]:
     log = member.replica.node.log
     entries = []
-    first = max(1, log.last_index - LOG_ENTRIES_SHOWN_MAX + 1)
+    first = max(log.first_index, log.last_index - LOG_ENTRIES_SHOWN_MAX + 1)
     while first <= log.last_index:
         found = log.slice(first, log.last_index, LOG_ENTRIES_SHOWN_MAX, 1 << 20)
         entries += found

@@ -386,6 +386,22 @@ async def test_the_shown_log_is_its_end(opened: Callable[..., Any]) -> None:
         assert [entry["index"] for entry in server.inspect("log")] == list(range(23, 123))
 
 
+async def test_the_methods_work_after_a_restart_from_a_snapshot(opened: Callable[..., Any]) -> None:
+    async with opened() as server:
+        await server.write("PUT", "a", 1)
+    async with opened() as server:
+        assert await server.await_leader() == server.leader == server.id == 1
+        await server.write_many([("PUT", "b", 2)])
+        indexes = [entry["index"] for entry in server.inspect("log")]
+        assert indexes == list(range(indexes[0], indexes[-1] + 1))
+        assert indexes[0] > 1, "the log is compacted"
+        assert await server.read("GET", "a") == await server.read_dirty("GET", "a") is not None
+        assert (server.role, server.inspect()["role"], [*server.members]) == ("leader", "leader", [1])
+        assert await server.ping() == "pong"
+        with pytest.raises(LastServer):
+            await server.remove_server(1)
+
+
 async def test_ping_comes_back_from_the_member(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         assert await server.ping() == "pong"
