@@ -848,9 +848,10 @@ class MachineSettings:
         " environment variables or files. It checks up to 200 commands per second. raftkv dev turns it on.",
     )
     read_timeout_ms: int = _setting(
-        5000,
-        "Interrupt a read of a custom state machine or extension after this time, and reply with an error. A read that"
-        " is part of a log entry, such as in a transaction with writes, cannot be interrupted. 0: no limit.",
+        25_000,
+        "Interrupt a read of a custom state machine or extension after this time, and reply with an error. Its stack"
+        " is logged after five seconds. A read cannot be interrupted inside a write, a script that writes, a"
+        " cross-shard transaction, or the `handle_write` of a low-level machine. 0: no limit.",
         "milliseconds",
         ge=0,
     )

@@ -246,6 +246,9 @@ class Meter:
         self.run_read: Callable[..., Any] = operator.call
         """Calls the function of a user's read. A member limits its time (`runtime/read_timeout.py`)."""
 
+        self.run_client_read: Callable[..., Any] = operator.call
+        """The same for a read whose result only goes to a client. It may be interrupted even inside a log entry."""
+
         self.key_sampler: Callable[[Sequence[list[bytes]], Mapping[int, int], bool], None] | None = None
         self.reset()
 

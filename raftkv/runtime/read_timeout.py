@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.interface import ReadContext, StateMachine
 
 TIMED_OUT: Final = (
@@ -61,6 +62,15 @@ def _deliver_exception() -> None:
 class InterruptibleReads:
     def __init__(self) -> None:
         self.running: RunningRead | None = None
+        self.running_for_client: RunningRead | None = None
+        """The last read whose result could not reach the replicated state."""
+
+    def run_for_client(self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
+        def marked() -> Result:
+            self.running_for_client = self.running
+            return function(*arguments, **options)
+
+        return self.run(marked) if self.running is None else function(*arguments, **options)
 
     def run(self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
         """Raises ReadTimedOut if the function is interrupted."""
@@ -81,8 +91,11 @@ class InterruptibleReads:
     def wrap(self, machine: StateMachine) -> None:
         """Run all reads of a custom machine here. `ReadExecutor` repeats an interrupted batch one by one."""
         unwrapped = machine.handle_read
+        gains_from_batches = declared_machine(machine) is None
 
         def handle_read(context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+            if len(commands) > 1 and not gains_from_batches:
+                return [reply for argv in commands for reply in handle_read(context, [argv])]
             try:
                 return self.run(unwrapped, context, commands)
             except ReadTimedOut as timed_out:
