@@ -156,6 +156,8 @@ class Calls:
             outcome = await self._execute(Kind.WRITE, [argv])
             if timeout_ms is None or outcome != [None]:
                 return outcome
+        else:
+            frontend.waiting.write_side_effects(argv, 0)
         call = WaitingCall()
         frontend.waiting.begin(call, argv, timeout_ms)
         return await self._outcome_of(call, on_end=lambda: frontend.waiting.on_closed(call))

@@ -65,6 +65,7 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
     if (moved := redirection(client, spec, argv)) is not None:
         return moved
     client.uncounted = argv
+    client.frontend.waiting.write_side_effects(argv, client.db)
     return _wait(client, spec, argv, wait_ms)
 
 

@@ -64,6 +64,11 @@ class KeyView:
         """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here."""
         return waiting_of(self._machine).can_answer(argv, database) if self.are_here(argv, database) else None
 
+    def side_effects(self, argv: list[bytes], database: int) -> list[list[bytes]]:
+        """See `Waiting.side_effects`. Keys of other groups look missing to the machine."""
+        waiting = self._machine.waiting_part
+        return [] if waiting is None else waiting.side_effects(argv, database, self._time.now_ms)
+
     def later_reads(self, argv: list[bytes], database: int) -> dict[bytes, list[bytes]] | None:
         """How a waiting read goes on (`Waiting.later_reads`). None: not here."""
         return waiting_of(self._machine).later_reads(argv, database) if self.are_here(argv, database) else None

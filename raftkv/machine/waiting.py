@@ -60,6 +60,11 @@ class Waiting:
         """
         return False
 
+    def side_effects(self, command: list[bytes], database: int, now_ms: int) -> list[list[bytes]]:
+        """Return the writes that record a blocking command which finds nothing, because blocking writes no log entry.
+        They must be idempotent, and are not retried. `now_ms` is the running time."""
+        return []
+
     def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
         """Return the command that requeues what was popped for a client that has since disconnected, or None if nothing
         was consumed."""

@@ -721,8 +721,8 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "XREADGROUP with BLOCK that times out",
-        "neither creates the consumer nor resets its `idle`; newer servers do both",
-        "blocking writes nothing to the log",
+        "creates the consumer, and resets an `idle` of two seconds or more. The statistics count this as an XCLAIM",
+        "each reset is a write to the log",
     ),
     KeyDifference(
         "some script error messages",

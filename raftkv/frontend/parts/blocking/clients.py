@@ -31,13 +31,14 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
-from raftkv.machine.envelope import Envelope
+from raftkv.machine.envelope import Envelope, inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
 from raftkv.redis.engine.versions import PUT_BACK_SINCE
 from raftkv.redis.handlers.blocking import wait_of
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
+from raftkv.wire.limits import command_bytes
 
 LOST_MAX: Final = 10_000
 LOST_BYTES_MAX: Final = 16 << 20
@@ -51,6 +52,9 @@ hears of the client meanwhile. With `BLPOP q 0.001`, a client would otherwise ge
 
 ENDED_AT_ONCE: Final = 1000
 """One tick ends the waiting of at most this many clients whose time limit has passed."""
+
+SIDE_EFFECTS_BYTES_MAX: Final = 64 * 1024
+"""Limits the side effects of one command, which repeat its other arguments for each key. The next poll does more."""
 
 _STALE_SPARE: Final = 1000
 """The heap of time limits may always have this many entries more than it needs."""
@@ -165,6 +169,20 @@ class BlockedClients(FrontendPart[BlockedClient]):
             client.close("closed by client")
         return no_reply
 
+    def write_side_effects(self, argv: list[bytes], database: int) -> None:
+        """Call this before `begin`, unless the command has already run as an ordinary write."""
+        room_bytes = SIDE_EFFECTS_BYTES_MAX
+        for command in self.member.replica.keys.side_effects(inside_once(argv) if is_once(argv) else argv, database):
+            room_bytes -= command_bytes(command)
+            if room_bytes < 0:
+                break
+            self._write(command, database, lambda _error: None)
+
+    def _write(self, command: list[bytes], database: int, on_end: Callable[[Error | None], None]) -> None:
+        databases = {0: database} if database else IN_DATABASE_0
+        request = Request(Kind.WRITE, [command], databases, sum(map(len, command)), ErrorResponder(on_end), INTERNAL)
+        self.member.replica.router.submit(request)
+
     # ---- the end
 
     def stop(self, waiting: WaitingClient) -> None:
@@ -274,18 +292,9 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if command is None:
             return
         is_built_in = replica.machine_view.can_have_groups and wait_of(waiting.argv) is not None
-        if is_built_in and self._all_record_deliveries:
+        if is_built_in and replica.groups.cluster_version >= PUT_BACK_SINCE:
             command = Envelope(command, put_back_ticket=waiting.ticket).encode()
-        databases = {0: waiting.database} if waiting.database else IN_DATABASE_0
-        responder = ErrorResponder(self._report_return)
-        replica.router.submit(Request(Kind.WRITE, [command], databases, sum(map(len, command)), responder, INTERNAL))
-
-    @property
-    def _all_record_deliveries(self) -> bool:
-        replica = self.member.replica
-        table = replica.groups.table
-        version = replica.machine_view.version if table is None else table.cluster_version
-        return version >= PUT_BACK_SINCE
+        self._write(command, waiting.database, self._report_return)
 
     def _report_return(self, error: Error | None) -> None:
         """Log that an element was put back, or is lost."""
