@@ -11,6 +11,7 @@ from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any
+from zlib import crc32
 
 import pytest
 from hypothesis import given
@@ -22,6 +23,7 @@ from raftkv.redis.engine.packed import packed, packed_from, unpacked
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.machine import RedisMachine
+from raftkv.redis.types.codec import ChunkSize
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.set.value import Set
@@ -52,25 +54,78 @@ def unpacked_in(machine: RedisMachine) -> int:
     return sum(not isinstance(value, Packed) for value in machine.keyspace.databases[0].values.values())
 
 
+def filled(members: int) -> MachineClient:
+    """Return a client with the hash h, the set s, the sorted set z and the list l."""
+    client, names = MachineClient(), [b"%d" % number for number in range(members)]
+    for start, times in (("hset h", 2), ("sadd s", 1), ("zadd z", 2), ("rpush l", 1)):
+        client.call(*words(start), *sorted(names * times))
+    return client
+
+
 @pytest.mark.parametrize(
     "lines",
     [
-        "hset k a 1; hincrbyfloat k a 1",
-        "sadd k a b; spop k",
-        "zadd k 1 a 2 b; zpopmin k",
-        "rpush k a; lset k 0 b",
+        "hincrbyfloat h 1 1; hsetex h fields 1 a b; hsetex new fields 1 a b; hgetdel h fields 1 a",
+        "hgetex h fields 1 1; hpersist h fields 1 1; hsetnx h a b; copy h new; rename s other",
+        "smove s new 1; spop s; spop s 5; sunionstore a s new; sinterstore b s; sdiffstore c s new; sort s store d",
+        "zpopmin z; zpopmax z 2; zmpop 1 z min; bzpopmin z 0; zremrangebyscore z 5 9; zremrangebyrank z 0 3",
+        "zrangestore a z 0 -1; zunionstore b 2 z s; zinterstore c 1 z; zdiffstore d 1 z; zremrangebylex z [1 [2",
+        "geoadd z 1 1 a; geosearchstore a z frommember a byradius 20000 km; georadius z 0 0 20000 km store b",
+        "ltrim l 1 -2; lset l 0 a; linsert l before a b; lrem l 0 a; lmpop 1 l left; blpop l 0; rpoplpush l l",
+        "lmovem l new left left count 5 obo; lmovem l l left right count 5 bulk; blmove l new left left 0",
     ],
 )
-def test_only_the_collections_used_last_are_unpacked(lines: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 10)
-    client = MachineClient()
-    for line, number in product(lines.split("; "), range(100)):
-        client.call(*words(line.replace(" k", f" k{number}")))
-    client.advance(0)
-    assert unpacked_in(client.machine) == 10
-    assert client.call(b"memory", b"usage", b"k98") == client.call(b"memory", b"usage", b"k10")
+def test_writes_leave_collections_packed(lines: str) -> None:
+    client = filled(100)
+    for line in lines.split("; "):
+        assert not isinstance(client.call(*words(line)), Error), line
+        assert unpacked_in(client.machine) == 0, line
+
+
+def test_restored_and_moved_collections_are_packed() -> None:
+    client = filled(100)
+    keyspace = client.machine.keyspace
+    for key in words("h s z l"):
+        client.call(b"restore", b"new " + key, b"0", client.call(b"dump", key))
+        value, joined = keyspace.databases[0].values[b"new " + key], None
+        codec = keyspace.registry.type_of(value).codec
+        for chunk in codec.split(value, ChunkSize(30, 1000), keyspace.frozen_copy):
+            joined = codec.join(joined, chunk, 0)
+        assert isinstance(joined, Packed)
+        assert joined.pieces() == value.pieces()
+    assert unpacked_in(client.machine) == 0
     client.machine.restore(iter(list(client.machine.snapshot())))
     assert unpacked_in(client.machine) == 0
+
+
+@pytest.mark.parametrize(
+    ("members", "update", "add", "remove"),
+    [
+        (512, "hset h 1 longer", "hset h a b", "hdel h a"),
+        (512, "sadd s 1", "sadd s a", "srem s a"),
+        (128, "zincrby z 1 1", "zadd z 1 a", "zrem z a"),
+        (512, "rpoplpush l l", "lpush l a", "ltrim l 0 511"),
+    ],
+)
+def test_a_collection_at_the_limit_is_converted_only_once(members: int, update: str, add: str, remove: str) -> None:
+    client = filled(members)
+    for line, is_packed in ((update, True), (add, False), (remove, False)):
+        client.call(*words(line))
+        assert isinstance(client.machine.keyspace.databases[0].values[words(line)[1]], Packed) == is_packed
+
+
+def test_a_long_list_is_packed_when_most_of_it_is_trimmed() -> None:
+    client = MachineClient()
+    client.call(b"rpush", b"l", *[b"a"] * 1000)
+    client.call(*words("ltrim l 0 99"))
+    assert unpacked_in(client.machine) == 0
+
+
+def test_a_scan_returns_names_with_the_same_hash_together() -> None:
+    assert crc32(b"plumless") == crc32(b"buckeroo")
+    plain = Set(dict.fromkeys([b"plumless", b"buckeroo", *words("a b c d e f g h")]), is_compact=False)
+    for cursor, count in product((0, crc32(b"plumless"), 2**32, 2**64 - 1), (*range(1, 12), 2**63 - 1)):
+        assert packed(plain).page(cursor, count) == plain.page(cursor, count)
 
 
 @pytest.mark.parametrize("is_overdue", [False, True])
@@ -138,7 +193,7 @@ def test_old_entries_pay_nothing_for_small_collections() -> None:
 
 
 def test_moving_elements_unpacks_only_a_list_that_is_full() -> None:
-    client, elements = MachineClient(), [b"%d" % number for number in range(300)]
+    client, elements = MachineClient(), [b"%d" % number for number in range(600)]
     for element in elements:
         client.call(b"rpush", b"source", element)
         client.call(*words("lmove source target left right"))
@@ -147,22 +202,14 @@ def test_moving_elements_unpacks_only_a_list_that_is_full() -> None:
     assert list(client.call(*words("lrange target 0 -1"))) == elements
 
 
-def test_nothing_is_packed_while_a_command_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 0)
-    client = MachineClient()
-    for line in ("rpush a 1 2", "rpush b 3", "lmovem a b left left count 1 obo"):
-        client.call(*words(line))
-    assert unpacked_in(client.machine) == 2
-    client.advance(0)
-    assert unpacked_in(client.machine) == 0
-    assert [client.call(b"lrange", key, b"0", b"-1") for key in (b"a", b"b")] == [[b"2"], [b"1", b"3"]]
-
-
-def test_a_script_does_not_unpack_a_whole_database(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(database, "UNPACKED_KEYS_MAX", 10)
-    client = with_sorted_sets(100)
-    client.call(b"eval", b"for i = 1, 100 do redis.call('zpopmin', i) end", b"0")
-    assert 10 <= unpacked_in(client.machine) <= 11
+def test_a_script_pays_for_medium_collections_from_version_15() -> None:
+    client = filled(100)
+    client.call(b"eval", b"for i = 1, 200 do redis.call('copy', 'h', i) end", b"0")
+    script = b"for i = 1, 200 do redis.call('hset', i % ARGV[1] + 1, 1, 1) end"
+    client.call(b"script", b"load", script)
+    for version, steps in ((14, 0), (15, 6 * 100)):
+        few, many = (steps_of(client, version, b"eval", script, b"0", keys) for keys in (b"1", b"200"))
+        assert many - few == steps
 
 
 STRINGS = st.sampled_from([b"", b"\0", b"a", b"ab", b"b\xff", b"1", b"-5", b"x" * 65, b"y" * 255, b"z" * 256])
@@ -190,8 +237,26 @@ def seen_of(value: Any, name: bytes, seed: int) -> str:
     return repr(seen)
 
 
+def change_middle(value: Any, name: bytes, chance: Random) -> Any:
+    first, end = sorted(chance.sample(range(len(value) + 1), 2))
+    changes = {
+        "list": [
+            lambda: value.elements.trim(first, end),
+            lambda: value.elements.set(first, name),
+            lambda: value.elements.insert(end, name),
+            lambda: value.elements.remove(name, chance.choice((1, 2, 2**63)), from_right=chance.random() < 0.5),
+        ],
+        "zset": [lambda: value.pop_at(first), lambda: value.discard_at(first, end)],
+        "set": [lambda: value.pop(chance), lambda: value.pop_many(chance, first)],
+        "hash": [lambda: value.discard(value.name_at(first))],
+    }
+    return chance.choice(changes[value.type_name])()
+
+
 def change(value: Any, names: list[bytes], score: float, thresholds: Thresholds, how: int) -> Any:
-    """0 and 1 add, 2 and 3 remove."""
+    """0 and 1 add, 2 and 3 remove, and higher numbers do so in the middle."""
+    if how > 3:
+        return len(value) and change_middle(value, names[0], Random(how))
     if value.type_name == "list":
         if how < 2:
             return (value.elements.extend_left, value.elements.extend_right)[how](names)
@@ -206,16 +271,22 @@ def change(value: Any, names: list[bytes], score: float, thresholds: Thresholds,
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [Hash, Set, SortedSet, List])
 @given(
-    st.lists(st.tuples(st.lists(NAMES, min_size=2, max_size=12), SCORES, st.integers(0, 3)), max_size=20),
+    st.lists(
+        st.tuples(st.lists(NAMES, min_size=2, max_size=12), SCORES, st.integers(0, 3) | st.integers(4, 999)),
+        max_size=20,
+    ),
+    st.sampled_from([0, 0, 62, 126, 510, 1022]),
     st.builds(Thresholds, SIZES, SIZES, SIZES, SIZES, SIZES),
 )
 def test_a_packed_collection_does_what_its_type_does(
-    kind: Any, changes: list[tuple[list[bytes], float, int]], thresholds: Thresholds
+    kind: Any, changes: list[tuple[list[bytes], float, int]], filling: int, thresholds: Thresholds
 ) -> None:
     small, plain = kind.packed_form(), kind()
+    if filling:  # just below the sizes at which a container gets tags, or is full
+        changes = [([b"%d" % number for number in range(filling)], 1.0, 0), *changes]
     for seed, (names, score, how) in enumerate(changes):
         del names[len(names) // 2 * 2 :]
-        if how >= 2 or small.has_room(names):
+        if how in (2, 3) or small.has_room(names):
             assert change(small, names, score, thresholds, how) == change(plain, names, score, thresholds, how)
         assert len(small) == len(plain)
         if plain:
@@ -229,7 +300,7 @@ def test_a_packed_collection_is_small_and_refuses_to_overflow(kind: Any, length:
     assert sys.getsizeof(small) <= 32
     assert not gc.is_tracked(small)
     with pytest.raises(OverflowError):
-        change(small, [bytes([number]) * length for number in range(66)], 1.0, Thresholds(), 0)
+        change(small, [b"%*d" % (length, number) for number in range(1026)], 1.0, Thresholds(), 0)
     assert len(unpacked(small)) == len(small)
 
 
@@ -238,9 +309,9 @@ def test_a_packed_collection_is_small_and_refuses_to_overflow(kind: Any, length:
     [
         ("string", [b"a"]),
         ("list", []),
-        ("list", [b"a"] * 65),
+        ("list", [b"a"] * 513),
         ("list", [b"a" * 256]),
-        ("list", [b"a" * 255] * 8 + [b""]),
+        ("list", [b"a" * 255] * 129),
         ("set", [b"intset"]),
         ("set", [b"unknown", b"a"]),
         ("hash", [b"listpack", b"field without value"]),

@@ -77,7 +77,7 @@ class Serving:
 
     def _serve_key(self, number: int, key: bytes) -> None:
         database = self._keyspace.databases[number]
-        value = database.fetch(key)
+        value = database.fetch_stored(key)
         turns = [(queue[0][0], queue) for queue in self._queues.get((number, key), {}).values() if queue]
         heapify(turns)
         while turns and database.values.get(key) is value:  # the last element takes the key with it

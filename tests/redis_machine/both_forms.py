@@ -47,6 +47,9 @@ hgetdel H fields 1 N; hgetex H px 50 fields 1 N; zrank Z N withscore; lmovem L L
 sunioncard 2 S S; sdiffcard 2 S S; zinter 3 Z S Z; zdiff 3 Z Z S; set K V nx; msetnx K V K V; strlen K; xlen K
 zrangebylex Z - +; zlexcount Z [1 +; zcount Z F F; zmscore Z * N; smismember S * N; lpos L V; lpushx L V; sdiff S S
 georadius Z 0 0 20000 km; geopos Z N; zadd Z xx ch F N; zadd Z gt incr F N; srandmember S; zrandmember Z; sort Z
+ltrim L R -2; lrem L R V; linsert L after V V; lpos L V rank R count C; lmpop 2 L L right count C; zpopmax Z C
+zremrangebyscore Z F F; zremrangebyrank Z R R; zremrangebylex Z [1 (3; zmpop 2 Z Z max count C; zrangestore Z Z R R
+sdiffstore S S S; sinterstore S S S; hsetex H fields 1 N V; sscan S 2000000000 count C; blpop L L 0; bzpopmax Z 0
 """
 WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo"
 
@@ -61,8 +64,8 @@ EMPTY_PARTS = (0, b"\x90")
 STORING = b"local reply = redis.pcall(unpack(ARGV)) redis.call('SET', 'reply', cmsgpack.pack(reply)) return reply"
 
 
-def word(chance: Random, template: str) -> bytes:
-    is_odd = chance.random() < 0.06
+def word(chance: Random, template: str, odd_share: float = 0.06) -> bytes:
+    is_odd = chance.random() < odd_share
     if template in KEYS or template == "K":
         return chance.choice(ALL_KEYS if is_odd or template == "K" else KEYS[template])
     if template in ("N", "V") and is_odd:
@@ -72,13 +75,16 @@ def word(chance: Random, template: str) -> bytes:
     if template == "R":
         return b"%d" % chance.randint(-4, 4)
     if template in ("N", "V", "I", "C"):
-        return b"%d" % chance.randrange(chance.choice((4, 4, 100)))
+        return b"%d" % chance.randrange(chance.choice((4, 4, 100, 10_000)))
     return chance.choice(SCORES) if template == "F" else template.encode()
 
 
 def command(chance: Random, templates: str) -> list[bytes]:
     once, _, repeated = chance.choice(templates.strip().replace("\n", ";").split(";")).partition(" * ")
-    return [word(chance, each) for each in once.split() + repeated.split() * chance.choice((1, 1, 1, 2, 2, 3, 30))]
+    times = chance.choice((1, 1, 1, 2, 2, 3, 30, 200))
+    return [word(chance, each) for each in once.split()] + [
+        word(chance, each, 0.06 if times <= 30 else 0.001) for each in repeated.split() * times
+    ]
 
 
 def digest(replies) -> str:
@@ -88,7 +94,6 @@ def digest(replies) -> str:
 
 def run(chance: Random, entries: int) -> Iterator[str]:
     """Yield a line for each thing that can be seen of a new machine."""
-    database.UNPACKED_KEYS_MAX = chance.choice((0, 0, 1, 3))
     keys_max = chance.choice((0, 5, 32_768))
     tables.DICT_KEYS_MAX = keys_max if compiled.module("table") else sys.maxsize
     costs._FREE_KEYS = chance.choice((0, 100))

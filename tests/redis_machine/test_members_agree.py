@@ -218,7 +218,6 @@ def test_members_with_different_histories_agree(
             (snapshot, "SLICE_KEYS_MAX"),
             (snapshot, "SLICE_LISTED_MAX"),
             (database, "MERGE_KEYS_MAX"),
-            (database, "UNPACKED_KEYS_MAX"),
         ):
             patch.setattr(module, name, chance.randint(1, 3))
         whole, cut = list(leader.machine.snapshot()), len(leader.log)

@@ -21,7 +21,7 @@ Rules for command handlers:
 
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
 - Only a collection from `fetch` may be changed in place. After the change, call `touch` or a variant.
-- `peek` and `fetch` unpack a small collection (packed.py). `peek_stored` and `fetch_stored` do not, and are quicker.
+- `fetch` and `fetch_as` unpack a small collection for good (packed.py), and `peek` unpacks a copy. Prefer the variants.
 - A hash from `fetch` may have expired fields. Call `remove_expired` with the fields that the command names.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py),
@@ -61,7 +61,7 @@ from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget,
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
-from raftkv.redis.engine.packed import PACKED_TYPES, UNPACKED_KEYS_MAX, packed, unpacked
+from raftkv.redis.engine.packed import packed, unpacked
 from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
@@ -111,7 +111,6 @@ class Keyspace:
     script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
     has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
-    is_packing: whether a database has too many unpacked collections.
     ready: (number of the database, key) for each awaited key that has got another value (`Database.awaited`), in order.
     tracked: keys whose changes are reported (`Changes.report_changes`), or None. Set it with `track`. It is not a
         part of the state.
@@ -167,7 +166,6 @@ class Keyspace:
         "host",
         "is_committing",
         "is_merging",
-        "is_packing",
         "is_scripting",
         "locks",
         "log_time_ms",
@@ -205,7 +203,6 @@ class Keyspace:
         self.date_ahead_ms = 0
         self.has_field_deadlines = False
         self.is_merging = False
-        self.is_packing = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
         self.notifier: Notifier | None = None
@@ -326,8 +323,6 @@ class Keyspace:
             free_some()
         if self.is_merging:
             self.merge()
-        if self.is_packing:
-            self.pack_oldest()
         if self._frozen:
             self._merge_frozen()
         if self.watches.count:
@@ -375,16 +370,6 @@ class Keyspace:
         for database in self.with_hidden:
             budget = database.merge(budget)
         self.is_merging = any(isinstance(database.values, Overlay) for database in self.with_hidden)
-
-    def pack_oldest(self) -> None:
-        """Pack the collections that have been unpacked for the longest time. Call this only between two commands: a
-        handler may be about to change a collection, and this change would be lost."""
-        self.is_packing = False
-        for database in self.with_hidden:
-            while len(database.unpacked_keys) > UNPACKED_KEYS_MAX:
-                key, _ = database.unpacked_keys.popitem(last=False)
-                if (small := packed(database.values.get(key))) is not None:
-                    database.values[key] = small
 
     def frozen_copy(self, collection: C) -> C:
         """Return a copy for reading only. It stays the same while commands change `collection`.
@@ -492,7 +477,6 @@ class Database:
         "on_handover",
         "overdue",
         "unchanged_since",
-        "unpacked_keys",
         "values",
         "watched",
     )
@@ -532,9 +516,6 @@ class Database:
     def _reset(self) -> None:
         """Begin with empty contents."""
         self.values: MutableMapping[bytes, Stored] = {}
-        self.unpacked_keys: OrderedDict[bytes, None] = OrderedDict()
-        """Keys whose collections are to be packed later, the oldest first."""
-
         self.expires: MutableMapping[bytes, int] = {}
         self.deadlines, self.deadline_sum_ms = Order(), 0
         self.hashes = HashQueue()
@@ -581,11 +562,7 @@ class Database:
         self.on_change = other.on_change = self.on_handover = other.on_handover = None
         self.changed = other.changed = None
         self.unchanged_since, other.unchanged_since = {}, {}
-        for slot in (
-            *("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents"),
-            "unpacked_keys",
-            "hashes",
-        ):
+        for slot in ("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents", "hashes"):
             mine, theirs = getattr(self, slot), getattr(other, slot)
             setattr(self, slot, theirs)
             setattr(other, slot, mine)
@@ -645,7 +622,8 @@ class Database:
         return _as(self._unpack(key, value) if type(value) is kind.packed_form else value, kind)
 
     def fetch_to_remove(self, key: bytes, kind: type[C]) -> C | None:
-        """Like `fetch_as`, but a packed value stays packed. The command must not fetch the key again."""
+        """Like `fetch_as`, but a packed value stays packed. For a write that removes members, or only reads them.
+        A later `fetch_to_add` of the same key may replace the result."""
         value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
         if type(value) is kind or value is None or type(value) is kind.packed_form:
             return value  # type: ignore[no-any-return]
@@ -664,13 +642,11 @@ class Database:
 
     def _unpack(self, key: bytes, value: Packed) -> Collection:
         collection = self.values[key] = unpacked(value)
-        self._pack_later(key)
         return collection
 
-    def _pack_later(self, key: bytes) -> None:
-        self.unpacked_keys[key] = None
-        if len(self.unpacked_keys) > UNPACKED_KEYS_MAX:
-            self.keyspace.is_packing = True
+    def pack(self, key: bytes) -> None:
+        """Pack a collection that the command has finished changing, if it fits."""
+        self.values[key] = packed(self.values[key])
 
     def size_bytes(self, key: bytes, samples: int) -> int:
         """Estimate the memory that a key and its value take. 0: the key does not exist. `samples`: how many members of
@@ -678,8 +654,6 @@ class Database:
         value = self.peek_stored(key)
         if value is None:
             return 0
-        if key in self.unpacked_keys:  # the answer must not depend on which command has used the key last
-            value = packed(value) or value
         size = block_bytes(value) if isinstance(value, bytes) else value.size_bytes(samples)
         size += block_bytes(key) + slot_bytes(self.values.base if isinstance(self.values, Overlay) else self.values)
         if key in self.expires:
@@ -753,8 +727,6 @@ class Database:
             self.touch(key)
             return self.put_unnoticed(key, value)
         self.values[key] = value
-        if type(value) in PACKED_TYPES:
-            self._pack_later(key)
         return None
 
     def put_unnoticed(self, key: bytes, value: Stored) -> None:
@@ -764,13 +736,11 @@ class Database:
             is_new = key not in self.values
             if is_new and self.index is not None:
                 self.index.add(key)
-            if self.awaited and (is_new or isinstance(value, Collection) or self._ends_waiting(key)):
+            if self.awaited and (is_new or isinstance(value, Collection | Packed) or self._ends_waiting(key)):
                 self.serve_waiting(key)
         self.values[key] = value
-        if type(value) in PACKED_TYPES:
-            self._pack_later(key)
 
-    def replace(self, key: bytes, value: Value) -> None:
+    def replace(self, key: bytes, value: Stored) -> None:
         """Store a value as a new key without a deadline."""
         self.put(key, value)
         if key in self.expires:
@@ -1162,6 +1132,8 @@ class Database:
         """Return the hash from `fetch` in the form that can have deadlines. It takes the place of `value`."""
         if type(value) is ExpiringHash:
             return value
+        if type(value) is Hash.packed_form:
+            value = cast(Hash, unpacked(value))
         made = self.values[key] = ExpiringHash.in_place_of(value)
         if isinstance(made.members, Overlay):
             self.keyspace.merge_later(made)

@@ -3,37 +3,33 @@
 A packed collection has the methods of its type. Those that store and find elements come from a compiled container
 (`compiled/packed.pyx`). All others are the very functions of the type, so each rule stands once, in `redis/types/`.
 
-Each read works on this form. So do the writes that use `Database.fetch_to_add` or `fetch_to_remove`: they may call
-`set_all`, `add_all`, `set_score` and `discard`, and extend or pop. For other writes, `Database.fetch` unpacks the value
-in its place. The collections that were unpacked or created last stay so. Older ones are packed between two commands.
+Commands work on this form, which they get from `Database.peek_as`, `fetch_to_add` or `fetch_to_remove`. One that builds
+a whole collection stores the result of `packed`. A value that outgrows the form is unpacked in its place. It stays so,
+like a listpack that Redis has converted: otherwise a value near the limit would be converted by each command.
 
-The form is no part of the state: members pack at different times, and without the compiled module they never do. A
+The form is no part of the state: a restart packs every value that fits, and without the compiled module none is. A
 packed collection has the pieces that a snapshot would have, so one that is unpacked is like one that is restored.
 """
 
 from __future__ import annotations
 
-from functools import lru_cache
+from collections.abc import Sequence
+from random import Random
 from types import MemberDescriptorType
 from typing import Any, Final
 
 from raftkv import compiled
-from raftkv.redis.engine.key_index import KeyIndex
-from raftkv.redis.engine.values import Collection, Packed
+from raftkv.redis.engine.values import Collection, Packed, Stored
 from raftkv.redis.types.hash.value import Hash
-from raftkv.redis.types.list.chunked_list import ChunkedList
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.zset.value import SortedSet
-
-UNPACKED_KEYS_MAX: Final = 1024
-"""So many collections of a database stay unpacked though they could be packed: a few megabytes at most."""
 
 _module: Final = compiled.module("packed")
 
 _TYPES: Final[dict[str, Any]] = {kind.type_name: kind for kind in (Hash, List, Set, SortedSet)}
 
-PACKED_TYPES: Final = frozenset(_TYPES.values() if _module else ())
+_PACKED_TYPES: Final = frozenset(_TYPES.values() if _module else ())
 
 _IS_COMPACT: Final = {
     (kind.type_name, kind(is_compact=is_compact).encoding.encode()): is_compact
@@ -42,8 +38,6 @@ _IS_COMPACT: Final = {
 }
 """(name of the type, first piece) -> is_compact."""
 
-_index_of: Final = lru_cache(16)(KeyIndex)
-
 
 class _PackedMembers:
     """The methods in which a packed `DictCollection` differs."""
@@ -51,24 +45,29 @@ class _PackedMembers:
     def pieces(self: Any) -> list[bytes]:
         return [self.encoding.encode(), *self.dump()]
 
-    def _hash_order(self: Any) -> KeyIndex:
-        return _index_of(tuple(self))
+    def discard_many(self: Any, names: Sequence[bytes]) -> None:
+        for name in names:
+            self.discard(name)
+
+
+class _PackedSet(_PackedMembers):
+    def pop(self: Any, generator: Random) -> Any:
+        name = self.draw(generator)
+        self.discard(name)
+        return name
 
 
 class _PackedElements:
-    """The same for a `List` and its `ChunkedList`."""
+    """The same for a `List`."""
 
     def pieces(self: Any) -> Any:
         return self.dump()
-
-    def places_of(self: Any, element: bytes, most: int, *, from_right: bool = False) -> Any:
-        return ChunkedList(self.dump()).places_of(element, most, from_right=from_right)
 
 
 def _form(container: type, own: type, kind: type) -> type:
     """Return a subclass of `container` that inherits from `own` and `kind`, too, but not their slots."""
     form: type = _module.subclass(container)
-    for base in (own, *kind.__mro__):
+    for base in (*own.__mro__, *kind.__mro__):
         for name, attribute in vars(base).items():
             if not (hasattr(form, name) or name.startswith("__") or isinstance(attribute, MemberDescriptorType)):
                 setattr(form, name, attribute)
@@ -77,7 +76,7 @@ def _form(container: type, own: type, kind: type) -> type:
 
 if _module:
     Hash.packed_form = _form(_module.Fields, _PackedMembers, Hash)
-    Set.packed_form = _form(_module.Names, _PackedMembers, Set)
+    Set.packed_form = _form(_module.Names, _PackedSet, Set)
     SortedSet.packed_form = _form(_module.Scores, _PackedMembers, SortedSet)
     List.packed_form = _form(_module.Elements, _PackedElements, List)
 
@@ -85,7 +84,7 @@ if _module:
 def packed_from(type_name: str, pieces: list[bytes]) -> Packed | None:
     """Return the packed form of the value with these pieces. None: it is too large, or has no such form."""
     kind = _TYPES.get(type_name)
-    if kind is None or not _module or not 0 < len(pieces) <= 1 + _module.MEMBERS_MAX:
+    if kind is None or not _module or not 0 < len(pieces) <= 1 + 2 * _module.MEMBERS_MAX:
         return None
     small = kind.packed_form()
     if kind is not List:
@@ -95,11 +94,12 @@ def packed_from(type_name: str, pieces: list[bytes]) -> Packed | None:
     return small if small.load(pieces) else None
 
 
-def packed(value: Any) -> Packed | None:
-    """Like `packed_from`, for any value."""
-    if type(value) not in PACKED_TYPES or len(value) > _module.MEMBERS_MAX:
-        return None
-    return packed_from(value.type_name, list(value.pieces()))
+def packed(value: Stored) -> Stored:
+    """Return the packed form of a value, or the value itself if it has none."""
+    if type(value) not in _PACKED_TYPES or len(value) > _module.MEMBERS_MAX:
+        return value
+    assert isinstance(value, Collection)
+    return packed_from(value.type_name, list(value.pieces())) or value
 
 
 def unpacked(value: Any) -> Collection:

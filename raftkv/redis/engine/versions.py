@@ -123,5 +123,8 @@ RECORD_REPLIES_SINCE: Final = 14
 PROVISIONAL_WATCHES_SINCE: Final = 14
 """A batch can have a guard, and the internal command PROVISIONAL exists (`redis/provisional_watches.py`)."""
 
+MEDIUM_COLLECTIONS_SINCE: Final = 15
+"""A script with many keys pays for each collection that may be packed, of up to 512 members."""
+
 NEWEST: Final = 15
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

@@ -120,7 +120,7 @@ class _Elements(Wait):
         self._count = count
 
     def take(self, db: Database, name: bytes) -> Reply:
-        target = db.fetch_as(name, List)
+        target = db.fetch_to_remove(name, List)
         assert target is not None
         taken = lists.remove_from_end(db, name, target, self._count or 1, left=self._left)
         return [name, *taken] if self._count is None else [name, taken]
@@ -184,7 +184,7 @@ class _Scored(Wait):
         self._count = count
 
     def take(self, db: Database, name: bytes) -> Reply:
-        target = db.fetch_as(name, SortedSet)
+        target = db.fetch_to_remove(name, SortedSet)
         assert target is not None
         taken = zsets.remove_from_end(db, name, target, self._count or 1, lowest=self._lowest)
         if self._count is None:
@@ -304,7 +304,7 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
                 is_old = refused.reply is _TIMEOUT_TOO_LONG and db.keyspace.is_before(REDIS_8_REPLIES_SINCE)
                 raise Refused(_NEGATIVE_TIMEOUT if is_old else refused.reply) from None
             for each in wait.keys:
-                if db.fetch_as(each, wait.value_type) is not None:
+                if db.fetch_to_remove(each, wait.value_type) is not None:
                     return wait.take(db, each)
             return wait.nothing
 

@@ -28,7 +28,12 @@ from raftkv.commands.replies import Reply
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, edit_cost
 from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
-from raftkv.redis.engine.versions import DATABASES_COUNT_SINCE, REDIS_8_REPLIES_SINCE, SMALL_COLLECTIONS_SINCE
+from raftkv.redis.engine.versions import (
+    DATABASES_COUNT_SINCE,
+    MEDIUM_COLLECTIONS_SINCE,
+    REDIS_8_REPLIES_SINCE,
+    SMALL_COLLECTIONS_SINCE,
+)
 from raftkv.redis.handlers.arguments import asks_for_names, remembering
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.hash.expiring import ExpiringHash
@@ -151,6 +156,10 @@ def _counted_keys(argv: list[bytes], count_position: int) -> list[bytes]:
 
 _ELEMENTS_OF_MEMBER: Final = {"hash": 2, "zset": 2, "set": 1, "list": 1}
 _SMALL_ELEMENTS_MAX: Final = 64
+_PACKED_MEMBERS_MAX: Final = 512
+_PACKED_PER_UNIT: Final = 32
+"""How many elements of a packed collection are unpacked in one cost unit."""
+
 _FREE_KEYS: Final = 100
 _USED_KEYS_MAX: Final = 1024
 
@@ -169,22 +178,19 @@ def _unpacking_cost(db: Database, name: bytes) -> int:
     if value is None or width is None or db.keyspace.is_before(SMALL_COLLECTIONS_SINCE):
         return 0
     elements = width * len(value)
-    return elements // 2 if elements <= _SMALL_ELEMENTS_MAX else 0
+    if db.keyspace.is_before(MEDIUM_COLLECTIONS_SINCE):
+        return elements // 2 if elements <= _SMALL_ELEMENTS_MAX else 0
+    return elements // _PACKED_PER_UNIT if len(value) <= _PACKED_MEMBERS_MAX else 0
 
 
 def counting_small(spec: Command, handler: Handler) -> Handler:
     """Return a handler for scripts that first counts each small collection that the script has not used lately. A
-    script with few keys pays nothing. If a command has several keys, each of its arguments is taken for one.
-
-    The handler also packs collections again. Otherwise one script could unpack a whole database.
-    """
+    script with few keys pays nothing. If a command has several keys, each of its arguments is taken for one."""
     if spec.name in _NEVER_UNPACKING or not (spec.group in _UNPACKING_GROUPS or spec.name in _UNPACKING_OTHERS):
         return handler
     end = 2 if spec.keys == (1, 1, 1) and len(spec.key_specs) == 1 else None
 
     def count(db: Database, argv: list[bytes]) -> Reply:
-        if db.keyspace.is_packing:
-            db.keyspace.pack_oldest()
         used = db.keyspace.script_keys
         if end and len(used) < _FREE_KEYS:  # hot
             used.add((db.number, argv[1]))

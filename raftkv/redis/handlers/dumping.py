@@ -12,6 +12,7 @@ from raftkv.commands.refusals import SYNTAX, WRONG_FOOTER, Refused
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.packed import packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.rdb import Malformed
@@ -95,7 +96,7 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     if is_over:
         db.remove(name)
         return OK
-    db.replace(name, value)
+    db.replace(name, packed(value))
     db.note_deadlines(name)
     if ttl_ms:
         db.expire_at(name, deadline_ms)

@@ -11,7 +11,7 @@ from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OB
 from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.values import Value, type_name
+from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import database_number, integer32
 
@@ -69,7 +69,7 @@ def renamenx(db: Database, argv: list[bytes]) -> Reply:
 
 def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> bool:
     """Return False if the source does not exist, or if the target exists and `replace` is False."""
-    value = db.fetch(source)
+    value = db.fetch_stored(source)
     if value is None:
         return False
     if source == target:
@@ -88,7 +88,7 @@ def move(db: Database, argv: list[bytes]) -> Reply:
     if target is db:
         return SAME_OBJECT
     name = argv[1]
-    value = db.fetch(name)
+    value = db.fetch_stored(name)
     if value is None or not place(target, name, value, db.expires.get(name), replace=False):
         return 0
     db.remove(name)
@@ -103,7 +103,7 @@ def copy(db: Database, argv: list[bytes]) -> Reply:
     source_name, target_name = argv[1], argv[2]
     if target is db and source_name == target_name:
         return SAME_OBJECT
-    value = db.fetch(source_name)
+    value = db.fetch_stored(source_name)
     if value is None:
         return 0
     copied = value if isinstance(value, bytes) else value.copy()
@@ -130,7 +130,7 @@ def _named(db: Database, number: bytes) -> Database:
     return db.keyspace.database_beside(db, database_number(number, len(db.keyspace.databases)))
 
 
-def place(db: Database, name: bytes, value: Value, deadline_ms: int | None, *, replace: bool) -> bool:
+def place(db: Database, name: bytes, value: Stored, deadline_ms: int | None, *, replace: bool) -> bool:
     """Store a value together with its deadline. Return False, and store nothing, if the key exists and `replace` is
     False."""
     if db.fetch_stored(name) is not None and not replace:

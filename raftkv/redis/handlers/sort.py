@@ -19,6 +19,7 @@ from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.packed import packed
 from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.values import Packed, Value
 from raftkv.redis.handlers import costs
@@ -129,7 +130,7 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     if options.target is None:
         return [*values]
     if values:
-        db.replace(options.target, List(ChunkedList(value or b"" for value in values)))
+        db.replace(options.target, packed(List(ChunkedList(value or b"" for value in values))))
     elif db.fetch_stored(options.target) is not None:
         db.remove(options.target)
     return len(values)

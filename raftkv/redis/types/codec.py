@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from raftkv.redis.engine.packed import packed_from
+from raftkv.redis.engine.packed import packed, packed_from, unpacked
 from raftkv.redis.engine.values import LISTED_MAX, Collection, Packed, Splittable, Stored, Value, WithTimes
 from raftkv.redis.types.list.value import List
 
@@ -127,8 +127,10 @@ class CollectionCodec(ChunkCodec):
             return self._gather(partial, chunk, shift_ms)
         if partial is None:
             return _shift(self.decode_stored(chunk.pieces), shift_ms)
+        if isinstance(partial, Packed):
+            partial = unpacked(partial)
         partial.add_chunk(_shift(self.decode(chunk.pieces), shift_ms))
-        return cast(Stored, partial)
+        return packed(partial) if chunk.is_last else cast(Stored, partial)
 
     def _gather(self, partial: List | None, chunk: ValueChunk, shift_ms: int) -> Stored:
         """The pieces wait in a list until the last chunk comes, so that snapshots can store them meanwhile."""

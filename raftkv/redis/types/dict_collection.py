@@ -135,14 +135,21 @@ class DictCollection(Splittable, Generic[V]):
         left. A compact collection returns all names at once."""
         if self.is_compact:
             return 0, self.listed()
+        return self._page_by_hash(cursor, count)
+
+    def _page_by_hash(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         return self._hash_order().page(cursor, count)
+
+    def name_at(self, place: int) -> bytes:
+        """Return the name at this place of the dict, by walking there."""
+        return next(islice(self.members, place, None))
 
     def draw(self, generator: Random) -> bytes:
         """Return the name of a random member. All are equally likely, and all members of the cluster draw the same.
         There must be at least one."""
         length = len(self.members)
         if length <= WALK_MEMBERS_MAX:
-            return next(islice(self.members, generator.randrange(length), None))
+            return self.name_at(generator.randrange(length))
         return self._hash_order().draw(generator, length)
 
     def choose(self, generator: Random, count: int) -> list[bytes]:

@@ -22,7 +22,6 @@ from raftkv.redis.handlers.arguments import integer, long_double, random_options
 from raftkv.redis.handlers.scan import NAMES_ONLY_OPTION, scan_members
 from raftkv.redis.math.long_double import add, format_long_double
 from raftkv.redis.types.hash.value import Hash
-from raftkv.redis.types.string.value import NUMBER_BYTES_MAX
 
 command: Final = Specs("hash", acl="hash")
 
@@ -31,7 +30,6 @@ _VALUE_NOT_A_FLOAT: Final = Error("ERR hash value is not a float")
 _INCREMENT_NOT_FINITE: Final = Error("ERR value is NaN or Infinity")
 
 _LONGEST_INTEGER: Final = b"%d" % INT64_MIN
-_LONGEST_FLOAT: Final = bytes(NUMBER_BYTES_MAX)
 
 
 # Write
@@ -121,12 +119,13 @@ def hincrbyfloat(db: Database, argv: list[bytes]) -> Reply:
     increment = long_double(text)
     if isinstance(increment, float):
         return _INCREMENT_NOT_FINITE
-    target = _hash_to_write(db, name, field, _LONGEST_FLOAT)
+    target = _hash_to_write(db, name, field, b"")
     total = add(long_double(target.members.get(field, b"0"), _VALUE_NOT_A_FLOAT), increment)
     if total is None or isinstance(total, float):
         return NOT_FINITE
     sum_text = format_long_double(total)
     costs.add_digits(db, sum_text)
+    target = db.fetch_to_add(name, Hash, [field, sum_text])  # the sum may have thousands of digits
     _set_field(db, name, target, field, sum_text)
     return sum_text
 

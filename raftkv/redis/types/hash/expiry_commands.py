@@ -61,7 +61,7 @@ _SET_OPTIONS: Final = (
 
 def _expire(db: Database, argv: list[bytes], unit: bytes) -> Reply:
     name = argv[1]
-    found = db.fetch_as(name, Hash)
+    found = db.fetch_to_remove(name, Hash)
     deadline_ms = _deadline(db.keyspace, argv, argv[2], unit)
     fields, conditions = _fields_and_conditions(argv)
     if found is None:
@@ -123,7 +123,7 @@ def _changed(db: Database, name: bytes, target: Hash, event: bytes, fields: Iter
 
 @command("hpersist", -5, "write fast", keys="RW update")
 def hpersist(db: Database, argv: list[bytes]) -> Reply:
-    found = db.fetch_as(argv[1], Hash)
+    found = db.fetch_to_remove(argv[1], Hash)
     fields = _only_fields(argv)
     if found is None:
         return [NOT_THERE] * len(fields)
@@ -143,7 +143,7 @@ def _persist_fields(db: Database, name: bytes, target: Hash, fields: list[bytes]
 
 @command("hgetdel", -5, "write fast", keys="RW access delete")
 def hgetdel(db: Database, argv: list[bytes]) -> Reply:
-    found = db.fetch_as(argv[1], Hash)
+    found = db.fetch_to_remove(argv[1], Hash)
     fields = _only_fields(argv)
     if found is None:
         return [None] * len(fields)
@@ -162,7 +162,7 @@ def hgetdel(db: Database, argv: list[bytes]) -> Reply:
 @command("hgetex", -5, "write fast", keys="RW access update: it may change the time to live")
 def hgetex(db: Database, argv: list[bytes]) -> Reply:
     name = argv[1]
-    found = db.fetch_as(name, Hash)
+    found = db.fetch_to_remove(name, Hash)
     fields, options, deadline_ms = _fields_and_options(db.keyspace, argv, _GET_OPTIONS, 1)
     if found is None:
         return [None] * len(fields)
@@ -185,13 +185,14 @@ def hsetex(db: Database, argv: list[bytes]) -> Reply:
     name, thresholds = argv[1], db.keyspace.thresholds
     args, options, deadline_ms = _fields_and_options(db.keyspace, argv, _SET_OPTIONS, 2)
     fields = args[::2]
-    target = db.fetch_as(name, Hash)
+    target = db.fetch_to_remove(name, Hash)
     if target is not None:
         db.remove_expired(name, target, fields)
     if not _may_set(options, target, fields):
         return 0
-    if target is None:
-        target = Hash() if deadline_ms is None else ExpiringHash()
+    is_new = target is None
+    target = ExpiringHash() if is_new and deadline_ms is not None else db.fetch_to_add(name, Hash, args)
+    if is_new:
         db.put(name, target)
     target.set_all(args, thresholds)
     _changed(db, name, target, b"hset", fields)

@@ -28,7 +28,6 @@ from raftkv.redis.handlers.arguments import (
     option_pairs,
     signed_count,
 )
-from raftkv.redis.types.list.chunked_list import ChunkedList
 from raftkv.redis.types.list.value import List
 
 command: Final = Specs("list", acl="list")
@@ -128,7 +127,7 @@ def lmpop(db: Database, argv: list[bytes]) -> Reply:
     """Use the first key that has a list."""
     names, left, count_max = read_lmpop(argv[1:])
     for name in names:
-        target = db.fetch_as(name, List)
+        target = db.fetch_to_remove(name, List)
         if target is not None:
             return [name, remove_from_end(db, name, target, count_max, left=left)]
     return NULL_ARRAY
@@ -154,19 +153,15 @@ def rpoplpush(db: Database, argv: list[bytes]) -> Reply:
 
 def move(db: Database, source_name: bytes, target_name: bytes, *, from_left: bool, to_left: bool) -> Reply:
     """Source and target may be the same list: then the element moves from one end to the other."""
-    is_rotation = source_name == target_name
-    source = db.fetch_as(source_name, List) if is_rotation else db.fetch_to_remove(source_name, List)
+    source = db.fetch_to_remove(source_name, List)
     if source is None:
         return None
     target = db.fetch_to_remove(target_name, List)  # refuses another type before anything changes
     element = source.elements.pop_left() if from_left else source.elements.pop_right()
-    if type(target) is List:
-        (target.elements.push_left if to_left else target.elements.push_right)(element)
-        db.touch(target_name)
-    else:  # missing or packed
+    if type(target) is not List:  # missing or packed. If it is the source, the pop has made room.
         target = db.fetch_to_add(target_name, List, [element])
-        (target.elements.extend_left if to_left else target.elements.extend_right)([element])
-        db.put_or_touch(target_name, target)
+    (target.elements.push_left if to_left else target.elements.push_right)(element)
+    db.put_or_touch(target_name, target)
     db.touch_or_remove(source_name, source)
     return element
 
@@ -210,10 +205,10 @@ def lmovem(db: Database, argv: list[bytes]) -> Reply:
 
 def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: MoveOptions) -> Reply:
     """Return the elements in their new order. All are taken before the first is pushed, also within one list."""
-    source = db.fetch_as(source_name, List)
+    source = db.fetch_to_remove(source_name, List)
     if source is None or len(source) < batch.least:
         return NULL_ARRAY
-    target = db.fetch_as(target_name, List)
+    db.fetch_to_remove(target_name, List)  # refuses another type before anything changes
     count = min(batch.most, len(source))
     db.keyspace.budget.spend(count // costs.MOVED_PER_UNIT)
     pop = source.elements.pop_left if batch.from_left else source.elements.pop_right
@@ -221,14 +216,12 @@ def move_batch(db: Database, source_name: bytes, target_name: bytes, batch: Move
     is_reversed = not batch.from_left if batch.keeps_order else batch.to_left
     if is_reversed:
         moved.reverse()
-    if target is None:
-        db.put(target_name, List(ChunkedList(moved)))
+    target = db.fetch_to_add(target_name, List, moved)
+    if batch.to_left:
+        target.elements.extend_left(moved[::-1])
     else:
-        if batch.to_left:
-            target.elements.extend_left(moved[::-1])
-        else:
-            target.elements.extend_right(moved)
-        db.touch(target_name)
+        target.elements.extend_right(moved)
+    db.put_or_touch(target_name, target)
     db.touch_or_remove(source_name, source)
     return LazyItems(count, lambda: moved) if count > LISTED_MAX else as_replies(moved)
 
@@ -261,8 +254,8 @@ def lindex(db: Database, argv: list[bytes]) -> Reply:
 
 @command("lset", 4, "write denyoom", keys="RW update", script_walk=10_000)
 def lset(db: Database, argv: list[bytes]) -> Reply:
-    target = db.fetch_as(argv[1], List)
-    if target is None:
+    target = db.fetch_to_add(argv[1], List, argv[3:])
+    if not target:
         return NO_SUCH_KEY
     index = _read_index(argv[2], len(target))
     if index is None:
@@ -289,13 +282,16 @@ def lrange(db: Database, argv: list[bytes]) -> Reply:
 @command("ltrim", 4, "write", keys="RW delete", script_steps=8)
 def ltrim(db: Database, argv: list[bytes]) -> Reply:
     start, stop = integer(argv[2]), integer(argv[3])
-    target = db.fetch_as(argv[1], List)
+    target = db.fetch_to_remove(argv[1], List)
     if target is None:
         return OK
-    first, end = index_range(start, stop, len(target))
+    length = len(target)
+    first, end = index_range(start, stop, length)
     if end:
         target.elements.trim(first, end)
         db.touch(argv[1])
+        if 2 * (end - first) <= length:  # so packing is less work than it was to add the removed elements
+            db.pack(argv[1])
     else:
         db.remove(argv[1])
     return OK
@@ -307,8 +303,8 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
     where = where.upper()
     if where not in (b"BEFORE", b"AFTER"):
         return SYNTAX
-    target = db.fetch_as(name, List)
-    if target is None:
+    target = db.fetch_to_add(name, List, [element])
+    if not target:
         return 0
     index = next(target.elements.places_of(pivot, len(target)), None)
     if index is None:
@@ -321,7 +317,7 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
 @command("lrem", 4, "write", keys="RW delete", cost=costs.walk(members_per_unit=25))
 def lrem(db: Database, argv: list[bytes]) -> Reply:
     count = _from_either_end(db, argv[2])
-    target = db.fetch_as(argv[1], List)
+    target = db.fetch_to_remove(argv[1], List)
     if target is None:
         return 0
     removed = target.elements.remove(argv[3], abs(count) or len(target), from_right=count < 0)

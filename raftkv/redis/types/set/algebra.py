@@ -16,6 +16,7 @@ from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, SYNTAX, TOO_MANY_K
 from raftkv.commands.replies import Reply, SetReply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.packed import packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least
 from raftkv.redis.types.set.value import Set, are_integers
@@ -87,7 +88,7 @@ def _list(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[b
 
 def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
     """An empty result removes the key."""
-    sets: Sets = [db.fetch_as(name, Set) for name in argv[2:]]
+    sets: Sets = [db.fetch_to_remove(name, Set) for name in argv[2:]]
     members = ever_added = dict.fromkeys(combine(sets))
     if combine is _difference and _redis_removes(sets):
         # In this case, Redis first adds all members of the first set to the result, and then removes some. If a
@@ -98,7 +99,7 @@ def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[
     is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
     result = Set(members, is_compact=is_small and are_integers([*ever_added]))
     if result:
-        db.replace(argv[1], result)
+        db.replace(argv[1], packed(result))
     elif db.fetch_stored(argv[1]) is not None:
         db.remove(argv[1])
     return len(result)

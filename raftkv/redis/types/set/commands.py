@@ -53,22 +53,18 @@ def srem(db: Database, argv: list[bytes]) -> Reply:
 def smove(db: Database, argv: list[bytes]) -> Reply:
     """Replies 1 if the member was in the source set, even if the target set already had it."""
     _, source_name, target_name, member = argv
-    source = db.fetch(source_name)
-    if source is None:
+    if db.fetch_stored(source_name) is None:
         return 0
-    source, target = db.fetch_as(source_name, Set), db.fetch_as(target_name, Set)
+    source, target = db.fetch_to_remove(source_name, Set), db.fetch_to_remove(target_name, Set)
     assert source is not None
     if source is target:
         return int(member in source.members)
     if not source.discard(member):
         return 0
     db.touch_or_remove(source_name, source)
-    if target is None:
-        target = Set()
-        target.add_all([member], db.keyspace.thresholds)
-        db.put(target_name, target)
-    elif target.add_all([member], db.keyspace.thresholds):
-        db.touch(target_name)
+    target = db.fetch_to_add(target_name, Set, [member])
+    if target.add_all([member], db.keyspace.thresholds):
+        db.put_or_touch(target_name, target)
     return 1
 
 
@@ -79,7 +75,7 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return SYNTAX
     count = at_least(0, argv[2]) if len(argv) == 3 else None
-    target = db.fetch_as(argv[1], Set)
+    target = db.fetch_to_remove(argv[1], Set)
     if count is None:
         if target is None:
             return None

@@ -238,7 +238,7 @@ def _pop(db: Database, argv: list[bytes], *, lowest: bool) -> Reply:
     if len(argv) > 3:
         return SYNTAX
     count = at_least(0, argv[2]) if len(argv) == 3 else None
-    target = db.fetch_as(argv[1], SortedSet)
+    target = db.fetch_to_remove(argv[1], SortedSet)
     if target is None or count == 0:
         return []
     if count is None:
@@ -270,7 +270,7 @@ def zmpop(db: Database, argv: list[bytes]) -> Reply:
     """Use the first key that has a sorted set."""
     names, lowest, count_max = read_zmpop(argv[1:])
     for name in names:
-        target = db.fetch_as(name, SortedSet)
+        target = db.fetch_to_remove(name, SortedSet)
         if target is not None:
             taken = remove_from_end(db, name, target, count_max, lowest=lowest)
             return [name, [[member, score] for score, member in taken]]

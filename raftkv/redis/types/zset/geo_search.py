@@ -221,7 +221,7 @@ _SEARCH_STORE_OPTIONS: Final[_Options] = {**_SEARCH_OPTIONS, b"STOREDIST": (0, S
 
 
 def _georadius(db: Database, argv: list[bytes], *, may_store: bool, by_member: bool = False) -> Reply:
-    search = Search((db.fetch_as if may_store else db.peek_as)(argv[1], SortedSet))
+    search = Search((db.fetch_to_remove if may_store else db.peek_as)(argv[1], SortedSet))
     if not by_member:
         search.from_place(argv[2], argv[3])
         search.by_radius(argv[4], argv[5])
@@ -268,7 +268,7 @@ def geosearch(db: Database, argv: list[bytes]) -> Reply:
     new_options=_polygon_option(3),
 )
 def geosearchstore(db: Database, argv: list[bytes]) -> Reply:
-    search = Search(db.fetch_as(argv[2], SortedSet), target=argv[1])
+    search = Search(db.fetch_to_remove(argv[2], SortedSet), target=argv[1])
     search.read(argv[3:], _SEARCH_STORE_OPTIONS, has_polygons=db.keyspace.has_0_3_options)
     _check(search, "GEOSEARCHSTORE", argv[0])
     return _answer(db, search)

@@ -17,6 +17,7 @@ from raftkv.commands.replies import Error, LazyItems, Pairs, Reply, as_replies
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
+from raftkv.redis.engine.packed import packed
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import index_range, integer
@@ -235,7 +236,7 @@ command("zrevrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"
 def zrangestore(db: Database, argv: list[bytes]) -> Reply:
     options = _read_options(argv[5:], None, None, stores=True)
     find = _finder(db, options, argv[3], argv[4])
-    found = db.fetch_as(argv[2], SortedSet)
+    found = db.fetch_to_remove(argv[2], SortedSet)
     first, end = (0, 0) if found is None else find(found)
     db.keyspace.budget.spend(end - first)
     pairs = [] if found is None else found.pairs(first, end)
@@ -248,7 +249,7 @@ def store_sorted_set(db: Database, key_name: bytes, members: dict[bytes, float])
     """Store a result, or remove the key if the result is empty. Return the number of members."""
     if members:
         costs.add_bytes(db, members)  # those with the same score are compared
-        db.replace(key_name, SortedSet.made_of(members, db.keyspace.thresholds))
+        db.replace(key_name, packed(SortedSet.made_of(members, db.keyspace.thresholds)))
     elif db.fetch_stored(key_name) is not None:
         db.remove(key_name)
     return len(members)
@@ -296,7 +297,7 @@ def zremrangebylex(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _remove_range(db: Database, key_name: bytes, places: Places) -> int:
-    target = db.fetch_as(key_name, SortedSet)
+    target = db.fetch_to_remove(key_name, SortedSet)
     if target is None:
         return 0
     first, end = places(target)
