@@ -25,6 +25,9 @@ class Elsewhere:
     def cost_of(self, *_: object) -> None:
         return None
 
+    def side_effects(self, argv: list[bytes], database: int) -> list[list[bytes]]:
+        return []
+
     read_dirty = can_answer = later_reads = refusal_of = cost_of
 
 

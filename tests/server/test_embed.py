@@ -390,7 +390,7 @@ async def test_the_methods_work_after_a_restart_from_a_snapshot(opened: Callable
     async with opened() as server:
         await server.write("PUT", "a", 1)
     async with opened() as server:
-        assert await server.await_leader() == server.leader == server.id == 1
+        assert await server.await_leader() == server.leader() == server.id == 1
         await server.write_many([("PUT", "b", 2)])
         indexes = [entry["index"] for entry in server.inspect("log")]
         assert indexes == list(range(indexes[0], indexes[-1] + 1))
