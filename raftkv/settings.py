@@ -254,9 +254,9 @@ class ClientSettings:
         set_for="member",
     )
     transaction_commands_max: int = _setting(
-        100_000,
-        "Maximum number of commands between MULTI and EXEC. A transaction blocks all other commands: 100,000 simple"
-        " commands take about 0.1 s.",
+        2**31 - 1,
+        "Maximum number of commands between MULTI and EXEC. With the default, only their size is limited"
+        " (peer.frame_bytes_max). A transaction blocks all other commands: 100,000 simple commands take about 0.1 s.",
         "commands",
         ge=1,
         set_for="cluster",

@@ -85,6 +85,10 @@ class HasAddress(Protocol):
     address: str
 
 
+_QUEUED_COMMAND_BYTES: Final = 160
+"""The memory of a queued command beyond its arguments. Short commands consist mostly of this."""
+
+
 class Transaction(msgspec.Struct, eq=False):
     """The commands that a client has queued since MULTI. `transaction.py` queues them and executes them.
 
@@ -568,7 +572,7 @@ class ClientState(Transport, ABC):
         if self.huge_reply is not None:
             memory_bytes += self.huge_reply.size_bytes
         if self.transaction is not None:
-            memory_bytes += self.transaction.size_bytes
+            memory_bytes += self.transaction.size_bytes + _QUEUED_COMMAND_BYTES * len(self.transaction.queue)
         if self.tracking is not None:
             memory_bytes += sum(map(len, self.tracking.prefixes))
         if self.subscriptions is not None:

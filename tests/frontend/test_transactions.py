@@ -6,6 +6,7 @@ Other tests show what happens to a transaction when a member or a client is lost
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Iterator
 from random import Random
@@ -556,6 +557,22 @@ def test_too_many_commands(make_cluster: MakeCluster) -> None:
     lines = ["MULTI", *["INCR a"] * 4, "EXEC", "GET a"]
     assert client.pipeline(*lines) == [OK, QUEUED, QUEUED, QUEUED, TOO_MANY, ABORTED, None]
     assert client.pipeline("MULTI", *["INCR a"] * 3, "EXEC")[-1] == [1, 2, 3]
+
+
+@pytest.mark.long
+def test_the_number_of_commands_has_no_default_limit(make_cluster: MakeCluster) -> None:
+    client = make_cluster().connect()
+    client.ask("MULTI")
+    for _ in range(101):
+        assert client.pipeline(*["INCR a"] * 1000) == [QUEUED] * 1000
+
+
+def test_short_queued_commands_count_with_their_real_memory(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster()
+    client = cluster.connect()
+    client.pipeline("MULTI", *["PING"] * 2000)
+    info = cluster.connect().ask("CLIENT LIST")
+    assert max(map(int, re.findall(r"tot-mem=(\d+)", str(info)))) > 2000 * 150
 
 
 def test_too_many_bytes(make_cluster: MakeCluster) -> None:
