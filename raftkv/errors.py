@@ -181,7 +181,12 @@ class SchemaChanged(WrongMachine):
 
 
 class MigrationFailed(WrongMachine):
-    """A migration of the state machine has raised an exception. It runs again at the next start. Nothing is lost."""
+    """A migration of the state machine has raised an exception in a committed entry. It runs again at the next start.
+    Nothing is lost."""
+
+
+HOW_TO_REPAIR_MIGRATION = "Restart all members one by one, with a corrected migration or with the previous code"
+"""For a migration that has failed in the leader's trial."""
 
 
 class ReplayNeeded(WrongMachine):
@@ -200,8 +205,11 @@ class ReplayDiffers(WrongMachine):
     def __init__(self, index: int, commands: list[str], to_do: str = "") -> None:
         self.index, self.commands = index, commands
         to_do = to_do or (
-            f"start the previous code. Then {HOW_TO_DEPLOY}. If the previous code is gone or nondeterministic,"
-            f" --machine-accept-replay {index} on every member accepts the changed data"
+            f"start the previous code. Then {HOW_TO_DEPLOY}. If the previous code is gone or nondeterministic, rebuild"
+            " this member from a running majority. If there is none, accept the changed data at one member only: run"
+            f" `raftkv recover` on the one with the newest log, start it with the flag that it prints, and rebuild the"
+            f" others. This member's flag is --machine-accept-replay {index} (a cluster of one needs nothing else). See"
+            " docs/guides/changing-code.md#when-a-member-refuses-to-start"
         )
         super().__init__(
             f"other code, or with nondeterministic code: replaying entry {index} changes the result of"

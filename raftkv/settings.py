@@ -838,7 +838,7 @@ class MachineSettings:
     accept_replay: int = _setting(
         0,
         "Start although edited code changes the result of this log entry, and perhaps of later ones. This changes"
-        " acknowledged data. Use it only with the index from the error message. 0: accept no change.",
+        " acknowledged data. Use it at one member only, as its error message says. 0: accept no change.",
         "log index",
         ge=0,
     )

@@ -202,6 +202,14 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has not confirmed the latest ACL change"
           description: "Restore its quorum and its links to group 1."
 
+      - alert: RaftkvMigrationFailed
+        expr: max by (job, group) (raftkv_problem{kind="migration_failed"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A migration has failed, so the previous version keeps serving"
+          description: "raftkv status shows the exception. Deploy a corrected migration or the previous code."
+
       - alert: RaftkvCodeDiffers
         expr: max by (job, group) (raftkv_problem{kind="code_differs"})
         for: 15m
@@ -216,7 +224,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a failing timer, so later timers do not fire"
-          description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms."
+          description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
 
       - alert: RaftkvEffectStuck
         expr: max by (job, group) (raftkv_problem{kind="effect_stuck"})

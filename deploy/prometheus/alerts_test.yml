@@ -397,7 +397,16 @@ tests:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="code_differs", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="timer_stuck", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="effect_stuck", severity="warning"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="migration_failed", severity="warning"}', values: "1x20"}
     alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvMigrationFailed}
+      - eval_time: 2m
+        alertname: RaftkvMigrationFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv}
+            exp_annotations:
+              summary: "A migration has failed, so the previous version keeps serving"
+              description: "raftkv status shows the exception. Deploy a corrected migration or the previous code."
       - {eval_time: 14m, alertname: RaftkvCodeDiffers}
       - eval_time: 16m
         alertname: RaftkvCodeDiffers
@@ -413,7 +422,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Group 2 has a failing timer, so later timers do not fire"
-              description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms."
+              description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
       - {eval_time: 4m, alertname: RaftkvEffectStuck}
       - eval_time: 6m
         alertname: RaftkvEffectStuck

@@ -20,7 +20,7 @@ from raftkv.errors import MachineTooOld, MemberFailed, ReplayDiffers, StorageCor
 from raftkv.group.machine_start import record_of_snapshot, records_of
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.machine_record import MachineRecord
-from raftkv.machine.declared.machine import run_migrations
+from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.options import decoded
 from raftkv.machine.schemas.comparison import collecting_warnings

@@ -4,12 +4,14 @@ add another until the first is applied."""
 
 from __future__ import annotations
 
+from raftkv.group.migration_trial import MigrationTrial
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
 from raftkv.group.system.machine import SET_SESSION_KEY
 from raftkv.group.system.sessions import SESSION_KEY_BYTES
+from raftkv.raft.state import Role
 
 
 class Housekeeping(Part):
@@ -18,6 +20,8 @@ class Housekeeping(Part):
         self._proposer = proposer
         self._effects = effects
         self._config = config
+        self._trial = MigrationTrial(group, proposer, config)
+        self._awaits_trial = False
         self._index = 0
         """The newest entry that this leader has proposed here."""
 
@@ -37,9 +41,15 @@ class Housekeeping(Part):
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
             is_new = not state.time.applied_ms  # every entry with commands has a time
+            configuration = self._config.command(is_new=is_new)
+            self._awaits_trial = False
+            # A new cluster has no previous version that could keep serving.
+            if configuration and not is_new and self._trial.is_needed(configuration):
+                self._awaits_trial = self._trial.propose(configuration) is None
+                return self._awaits_trial
             done = self._effects.done()
             commands = state.system_machine.housekeeping(group.settings.sessions, state.time.now_ms, done)
-            if configuration := self._config.command(is_new=is_new):
+            if configuration:
                 commands = [configuration, *(commands or ())]
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
@@ -47,7 +57,7 @@ class Housekeeping(Part):
                 self._index = self._proposer.propose_system(commands)
                 if configuration and (is_new or state.system_machine.loaded_extensions.has_pending):
                     group.barrier_index = self._index  # clients wait for it, or their commands would be refused
-        return False
+        return self._awaits_trial and group.node.role is Role.LEADER
 
     def on_applied(self, applied: Applied) -> None:
         if applied.is_system or applied.context.effects:

@@ -19,7 +19,7 @@ leader has left.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
@@ -238,12 +238,14 @@ class Proposer(Part):
         entry."""
         return self._append(commands, {}, [], system=True)
 
-    def propose_alone(self, command: list[bytes]) -> None:
+    def propose_alone(self, command: list[bytes], only_if: Callable[[Batch], bool] | None = None) -> bool:
         """Like `propose_system`, for a command that may take keys away. Nothing follows until it is applied. So
         the leader can judge each write by its state, and followers need not check. The entry serves no waiting
-        client, because those for these keys are sent back as not served."""
-        self.group.barrier_index = self._append([command], {}, [], system=True, waiters=[])
+        client, because those for these keys are sent back as not served. Returns False if `only_if` rejects it."""
+        index = self._append([command], {}, [], system=True, waiters=[], only_if=only_if)
+        self.group.barrier_index = index
         self.group.ask_turn()
+        return index > 0
 
     def _append(
         self,
@@ -253,8 +255,9 @@ class Proposer(Part):
         *,
         system: bool,
         waiters: list[Waiter] | None = None,
+        only_if: Callable[[Batch], bool] | None = None,
     ) -> int:
-        """Append an entry. It names the waiting clients that it may serve."""
+        """Append an entry, which names the waiting clients that it may serve. Returns 0 if `only_if` rejects it."""
         time_ms = self._time.stamp()
         date_ms, lag_ms = time_ms + self._time.date_ahead_ms, self._time.date_lag_ms
         if waiters is None and self._waiting.clients:
@@ -265,6 +268,8 @@ class Proposer(Part):
         seed = self.group.random.getrandbits(63)
         fields = (time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
         batch = Batch(*fields)
+        if only_if is not None and not only_if(batch):
+            return 0
         if self.group.named_group:
             batch.moment_us = self.group.moments.stamp(date_ms)
         batch.memory_is_full = self._admission.memory_is_full and self._admission.machine_checks_memory

@@ -101,7 +101,7 @@ class ReplicatedState:
 
         self._first_membership = members
         self._founders = tuple(sorted(founders)) or members.voters
-        self._voters = self._founders
+        self.voters = self._founders
         """The voters that the machine is told, which must be the same on all members."""
 
         self.machine = machine
@@ -135,7 +135,7 @@ class ReplicatedState:
             term=entry.term,
             time_ms=batch.time_ms,
             seed=batch.seed,
-            members=self._voters,
+            members=self.voters,
             databases=batch.databases,
             version=self.system_machine.version,
             wants_replies=keeps_replies or bool(shares),
@@ -189,20 +189,20 @@ class ReplicatedState:
         self.time.on_state_changed()
         if entry.kind == EntryKind.MEMBERSHIP:
             self.membership = decode_membership(entry.data)
-            self._voters = self.membership.voters
+            self.voters = self.membership.voters
         context = Context(
             index=entry.index,
             term=entry.term,
             time_ms=self.time.applied_ms,
             seed=entry.index,
-            members=self._voters,
+            members=self.voters,
             version=self.system_machine.own_version,
             wants_replies=False,
             date_ms=self.time.applied_date_ms,
         )
         context.base_version = self.system_machine.version
         if tells_machine:
-            self.machine.handle_system_write("config", list(self._voters), context)
+            self.machine.handle_system_write("config", list(self.voters), context)
         self._check_changes(context)
         # Up to 0.5.0, these effects did not enter the outbox, and old entries must replay so. But an `@effect` method
         # stopped the member, so it needs no gate, and works in a cluster's first entry, which precedes the format.
@@ -228,7 +228,7 @@ class ReplicatedState:
         self.applied = meta.index
         self.changes.on_restored(meta.index, meta.chain)
         self.membership = decode_membership(meta.membership)
-        self._voters = self._founders if self.membership == self._first_membership else self.membership.voters
+        self.voters = self._founders if self.membership == self._first_membership else self.membership.voters
         self.time.on_applied(meta.term, meta.time_ms, meta.taken_ms, meta.date_lag_ms, is_sample=False)
         self.time.applied_moment_us = meta.moment_us
 

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.errors import HOW_TO_DEPLOY, HOW_TO_REPAIR_MIGRATION
 from raftkv.health.agreement import differences
 from raftkv.health.groups import Group, groups_of
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
@@ -48,7 +49,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
     "results_differ": (CRITICAL, _KEEP_ONE),
-    "outvoted": (CRITICAL, f"Restart them with the code of the majority: see {_REPAIR}"),
+    "outvoted": (
+        CRITICAL,
+        f"Restart them with the code of the majority, or rebuild them if they have it: see {_REPAIR}",
+    ),
     "needs_rebuild": (CRITICAL, f"Rebuild them with the code of the majority and {_REBUILD}: see {_REPAIR}"),
     "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
     "memory_full": (CRITICAL, _MAKE_MEMORY),
@@ -64,8 +68,12 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
     "missed_move": (WARNING, "If it has lost keys, restore them from the archive or a backup"),
     "old_lock": (WARNING, f"Repair the awaited group: see {_TROUBLESHOOTING}#keys-stay-locked"),
+    "migration_failed": (WARNING, HOW_TO_REPAIR_MIGRATION),
     "code_differs": (WARNING, "Deploy the same code on all members. If writes behave differently, raise its version"),
-    "timer_stuck": (WARNING, f"Correct on_time or deadline_ms: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "timer_stuck": (
+        WARNING,
+        f"Correct on_time or deadline_ms, and {HOW_TO_DEPLOY}: see {_TROUBLESHOOTING}#bugs-in-your-code",
+    ),
     "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
     "memory_low": (WARNING, _MAKE_MEMORY),
@@ -334,6 +342,13 @@ def _sources(group: Group, groups: Groups) -> Iterator[Problem]:
         yield _problem("code_differs", group, text, differing)
 
 
+def _migrations(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """The leader has made the newest trial."""
+    if failed := _members_with(group, lambda each: bool(each.migration_failure)):
+        failure = group.member_resources[max(failed, key=lambda member: member == group.leader)].migration_failure
+        yield _problem("migration_failed", group, f"stays at its previous version, because {failure}", failed)
+
+
 def _timers_and_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
     """Only a leader fires timers and runs effects."""
     leading = group.resources
@@ -377,6 +392,7 @@ _RULES: Final = (
     _replication,
     _results,
     _sources,
+    _migrations,
     _timers_and_effects,
     _hosts,
 )

@@ -70,6 +70,7 @@ class Resources(msgspec.Struct, frozen=True):
     divergence: ReportedDivergence | None = None
     code_versions: str = ""
     source_hash: str = ""
+    migration_failure: str = ""
     timer_stuck_s: int = 0
     stuck_effect: str = ""
     effect_stuck_s: int = 0
@@ -194,6 +195,7 @@ def _resources(info: Info) -> Resources:
         settings=values_in(info),
         code_versions=info.get("code_versions", ""),
         source_hash=info.get("code_source_hash", ""),
+        migration_failure=info.get("migration_failure", ""),
         timer_stuck_s=_number(info, "timer_stuck_seconds") or 0,
         stuck_effect=info.get("effect_stuck_name", ""),
         effect_stuck_s=_number(info, "effect_stuck_seconds") or 0,

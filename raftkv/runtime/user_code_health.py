@@ -42,6 +42,7 @@ class UserCodeHealth:
         return {
             "code_versions": self.code.versions,
             "code_source_hash": self.code.source_hash,
+            "migration_failure": self._replica.machine_config.migration_failure,
             "timer_stuck_seconds": 0 if self._missed_ms is None else (now_ms - self._missed_since_ms) // 1000,
             "effects_succeeded": self._effects.run,
             "effects_failed": self._effects.failed,

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from raftkv.datadir.skip_entry import describe_entry
 from raftkv.group.state import ReplicatedState
+from raftkv.machine.declared.migrations import running_migration
 from raftkv.machine.user_code import is_custom
 from raftkv.runtime.member import Member
 from raftkv.runtime.read_timeout import InterruptibleReads, RunningRead
@@ -83,7 +84,11 @@ class Watchdog:
 
     def _log_stuck(self) -> None:
         frame, member = self._frame(), self._member
-        if fields := stuck_entry(frame, member.settings.node.data_dir, member.replica.state):
+        fields = stuck_entry(frame, member.settings.node.data_dir, member.replica.state)
+        if "migration" in fields:
+            reason = f"it has run for {STUCK_MS // 1000} s, and blocks the member"
+            member.log.warning("migration_running", reason=reason, stack=stack_of(frame), **fields)
+        elif fields:
             reason = f"this log entry has run for {STUCK_MS // 1000} s, and blocks the member"
             member.log.error("entry_stuck", reason=reason, stack=stack_of(frame), **fields)
         else:
@@ -111,6 +116,9 @@ def stack_of(frame: FrameType) -> str:
 def stuck_entry(frame: FrameType, data_dir: str, state: ReplicatedState | None = None) -> dict[str, Any]:
     """Return log fields for the entry that this stack is applying, if any. `state`: ignore the entries of others,
     because embedded members may share a thread."""
+    if migration := running_migration(frame):
+        to_do = "Wait for it. If it never ends, stop all members, and start them with a corrected migration"
+        return {"migration": migration, "to_do": to_do}
     applying = _applying_frame(frame)
     if applying is None or state not in (None, applying.f_locals["self"]):
         return {}

@@ -20,7 +20,7 @@ import msgspec
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import NonDeterministic
-from raftkv.machine.declared.machine import run_migrations
+from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken

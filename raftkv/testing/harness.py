@@ -11,7 +11,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
 from raftkv.errors import RaftkvError
 from raftkv.frontend.calls import decode
-from raftkv.machine.declared.machine import run_migrations
+from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext

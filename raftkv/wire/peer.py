@@ -447,6 +447,10 @@ class MachineOffer(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
     schemas: list[Number] = []
     """The checksums of the loaded schemas (`group/system/schemas.py`)."""
 
+    source_hash: str = ""
+    migration_failure: str = ""
+    """Why a trial of the migrations has failed since the sender started. It sends its offer again when this changes."""
+
 
 PROBLEM_LENGTH_MAX: Final = 500
 _Problem = Annotated[str, msgspec.Meta(max_length=PROBLEM_LENGTH_MAX)]

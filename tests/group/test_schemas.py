@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.errors import MigrationFailed, SchemaChanged, WrongMachine
+from raftkv.errors import SchemaChanged, WrongMachine
 from raftkv.group.snapshots.slices import all_slices, restore
 from raftkv.group.system.machine import SystemMachine
 from tests.support.cluster import Cluster
@@ -210,14 +210,6 @@ def test_a_migration_waits_for_a_held_upgrade():
         assert ask(cluster, "SUBMIT c") == 3
         assert ask(cluster, "RAFT.UPGRADE FINALIZE") == OK
         assert ask(cluster, "SUBMIT d") == 104
-
-
-def test_a_failed_migration_runs_again_after_its_fix():
-    with running(TWO_JOBS) as cluster:
-        with pytest.raises(MigrationFailed, match=r"Jobs\.skip_numbers .*KeyError\(7\) at <string>:\d+"):
-            restart(cluster, edited(MIGRATING_JOBS, {"+= 100": "+= 100; self.jobs[7]"}))
-        restart(cluster, MIGRATING_JOBS)
-        assert ask(cluster, "SUBMIT c") == 103
 
 
 @pytest.mark.long

@@ -64,6 +64,7 @@ CASES = {
     "move_stuck": everybody(report(4, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
     "missed_move": everybody(report(4, missed_move="why")),
     "old_lock": everybody(report(4, lock_age_ms=6000)),
+    "migration_failed": with_info(migration_failure="the migration Bank.refund fails: KeyError()"),
     "code_differs": everybody(report(5, INFO | CODE | {"code_source_hash": "b"}), info=INFO | CODE),
     "timer_stuck": with_info(timer_stuck_seconds="3"),
     "index_too_large": with_info(index_builds_stopped="1"),

@@ -124,6 +124,14 @@ class Deployment(Cluster):
         self.start(member, source, "--rebuild", "yes", "--join", f"127.0.0.1:{other.port}")
         wait_until("it votes again", lambda: member.status() and not (member.data / "JOINING").exists())
 
+    def lead(self, member: Member) -> None:
+        def leads() -> bool:
+            with suppress(ReplyError):
+                self.ask(f"RAFT.TRANSFER_LEADER {member.id}")
+            return self.leader() is member
+
+        wait_until("it leads", leads)
+
     def raftkv(self, *words: object, source: str = "", exit_code: int = 0) -> str:
         """Run the command line, and return its output as one line."""
         status, output = run_raftkv(*words, env=os.environ | self.environment(source))

@@ -60,6 +60,11 @@ class Counter(raftkv.StateMachine):
 DOUBLED = {"STEP = 1": "STEP = 2"}
 
 
+def migrating(body: str, source: str = COUNTER) -> str:
+    """Give the last class version 2, and a migration with this body."""
+    return f"{source}\n    version = 2\n\n    @raftkv.migrate(version=2)\n    def convert(self):\n        {body}\n"
+
+
 def edited(source: str, edits: dict[str, str]) -> str:
     for old, new in edits.items():
         assert old in source

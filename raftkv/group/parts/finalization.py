@@ -10,6 +10,8 @@ from typing import Final
 
 from raftkv.commands.failures import LEADERSHIP_LOST, OUTCOME_UNKNOWN
 from raftkv.commands.replies import OK, Error, Reply
+from raftkv.errors import HOW_TO_REPAIR_MIGRATION
+from raftkv.group.migration_trial import MigrationTrial
 from raftkv.group.part import Applied, Part, ReplicaContext
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
@@ -30,6 +32,7 @@ class Finalization(Part):
         super().__init__(group)
         self._proposer = proposer
         self._config = config
+        self._trial = MigrationTrial(group, proposer, config)
         self._requests: list[Request] = []
         self._has_proposed = False
 
@@ -63,10 +66,18 @@ class Finalization(Part):
             return OK
         is_forced = any(request.commands == [FINALIZE_BY_FORCE] for request in self._requests)
         if obstacle := self._config.obstacle(is_forced=is_forced):
-            return Error(f"ERR the upgrade cannot be finalized: {obstacle}; nothing was changed")
+            return _refusal(obstacle)
         command = self._config.command(is_new=False, finalizes=True)
         if command is None:
             return OK
-        self._proposer.propose_alone(command)
-        self._has_proposed = True
+        propose = self._trial.propose if self._trial.is_needed(command) else self._proposer.propose_alone
+        is_proposed = propose(command)
+        if is_proposed is False:
+            return _refusal(f"{self._config.migration_failure}. {HOW_TO_REPAIR_MIGRATION}")
+        if is_proposed:
+            self._has_proposed = True
         return None
+
+
+def _refusal(reason: str) -> Error:
+    return Error(f"ERR the upgrade cannot be finalized: {reason}; nothing was changed")

@@ -6,6 +6,10 @@ Members tell each other how their machines are configured.
 holds the upgrade. That entry finalizes the upgrade, and the other groups follow it. A new cluster has nothing to roll
 back to, so it waits neither for a hold nor for a member that has not started. See docs/decisions/0067-held-upgrades.md.
 
+**Migrations.** The leader's trial (`group/migration_trial.py`) holds only for its own code, so all members must have
+the same source. After a failure, every running member counts as having the faulty code until it restarts. So a
+correction is tried once, at the end of its rolling restart, even if it is in a module that the source hash misses.
+
 **Options.** The first value of an option is the leader's. It changes only when all members are connected and ask for
 the same values. So a rolling restart changes it once, at its end, whoever leads in between. An option that a member was
 not given counts as a vote for the recorded value.
@@ -22,11 +26,21 @@ from raftkv.group.system.activation import is_held
 from raftkv.group.system.formats import FORMAT_0_6, NEWEST_FORMAT
 from raftkv.group.system.levels import active_level, loaded_level, raised_level, version_names
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
+from raftkv.machine.declared.migrations import migrations_between
 from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
+from raftkv.machine.user_code import user_code_of
 from raftkv.settings import FIRST_GROUP
-from raftkv.wire.peer import FORMATS_PROTOCOL, MACHINE_RECORD_PROTOCOL, PROTOCOL_VERSION, Level, MachineOffer
+from raftkv.wire.peer import (
+    FORMATS_PROTOCOL,
+    MACHINE_RECORD_PROTOCOL,
+    PROBLEM_LENGTH_MAX,
+    PROTOCOL_VERSION,
+    Level,
+    MachineOffer,
+)
+from raftkv.wire.visible import visible
 
 
 class MachineConfig(Part):
@@ -36,6 +50,7 @@ class MachineConfig(Part):
         self._on_change = on_change
         self._system = system = group.state.system_machine
         self._versions = group.admission.versions
+        code = user_code_of(system.machine)
         self._own = MachineOffer(
             system.lineage.base_version,
             bool(system.lineage.subclass),
@@ -44,6 +59,7 @@ class MachineConfig(Part):
             NEWEST_FORMAT,
             group.settings.holds_upgrade,
             system.loaded_schemas.offered,
+            code.source_hash if code else "",
         )
         self._first_group_level: Level | None = None
         """In the other groups: what group 1 has activated."""
@@ -58,10 +74,16 @@ class MachineConfig(Part):
         """`peer` may be in any group."""
         if is_up:
             self._offers.pop(peer, None)
-            if self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL:
-                self.group.links.send(peer, self._own)
+            self._send_offer(peer)
+
+    def _send_offer(self, peer: int) -> None:
+        if self.group.links.protocols[peer] >= MACHINE_RECORD_PROTOCOL:
+            self.group.links.send(peer, self._own)
 
     def _on_offer(self, sender: int, offer: MachineOffer) -> None:
+        has_just_failed = self._offers.get(sender, offer).migration_failure != offer.migration_failure
+        if has_just_failed and not self._own.migration_failure:
+            self.on_migration_failed(offer.migration_failure)
         self._offers[sender] = offer
         self.group.admission.follow_system_state()
 
@@ -69,6 +91,36 @@ class MachineConfig(Part):
         if level != self._first_group_level:
             self._first_group_level = level
             self._on_change()
+
+    # ---- migrations
+
+    @property
+    def _has_migrations(self) -> bool:
+        system = self._system
+        return bool(migrations_between(system.machine, system.own_version, system.machine.version))
+
+    @property
+    def migration_failure(self) -> str:
+        """Why the loaded version is not active, if a migration is the reason."""
+        return self._own.migration_failure if self._has_migrations else ""
+
+    def on_migration_failed(self, failure: str) -> None:
+        line = visible(failure[:PROBLEM_LENGTH_MAX]).replace("\n", " ")
+        self._own = self._offers[self.group.node.id] = replace(self._own, migration_failure=line)
+        for peer in sorted(self.group.links.connected):
+            self._send_offer(peer)
+
+    def _migration_obstacle(self, member: int) -> str:
+        """Say why a trial here would not hold for this member."""
+        offer, own = self._offers.get(member, self._own), self._own
+        if not self._has_migrations:
+            return ""
+        if offer.source_hash not in ("", own.source_hash):  # release 0.6.0 sends none
+            own_id = self.group.node.id
+            return f"members {member} and {own_id} have different source code. Run the same code on all members"
+        if offer.migration_failure and not own.migration_failure:
+            return f"member {member} still runs the code whose migration has failed. Restart it"
+        return ""
 
     # ---- the members
 
@@ -111,6 +163,8 @@ class MachineConfig(Part):
                 return f"{self._difference(member, own_id)}. Run the same software on all members"
             if not self._system.loaded_schemas.agrees_with(self._offers.get(member, self._own)):
                 return f"members {member} and {own_id} have different schemas. Run the same code on all members"
+            if obstacle := self._migration_obstacle(member):
+                return obstacle
         return ""
 
     def _difference(self, first: int, second: int) -> str:
@@ -126,8 +180,13 @@ class MachineConfig(Part):
     def command(self, *, is_new: bool, finalizes: bool = False) -> list[bytes] | None:
         """Return what the leader has to log, if anything. `is_new`: the log has no commands yet. `finalizes`: the
         operator overrides the hold, and there is no `obstacle`."""
+        return self._command_for(self._deciding_members(is_new=is_new, finalizes=finalizes), is_new=is_new)
+
+    def command_without_upgrade(self) -> list[bytes] | None:
+        return self._command_for([], is_new=False)
+
+    def _command_for(self, deciding: list[int], *, is_new: bool) -> list[bytes] | None:
         system = self._system
-        deciding = self._deciding_members(is_new=is_new, finalizes=finalizes)
         level = self._wanted_level(deciding, is_new=is_new)
         if level.has_record:
             record = self._wanted_record(level, deciding, is_new=is_new)
@@ -145,7 +204,8 @@ class MachineConfig(Part):
         if is_new:
             return members
         reported = [member for member in members if self._has_reported(member)]
-        is_automatic = reported == members and not is_held(members, self._offers)
+        may_migrate = not self.migration_failure and not any(map(self._migration_obstacle, members))
+        is_automatic = reported == members and not is_held(members, self._offers) and may_migrate
         return reported if finalizes or is_automatic else []
 
     def _wanted_level(self, deciding: list[int], *, is_new: bool) -> Level:

@@ -46,7 +46,7 @@ from raftkv.group.system.machine_record import SET_VERSION, record_in
 from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
-from raftkv.machine.declared.machine import run_migrations
+from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS

@@ -39,7 +39,6 @@ import hashlib
 import inspect
 import logging
 import re
-import traceback
 import typing
 from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
@@ -49,7 +48,6 @@ import msgspec
 from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
-from raftkv.errors import MigrationFailed
 from raftkv.machine.declared.blocking import Condition, ConditionWaiting
 from raftkv.machine.declared.decorators import (
     EFFECT_METHOD,
@@ -453,34 +451,11 @@ def _initial_state(machine: Machine) -> object:
     return sorted(plain.items()), form.codec.stored(items)
 
 
-def run_migrations(machine: StateMachine, context: Context, before: int, after: int) -> None:
-    """The version in force has risen in this entry. Raises MigrationFailed."""
-    declared, put = declared_machine(machine), object.__setattr__
-    if declared is None:
-        return
-    for version, method in declared_migrations(type(declared)).items():
-        if not before < version <= after:
-            continue
-        context.version = version
-        _begin_entry(declared, context)
-        put(declared, "_position", 0)
-        label = f"the migration to version {version}"
-        reply = declared._execute(_Handler(Signature(label), method, True, True), [])
-        if isinstance(reply, Error):
-            cause = next((error for name, error in context.exceptions if name == label), None)
-            raise MigrationFailed(
-                f"version {before}, and the migration {method.__qualname__} fails on it: {_described(cause or reply)}",
-                "fix the migration, and start all members again",
-            ) from cause
-        context.version = after  # timers in the rest of this entry see the migrated state
-
-
-def _described(failure: Exception | Error) -> str:
-    if isinstance(failure, Error):
-        return failure.text
-    frames = traceback.extract_tb(failure.__traceback__)
-    frame = next((each for each in frames if each.filename != __file__), frames[-1])
-    return f"{failure!r} at {frame.filename}:{frame.lineno}"
+def run_as_write(machine: Machine, context: Context, name: str, function: Callable[[Machine], Any]) -> Reply:
+    """Run a function like the first command of an entry. If it returns an Error, its changes are undone."""
+    _begin_entry(machine, context)
+    machine._position = 0
+    return machine._execute(_Handler(Signature(name), function, writes=True, answers_ok=True), [])
 
 
 def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Callable[..., None]:
