@@ -30,7 +30,6 @@ from benchmarks.loadgen import (
     Step,
     Workload,
     build,
-    find_compiler,
     parse_redis_benchmark,
     parse_redis_benchmark_set,
 )
@@ -314,110 +313,123 @@ GRPC_ANSWERS = (
     + frame(3, 0, 5, b"\x00\x00\x00\x08")
 )
 
-if find_compiler() is not None:
 
-    @pytest.fixture(scope="module")
-    def loadgen(tmp_path_factory: pytest.TempPathFactory) -> Path:
-        return build(tmp_path_factory.mktemp("loadgen"))
+@pytest.fixture(scope="module")
+def loadgen(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build(tmp_path_factory.mktemp("loadgen"))
 
-    def parsed(loadgen: Path, protocol: str, data: bytes, chunk: int) -> dict[str, int | str]:
-        command = [str(loadgen), "--parse", protocol, "--chunk", str(chunk)]
-        done = subprocess.run(command, input=data, capture_output=True, check=True, timeout=60)
-        result: dict[str, int | str] = json.loads(done.stdout)
-        return result
 
-    @pytest.mark.parametrize(("data", "replies", "errors", "nils"), RESP_REPLIES)
-    @pytest.mark.slow
-    def test_resp_replies_however_cut(loadgen: Path, data: bytes, replies: int, errors: int, nils: int) -> None:
-        for chunk in range(1, len(data) + 1):
-            found = parsed(loadgen, "resp", data, chunk)
-            assert (found["replies"], found["errors"], found["nils"]) == (replies, errors, nils)
-            assert found["operations"] == replies - errors
-            assert found["bytes_left"] == 0
+def parsed(loadgen: Path, protocol: str, data: bytes, chunk: int) -> dict[str, int | str]:
+    command = [str(loadgen), "--parse", protocol, "--chunk", str(chunk)]
+    done = subprocess.run(command, input=data, capture_output=True, check=True, timeout=60)
+    result: dict[str, int | str] = json.loads(done.stdout)
+    return result
 
-    @pytest.mark.parametrize("data", RESP_PARTS)
-    def test_a_part_of_a_reply_is_no_reply(loadgen: Path, data: bytes) -> None:
-        assert parsed(loadgen, "resp", data, len(data))["replies"] == 0
 
-    def test_first_error_is_kept_printable(loadgen: Path) -> None:
-        found = parsed(loadgen, "resp", b'-ERR "quoted"\\\r\n-ERR second\r\n', 100)
-        assert (found["errors"], found["first_error"]) == (2, "-ERR ?quoted????")
+@pytest.mark.parametrize(("data", "replies", "errors", "nils"), RESP_REPLIES)
+@pytest.mark.slow
+def test_resp_replies_however_cut(loadgen: Path, data: bytes, replies: int, errors: int, nils: int) -> None:
+    for chunk in range(1, len(data) + 1):
+        found = parsed(loadgen, "resp", data, chunk)
+        assert (found["replies"], found["errors"], found["nils"]) == (replies, errors, nils)
+        assert found["operations"] == replies - errors
+        assert found["bytes_left"] == 0
 
-    def test_not_resp_at_all_ends_the_run(loadgen: Path) -> None:
-        done = subprocess.run(
-            [str(loadgen), "--parse", "resp"], input=b"HTTP/1.1 400\r\n", capture_output=True, check=False
-        )
-        assert done.returncode == 1
-        assert b"not a RESP reply" in done.stderr
 
-    @pytest.mark.slow
-    def test_grpc_answers_however_cut(loadgen: Path) -> None:
-        for chunk in range(1, len(GRPC_ANSWERS) + 1):
-            found = parsed(loadgen, "grpc", GRPC_ANSWERS, chunk)
-            assert (found["replies"], found["operations"], found["errors"]) == (3, 1, 2)
-            # An acknowledgement of the settings (9 bytes) and of the ping (17) wait to be sent.
-            assert (found["bytes_left"], found["bytes_to_send"]) == (0, 26)
+@pytest.mark.parametrize("data", RESP_PARTS)
+def test_a_part_of_a_reply_is_no_reply(loadgen: Path, data: bytes) -> None:
+    assert parsed(loadgen, "resp", data, len(data))["replies"] == 0
 
-    def test_build_is_cached_by_content(loadgen: Path) -> None:
-        before = loadgen.stat().st_mtime_ns
-        assert build(loadgen.parent) == loadgen
-        assert loadgen.stat().st_mtime_ns == before
 
-    @pytest.mark.parametrize(("options", "seconds_min"), [({"pause_s": 0.002}, 0.038), ({"rate": 500}, 0.01)])
-    def test_pauses_and_random_arrivals_take_their_time(
-        loadgen: Path, options: dict[str, float], seconds_min: float
-    ) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as threads:
-            port, load = server.getsockname()[1], {"clients": 1, "pipeline": 1, "keyspace": 1, "requests": 20}
-            run = threads.submit(Generator(loadgen).run, port, Workload("PING"), seconds=60, **load, **options)
-            server.settimeout(60)
-            with server.accept()[0] as client:
-                while client.recv(100):
-                    client.sendall(b"+PONG\r\n")
-        assert run.result().ops == 20
-        assert run.result().seconds >= seconds_min
+def test_first_error_is_kept_printable(loadgen: Path) -> None:
+    found = parsed(loadgen, "resp", b'-ERR "quoted"\\\r\n-ERR second\r\n', 100)
+    assert (found["errors"], found["first_error"]) == (2, "-ERR ?quoted????")
 
-    @pytest.mark.slow
-    def test_the_long_wire_and_slow_disk_can_be_built(tmp_path: Path) -> None:
-        done = subprocess.run([build(tmp_path, SOURCE.with_name("faraway.c"))], capture_output=True, check=False)
-        assert done.stderr.startswith(b"usage: faraway wire")
 
-    def test_unknown_option_is_refused(loadgen: Path) -> None:
-        done = subprocess.run([str(loadgen), "--host", "192.0.2.1"], capture_output=True, check=False)
-        assert done.returncode == 1
-        assert b"unknown option" in done.stderr
+def test_not_resp_at_all_ends_the_run(loadgen: Path) -> None:
+    done = subprocess.run(
+        [str(loadgen), "--parse", "resp"], input=b"HTTP/1.1 400\r\n", capture_output=True, check=False
+    )
+    assert done.returncode == 1
+    assert b"not a RESP reply" in done.stderr
 
-    @pytest.mark.redis
-    def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_path: Path) -> None:
-        options = {"clients": 2, "seconds": 60, "keyspace": 1, "requests": 64, "watched_pids": [os.getpid()]}
-        with start_redis_server() as first, start_redis_server() as second:
-            for name, load in capacity.LOADS.items():
-                workload = capacity.write_batches(load, tmp_path / name, count=20)
-                result = Generator(loadgen).run([first, second], workload, pipeline=load.pipeline, **options)
-                assert (result.ops, result.errors) == (64, 0)
-            assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16
 
-    TWENTY_OPERATIONS = {"clients": 4, "pipeline": 1, "seconds": 60, "keyspace": 1, "requests": 20}
+@pytest.mark.slow
+def test_grpc_answers_however_cut(loadgen: Path) -> None:
+    for chunk in range(1, len(GRPC_ANSWERS) + 1):
+        found = parsed(loadgen, "grpc", GRPC_ANSWERS, chunk)
+        assert (found["replies"], found["operations"], found["errors"]) == (3, 1, 2)
+        # An acknowledgement of the settings (9 bytes) and of the ping (17) wait to be sent.
+        assert (found["bytes_left"], found["bytes_to_send"]) == (0, 26)
 
-    @pytest.mark.redis
-    def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
-        with start_redis_server() as port, RespClient(port, 60) as client:
-            load_scripts(port)
-            prepare_mix(Generator(loadgen), port, keys=1)
-            for workload in APPLICATIONS.values():
-                result = Generator(loadgen).run(port, workload, **TWENTY_OPERATIONS)
-                assert (result.ops, result.errors) == (20, 0)
-            assert client.command("XLEN", "jobs:events") == 40
-            assert b"cmdstat_exec:calls=60," in client.command("INFO", "commandstats")
-            left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
-            assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1}
 
-    @pytest.mark.redis
-    def test_a_refused_lock_is_no_operation(loadgen: Path) -> None:
-        never_unlocks = Workload(steps=[Step(["SET __client__ x NX"]), Step(["PING"])])
-        with start_redis_server() as port:
-            result = Generator(loadgen).run(port, never_unlocks, **TWENTY_OPERATIONS | {"clients": 1})
-        assert (result.ops, result.errors) == (1, 19)
+def test_build_is_cached_by_content(loadgen: Path) -> None:
+    before = loadgen.stat().st_mtime_ns
+    assert build(loadgen.parent) == loadgen
+    assert loadgen.stat().st_mtime_ns == before
+
+
+@pytest.mark.parametrize(("options", "seconds_min"), [({"pause_s": 0.002}, 0.038), ({"rate": 500}, 0.01)])
+def test_pauses_and_random_arrivals_take_their_time(
+    loadgen: Path, options: dict[str, float], seconds_min: float
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as threads:
+        port, load = server.getsockname()[1], {"clients": 1, "pipeline": 1, "keyspace": 1, "requests": 20}
+        run = threads.submit(Generator(loadgen).run, port, Workload("PING"), seconds=60, **load, **options)
+        server.settimeout(60)
+        with server.accept()[0] as client:
+            while client.recv(100):
+                client.sendall(b"+PONG\r\n")
+    assert run.result().ops == 20
+    assert run.result().seconds >= seconds_min
+
+
+@pytest.mark.slow
+def test_the_long_wire_and_slow_disk_can_be_built(tmp_path: Path) -> None:
+    done = subprocess.run([build(tmp_path, SOURCE.with_name("faraway.c"))], capture_output=True, check=False)
+    assert done.stderr.startswith(b"usage: faraway wire")
+
+
+def test_unknown_option_is_refused(loadgen: Path) -> None:
+    done = subprocess.run([str(loadgen), "--host", "192.0.2.1"], capture_output=True, check=False)
+    assert done.returncode == 1
+    assert b"unknown option" in done.stderr
+
+
+@pytest.mark.redis
+def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_path: Path) -> None:
+    options = {"clients": 2, "seconds": 60, "keyspace": 1, "requests": 64, "watched_pids": [os.getpid()]}
+    with start_redis_server() as first, start_redis_server() as second:
+        for name, load in capacity.LOADS.items():
+            workload = capacity.write_batches(load, tmp_path / name, count=20)
+            result = Generator(loadgen).run([first, second], workload, pipeline=load.pipeline, **options)
+            assert (result.ops, result.errors) == (64, 0)
+        assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16
+
+
+TWENTY_OPERATIONS = {"clients": 4, "pipeline": 1, "seconds": 60, "keyspace": 1, "requests": 20}
+
+
+@pytest.mark.redis
+def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
+    with start_redis_server() as port, RespClient(port, 60) as client:
+        load_scripts(port)
+        prepare_mix(Generator(loadgen), port, keys=1)
+        for workload in APPLICATIONS.values():
+            result = Generator(loadgen).run(port, workload, **TWENTY_OPERATIONS)
+            assert (result.ops, result.errors) == (20, 0)
+        assert client.command("XLEN", "jobs:events") == 40
+        assert b"cmdstat_exec:calls=60," in client.command("INFO", "commandstats")
+        left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
+        assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1}
+
+
+@pytest.mark.redis
+def test_a_refused_lock_is_no_operation(loadgen: Path) -> None:
+    never_unlocks = Workload(steps=[Step(["SET __client__ x NX"]), Step(["PING"])])
+    with start_redis_server() as port:
+        result = Generator(loadgen).run(port, never_unlocks, **TWENTY_OPERATIONS | {"clients": 1})
+    assert (result.ops, result.errors) == (1, 19)
 
 
 def test_redis_waits_for_a_replica_only_after_steps_that_write(tmp_path: Path) -> None:

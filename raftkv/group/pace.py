@@ -123,8 +123,8 @@ class Pace:
         if self._credit <= 0:
             self._trying_ms = now_ms
 
-    def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> int:
-        """So many clients have got their replies, and so many others have come. Returns how many to expect."""
+    def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> None:
+        """So many clients have got their replies, and so many others have come."""
         if self._credit <= 0:
             self._credit = self._credit + 1 if self._credit else CREDIT_TO_TRY
         elif self._is_try and (waiting or self.was_in_vain) and not is_forwarded:
@@ -133,7 +133,6 @@ class Pace:
             self._on_success()
         self.was_in_vain = False
         self.waits = self._credit > 0 and not self._is_distant
-        return (answered + waiting or 1) if self.waits else 1
 
     @property
     def counts_clients(self) -> bool:

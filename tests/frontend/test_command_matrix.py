@@ -134,7 +134,7 @@ def name_of(way):
     return "+".join(sorted(way)) or "plain"
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way", [pytest.param(way, marks=[] if way in QUICK_WAYS else [pytest.mark.long]) for way in WAYS], ids=name_of
 )

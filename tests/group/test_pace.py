@@ -6,19 +6,29 @@ from itertools import count
 
 import pytest
 
+from raftkv.commands.command import WRITE
 from raftkv.group.expected_clients import ExpectedClients
 from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
+from raftkv.group.request import INTERNAL, ErrorResponder, Request, RequestBatch
 
 CLOCK = count(step=1000)
+REQUEST = Request(WRITE, [[b"SET", b"k", b"v"]], {}, 5, ErrorResponder(print), INTERNAL, has_client=True)
 
 
 def run(pace: Pace, batches: int, *, late: int, trip_ms: int = 1, sync_ms: int = 0) -> list[int]:
-    """Answer batches of ten clients, during which `late` others arrive. Returns how many are expected after each."""
+    """Answer batches of ten clients, during which `late` others arrive. Returns with how many the next is ready."""
     expected = []
     for _ in range(batches):
         began_ms = next(CLOCK)
         pace.on_confirmed(began_ms, began_ms + trip_ms, sync_ms)
-        expected.append(pace.on_answered(10, late))
+        batch = RequestBatch()
+        batch.pace, batch.expected = pace, ExpectedClients(pace)
+        for _ in range(late):
+            batch.on_arrived(REQUEST)
+        batch.on_answered([REQUEST] * 10)
+        while not batch.is_ready:
+            batch.on_arrived(REQUEST)
+        expected.append(batch.clients)
     return expected
 
 
@@ -31,7 +41,7 @@ def test_a_closed_loop_keeps_one_batch_in_flight_despite_some_late_clients() -> 
 
 def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> None:
     pace = Pace()
-    assert run(pace, 100, late=3, trip_ms=2)[20:] == [1] * 80
+    assert run(pace, 100, late=3, trip_ms=2)[20:] == [3] * 80
     assert not pace.allows(1, 5000), "near members have one batch in flight"
     assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
 

@@ -174,7 +174,6 @@ def spread(cluster):
         cluster.move(database, group)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("databases", [(), pytest.param((0, 3), marks=pytest.mark.long)])
 def test_an_import_that_is_interrupted_again_and_again_executes_each_command_once(
     cluster, spread, monkeypatch, databases

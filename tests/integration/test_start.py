@@ -313,7 +313,7 @@ def test_a_command_in_flight_is_answered_before_the_end(tmp_path: Path) -> None:
         member.start()
         cluster.wait_leader()
         with member.client() as client:
-            assert int(client("GET", "n")) >= done
+            assert int(client("GET", "n")) == done
 
 
 @pytest.mark.long

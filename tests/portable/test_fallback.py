@@ -23,6 +23,8 @@ SUITES = {
         "runtime/test_certificates.py",
         "runtime/test_disk_thread.py",
         "runtime/test_links.py",
+        # The other test of this file reads TCP_USER_TIMEOUT, which only Linux has.
+        "runtime/test_peers.py::test_a_copy_of_a_member_that_runs_stops",
     ],
     "members": [
         "portable/test_members.py",

@@ -103,9 +103,15 @@ def test_joint_majorities_meet_those_of_the_old_and_of_the_new_voters(
     joint = Membership(tuple(sorted(new)), tuple(sorted(old)))
     everybody = sorted(old | new)
     groups = [frozenset(g) for size in range(len(everybody) + 1) for g in combinations(everybody, size)]
-    enough = [group for group in groups if model_is_enough(joint, group, min_majority)]
+
+    def quorums(membership: Membership) -> list[frozenset[int]]:
+        seen_by_outsider = voter_sets_of(membership, 9, min_majority)
+        return [group for group in groups if are_enough(seen_by_outsider, group)]
+
+    enough = quorums(joint)
+    assert enough or min_majority > min(len(old), len(new))
     for single in (Membership(joint.voters), Membership(joint.outgoing)):
-        alone = [group for group in groups if model_is_enough(single, group, min_majority)]
+        alone = quorums(single)
         assert all(a & b for a in enough for b in alone)
 
 

@@ -145,7 +145,9 @@ class Batches:
     def _on_over(self, lane: _Lane, batch: ReadBatch | WriteBatch, answered: int) -> None:
         if isinstance(batch, ReadBatch):
             self._contention.on_attempt(self._group.node.now_ms, has_conflict=batch.has_conflict)
-        expected = self._paces[lane.takes_locks].on_answered(answered, _clients_of(self._lanes.get(lane, ())))
+        pace, waiting = self._paces[lane.takes_locks], _clients_of(self._lanes.get(lane, ()))
+        pace.on_answered(answered, waiting)
+        expected = max(1, answered + waiting) if pace.waits else 1
         self._expected[lane] = _Expected(expected, self._group.node.now_ms + RETURN_MS)
 
     def _is_ready(self, lane: _Lane) -> bool:
