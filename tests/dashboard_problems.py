@@ -121,6 +121,8 @@ class Drill:
         self.restart(member, "--storage-quota-bytes", str(256 * MIB))
         (member.data / "ballast").write_bytes(bytes(256 * MIB))
         self.expect("group 2 has a full disk at member 6", "RaftkvDiskFull", 'group="2"')
+        row = self.browser.run("document.querySelector('td .badge.bad').closest('tr').innerText")
+        assert (row[0], "disk full" in row, "Make leader" in row) == ("6", True, False), row
         (member.data / "ballast").unlink()
         self.restart(member)
         self.expect_gone("disk")

@@ -421,6 +421,8 @@ function membersTable(state, { members, leader, problems }) {
     const { status, info } = member;
     const isVoter = status.voters.includes(member.id);
     const role = isVoter || status.role === "leader" ? status.role.replace("pre-", "") : "learner";
+    const critical = own.filter((problem) => problem.severity === "critical");
+    name.append(...critical.flatMap(({ kind, text }) => [" ", element("span", { className: "badge bad", title: text }, kind.replaceAll("_", " "))]));
     return [
       name,
       element("span", { className: `badge ${role}` }, role),
@@ -433,7 +435,7 @@ function membersTable(state, { members, leader, problems }) {
       marked(colourOf(own, "disk_"), info.disk_free_bytes ? bytes(Number(info.disk_free_bytes)) : "–"),
       marked(colourOf(own, "wrong_clock"), `${status.clock_offset_ms} ms`),
       age(status.uptime_ms / 1000),
-      state.may.transfer && leader && member !== leader && isVoter ? leadButton(member.id) : "",
+      state.may.transfer && leader && member !== leader && isVoter && !critical.length ? leadButton(member.id) : "",
     ];
   });
   const heads = [column("Member"), column(""), column("Version"), column("Lag", true), column("Received", true),
