@@ -1,7 +1,7 @@
 """The watchdog thread of a member with user code: interrupts long reads, and logs where the event loop is stuck.
 
-A write cannot be interrupted, because the members would stop it at different points. The same holds for a read inside a
-log entry. The watchdog then logs what an operator needs to skip the entry.
+A write cannot be interrupted, because the members would stop it at different points. The same holds for a read whose
+result an entry uses or stores. The watchdog then logs what an operator needs to skip the entry.
 
 It measures time by counting its own checks, so a process that was suspended does not look stuck. Like every thread, it
 cannot run during a single long call in C.
@@ -44,6 +44,7 @@ class Watchdog:
         self._stopping = threading.Event()
         self._reads = InterruptibleReads()
         member.meter.run_read = self._reads.run
+        member.meter.run_client_read = self._reads.run_for_client
         if is_custom(member.replica.machine):
             self._reads.wrap(member.replica.machine)
 
@@ -69,9 +70,12 @@ class Watchdog:
     def _frame(self) -> FrameType:
         return sys._current_frames()[self._thread_id]
 
+    def _may_interrupt(self, read: RunningRead) -> bool:
+        return read is self._reads.running_for_client or _applying_frame(self._frame()) is None
+
     def _interrupt(self, read: RunningRead) -> bool:
         """Wait briefly for a moment at which the read is in user code. Return whether it was interrupted."""
-        if _applying_frame(self._frame()) is not None:
+        if not self._may_interrupt(read):
             return False
         for _ in range(CHECK_MS // RETRY_MS):
             if self._reads.running is not read or self._stopping.wait(RETRY_MS / 1000):
@@ -88,6 +92,9 @@ class Watchdog:
         if "migration" in fields:
             reason = f"it has run for {STUCK_MS // 1000} s, and blocks the member"
             member.log.warning("migration_running", reason=reason, stack=stack_of(frame), **fields)
+        elif (read := self._reads.running) is not None and self._may_interrupt(read):
+            reason = f"reads have blocked the member for {STUCK_MS // 1000} s. machine.read_timeout_ms limits each"
+            member.log.warning("event_loop_blocked", reason=reason, stack=stack_of(frame))
         elif fields:
             reason = f"this log entry has run for {STUCK_MS // 1000} s, and blocks the member"
             member.log.error("entry_stuck", reason=reason, stack=stack_of(frame), **fields)

@@ -37,6 +37,9 @@ from raftkv.redis.types.zset.value import SortedSet
 
 command: Final = Specs("list", acl="list", version=SECOND_RELEASE)
 
+SEEN_AGE_MS_MAX: Final = 2000
+"""A consumer that polls an empty stream causes one write in this time."""
+
 _NOT_A_TIMEOUT: Final = Error("ERR timeout is not a float or out of range")
 _NEGATIVE_TIMEOUT: Final = Error("ERR timeout is negative")
 _TIMEOUT_TOO_LONG: Final = Error("ERR timeout is out of range")
@@ -89,6 +92,10 @@ class Wait(ABC):
         """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
         another type."""
         return any(db.peek_stored(name) is not None for name in self.keys)
+
+    def side_effects(self, db: Database, now_ms: int) -> list[list[bytes]]:  # noqa: ARG002
+        """See `Waiting.side_effects`."""
+        return []
 
     def due_ms(self, db: Database) -> int | None:  # noqa: ARG002
         """Return the time from which a key is ready, though nothing changes. None: time alone makes none ready."""
@@ -244,6 +251,18 @@ class _GroupEntries(Wait):
     def may_be_answered(self, db: Database) -> bool:
         reads_again = any(text != b">" for text in self._options.ids)
         return reads_again or any(self.is_ready(db, name) for name in self.keys)
+
+    def side_effects(self, db: Database, now_ms: int) -> list[list[bytes]]:
+        """No entry has the ID 0-0, so claiming it only creates the consumer and resets its idle time."""
+        group_name, consumer_name = self._options.group or b"", self._options.consumer
+        claims = []
+        for name in dict.fromkeys(self.keys):
+            stream = db.peek_stored(name)
+            group = stream.groups.get(group_name) if isinstance(stream, Stream) else None
+            consumer = None if group is None else group.consumers.get(consumer_name)
+            if consumer is None or now_ms - consumer.seen_ms >= SEEN_AGE_MS_MAX:
+                claims.append([b"XCLAIM", name, group_name, consumer_name, b"0", b"0-0"])
+        return claims
 
     def take(self, db: Database, name: bytes) -> Reply:
         if db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
