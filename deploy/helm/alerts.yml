@@ -257,6 +257,14 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has fenced members, which refuse all keys"
           description: "raftkv status gives the reason and the next step."
 
+      - alert: RaftkvUnresolvedError
+        expr: max by (job, group, kind) (raftkv_problem{kind=~"data_lost|settings_not_reloaded|certificate_refused"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member has logged {{ $labels.kind }}, and has not recovered"
+          description: "raftkv status names the member, and its log has the reason."
+
       - alert: RaftkvMissedMove
         expr: max by (job, group) (raftkv_problem{kind="missed_move"})
         labels: {severity: warning}

@@ -354,6 +354,20 @@ tests:
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
+  - name: a new certificate is refused
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="certificate_refused", severity="warning"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RaftkvUnresolvedError}
+      - eval_time: 7m
+        alertname: RaftkvUnresolvedError
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2", kind: certificate_refused}
+            exp_annotations:
+              summary: "A member has logged certificate_refused, and has not recovered"
+              description: "raftkv status names the member, and its log has the reason."
+
   - name: settings differ for longer than a rolling restart
     interval: 1m
     input_series:

@@ -235,22 +235,26 @@ def status(
     password: Password = "",
     timeout_ms: Annotated[int, typer.Option(min=1, metavar="NUMBER", help="Milliseconds to wait.")] = 2000,
     json: Json = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Exit with the verdict: 0 healthy, 1 degraded, 2 critical.")
+    ] = False,
 ) -> None:
     """Show the cluster's health, load and replication progress.
 
     One address is enough to discover all members. Give several in case one is down.
 
-    Exit code 0: every shard has a leader. 1: a shard has no known leader, or a member is fenced. 2: invalid input.
+    Without --check, the exit code is 0 if every shard has a leader and no member is fenced, and otherwise 1. Invalid
+    input always gives 2.
 
     \b
     Examples:
       raftkv status
-      raftkv status :7001 :7002 || echo "no leader"
+      raftkv status --check :7001 :7002 || echo "not healthy"
     """
     from raftkv.cli.status import show_status
 
     named = [*(addresses or ()), *([at] if at else ())]
-    raise typer.Exit(0 if show_status(named or [HERE], password, timeout_ms / 1000, as_json=json) else 1)
+    raise typer.Exit(show_status(named or [HERE], password, timeout_ms / 1000, as_json=json, check=check))
 
 
 @app.command("top-keys")

@@ -39,11 +39,15 @@ from raftkv.wording import as_duration, as_ranges, as_size, counted, placed
 
 ROLE_STYLES = {"leader": "bold green", "follower": "cyan", "candidate": "yellow", "pre-candidate": "yellow"}
 VERDICT_STYLES = {"healthy": "bold green", "degraded": "bold yellow", "critical": "bold red"}
+VERDICT_EXIT_CODES = {"healthy": 0, "degraded": 1, "critical": 2}
+"""As for the plugins of Nagios."""
 LOAD_COLUMNS = ("keys", "memory", "limit", "commands/s", "CPU")
 
 
-def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False) -> bool:
-    """Print the state of all members. Returns whether a leader of each group is known, and no member is fenced."""
+def show_status(
+    addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False, check: bool = False
+) -> int:
+    """Print the state of all members, and return the exit code."""
     answers, health = survey([full_address(address) for address in addresses], password, timeout_s)
     if as_json:
         print_json({address: _as_json(answer, health) for address, answer in answers.items()})
@@ -55,6 +59,11 @@ def show_status(addresses: Sequence[str], password: str, timeout_s: float, *, as
         show_loads(health)
         typer.echo()
         show_tables(answers)
+    return VERDICT_EXIT_CODES[health.verdict] if check else int(not _is_available(answers))
+
+
+def _is_available(answers: Answers) -> bool:
+    """Whether a leader of each group is known, and no member is fenced."""
     statuses = statuses_in(answers.values())
     if any(each.fenced for each in statuses):
         return False

@@ -177,6 +177,12 @@ class GroupDamaged(msgspec.Struct, frozen=True):
     reason: str
 
 
+class DowntimeAssumed(msgspec.Struct, frozen=True, gc=False):
+    """No member knew the running time, so the new leader has advanced it by the wall clocks (`log_time.py`)."""
+
+    duration_ms: int
+
+
 class ChosenForBackups(msgspec.Struct, frozen=True, gc=False):
     """This member writes the archive from now on (`parts/backups.py`)."""
 
@@ -204,6 +210,7 @@ Event = (
     | Published
     | KeysChanged
     | WrongClock
+    | DowntimeAssumed
     | ConsistencyVerdict
     | StateDifference
     | Divergence

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.group.clocks import NEAR_MS, SAMPLES, Clocks
-from raftkv.group.events import WrongClock
+from raftkv.group.events import DowntimeAssumed, WrongClock
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
 from raftkv.wire.peer import Health
@@ -69,7 +69,8 @@ class HealthExchange(Part):
         self.clocks.on_date(self._node.id, date_ms - now_ms)
 
     def on_lead(self) -> None:
-        self._time.lead(self._node.term, self.clocks.best_ahead_ms, self.clocks.cautious_ahead_ms)
+        if downtime_ms := self._time.lead(self._node.term, self.clocks.best_ahead_ms, self.clocks.cautious_ahead_ms):
+            self.group.events.append(DowntimeAssumed(downtime_ms))
         self.tell_all()
 
     # ---- the exchange

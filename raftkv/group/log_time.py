@@ -189,11 +189,13 @@ class LogTime:
         time_ms = max(0, self._clock_ms + floor(bound.ahead_ms))
         return max(0, bound.term), time_ms if bound.term == self._own_term else bound.sampled_ms, time_ms
 
-    def lead(self, term: int, wall_ahead_ms: int, wall_ahead_ms_min: int) -> None:
+    def lead(self, term: int, wall_ahead_ms: int, wall_ahead_ms_min: int) -> int:
         """This member leads `term` from now on, and has applied all entries of earlier terms. The wall clock is
-        probably `wall_ahead_ms` ahead of its monotonic clock, and not less than `wall_ahead_ms_min`."""
+        probably `wall_ahead_ms` ahead of its monotonic clock, and not less than `wall_ahead_ms_min`.
+
+        Returns by how much the running time has advanced on the evidence of wall clocks alone."""
         clock_ms = self.read_clock()
-        ahead_ms = max(self._bound.ahead_ms, self.applied_ms - clock_ms)
+        ahead_ms = proven_ms = max(self._bound.ahead_ms, self.applied_ms - clock_ms)
         if not self._is_known:
             # A wall clock that is behind the last entry proves nothing. The running time then goes on from that entry.
             # This also repairs logs of version 0.1.0, whose only time was that of a wall clock, perhaps years ahead.
@@ -212,6 +214,7 @@ class LogTime:
         self.proposed_ms = 0  # so may the entries that it proposed when it led before
         self.date_ahead_ms = self.applied_date_ahead_ms
         self.correct_date(wall_ahead_ms)
+        return floor(ahead_ms - proven_ms) if self.applied_ms else 0
 
     # ---- the times of new entries
 

@@ -63,6 +63,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
     "member_down": (WARNING, "Start or replace each missing member. If it is running, check the network"),
+    "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
     "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
     "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
@@ -81,6 +82,8 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
     "snapshot_failed": (WARNING, "Find the reason in their logs, and check their disks"),
     "wrong_clock": (WARNING, "Synchronize the clocks with NTP"),
+    "settings_not_reloaded": (WARNING, "Correct the error in their logs, and send SIGHUP again. A restart would fail"),
+    "certificate_refused": (WARNING, "Find the reason in their logs, and replace the certificate files"),
     "certificate_expiring": (WARNING, "Replace the certificate files"),
     "unchecked": (WARNING, "Use an account with the permission +info"),
 }
@@ -364,6 +367,16 @@ def _timers_and_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem("effect_stuck", group, f"has been retrying the effect {leading.stuck_effect!r} for {age}")
 
 
+def _unresolved_errors(group: Group, _groups: Groups) -> Iterator[Problem]:
+    for kind, text in (
+        ("data_lost", "lacks the votes of {}, which started without data"),
+        ("settings_not_reloaded", "has invalid settings files at {}"),
+        ("certificate_refused", "has unusable TLS files at {}, so the old certificate stays in force"),
+    ):
+        members = [member for member, each in group.member_resources.items() if kind in each.unresolved_errors]
+        yield from _at_members(kind, group, text, members)
+
+
 def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
     skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
     yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
@@ -394,5 +407,6 @@ _RULES: Final = (
     _sources,
     _migrations,
     _timers_and_effects,
+    _unresolved_errors,
     _hosts,
 )

@@ -65,6 +65,7 @@ class Resources(msgspec.Struct, frozen=True):
     snapshot_failed: bool = False
     diverged: tuple[int, ...] = ()
     certificate_days_left: int | None = None
+    unresolved_errors: tuple[str, ...] = ()
     move_stalled_s: int = 0
     settings: dict[str, str] = {}
     divergence: ReportedDivergence | None = None
@@ -191,6 +192,7 @@ def _resources(info: Info) -> Resources:
         diverged=_members(info, "raft_state_differs"),
         divergence=_divergence(info),
         certificate_days_left=_number(info, "tls_certificate_days_left"),
+        unresolved_errors=tuple(info.get("unresolved_errors", "").replace(",", " ").split()),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
         settings=values_in(info),
         code_versions=info.get("code_versions", ""),

@@ -28,6 +28,8 @@ class BootstrapLog:
     def on_tick(self) -> None:
         node = self._node
         if not node.is_blank:
+            if "data_lost" in self._log.unresolved:
+                self._log.info("caught_up", reason="this member has the data, and votes")
             return
         if node.log.last_index == 0 and not node.nobody_is_new and node.now_ms >= self._quiet_until_ms:
             self._say_missing()

@@ -90,6 +90,8 @@ class Certificates:
             self._warned_s = 0
             if self.contexts is not None:
                 self._log.info("certificate_in_force", file=settings.tls.cert_file, days_left=self.days_left)
+            else:
+                self._log.unresolved.discard("certificate_refused")
 
     def check(self, settings: Settings) -> Contexts | None:
         """Return what these settings would give. Raises ConfigError if they are wrong."""

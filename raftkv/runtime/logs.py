@@ -31,6 +31,13 @@ LINES_WAITING_MAX: Final = 10_000
 FINISH_S: Final = 1.0
 BOLD, PLAIN = "\033[1m", "\033[0m"
 
+RESOLVED_BY: Final = {
+    "data_lost": "caught_up",
+    "settings_not_reloaded": "settings_reloaded",
+    "certificate_refused": "certificate_in_force",
+}
+"""An error -> the event that ends it. Until then, it is a health problem of the same name."""
+
 
 class Event:
     """The message of a log record. As text it is ``event='serving' member=1 clients='127.0.0.1:7001'``."""
@@ -55,8 +62,16 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
         self.recent = RecentEvents()
         """For the dashboard, whatever the level of the log is."""
 
+        self.unresolved: set[str] = set()
+        """See `RESOLVED_BY`."""
+
     def log(self, level: int, msg: object, *args: object, **fields: Any) -> None:
         self.recent.add(str(msg), {"member": self.member_id, **fields})
+        for error, resolution in RESOLVED_BY.items():
+            if msg == error:
+                self.unresolved.add(error)
+            elif msg == resolution:
+                self.unresolved.discard(error)
         super().log(level, msg, *args, **fields)
 
     def machine_raised(self, machine: str, work: str, error: Exception) -> None:

@@ -33,6 +33,7 @@ from raftkv.group.events import (
     ChosenForBackups,
     ConsistencyVerdict,
     Divergence,
+    DowntimeAssumed,
     Event,
     GroupDamaged,
     MembersChanged,
@@ -639,6 +640,9 @@ class Incarnation:
             self._plan.log.warning("replay_accepted", index=event.index, commands=event.commands)
         elif isinstance(event, WrongClock):
             self._log_wrong_clock(event)
+        elif isinstance(event, DowntimeAssumed):
+            reason = "by the wall clocks, this much time has passed since the last entry. TTLs are shorter by as much"
+            self._plan.log.info("downtime_assumed", duration_ms=event.duration_ms, reason=reason)
         elif isinstance(event, MoveChanged):
             self._log_move(event)
         elif isinstance(event, GroupDamaged):

@@ -6,6 +6,7 @@ import contextlib
 import gc
 import logging
 import os
+import re
 import resource
 import signal
 import subprocess
@@ -42,6 +43,7 @@ from raftkv.errors import (
 )
 from raftkv.frontend.calls import decode
 from raftkv.machine.register import RegisterMachine
+from raftkv.runtime import clock
 from raftkv.runtime.driver import Driver
 from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client
@@ -389,6 +391,8 @@ async def test_the_shown_log_is_its_end(opened: Callable[..., Any]) -> None:
 async def test_the_methods_work_after_a_restart_from_a_snapshot(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         await server.write("PUT", "a", 1)
+        async with raftkv.connect([f"127.0.0.1:{server.port}"]) as client:
+            await client.call("RAFT.SNAPSHOT", "NOW")
     async with opened() as server:
         assert await server.await_leader() == server.leader() == server.id == 1
         await server.write_many([("PUT", "b", 2)])
@@ -400,6 +404,17 @@ async def test_the_methods_work_after_a_restart_from_a_snapshot(opened: Callable
         assert await server.ping() == "pong"
         with pytest.raises(LastServer):
             await server.remove_server(1)
+
+
+async def test_the_assumed_downtime_is_logged(opened: Callable[..., Any], monkeypatch, caplog) -> None:
+    caplog.set_level("INFO", "raftkv")
+    wall_ms = clock.wall_ms
+    for _ in range(2):
+        async with opened() as server:
+            await server.write("PUT", "a", 1)
+        monkeypatch.setattr(clock, "wall_ms", lambda: wall_ms() + 86_400_000)
+    [duration_ms] = re.findall(r"downtime_assumed.*duration_ms=(\d+)", caplog.text)
+    assert int(duration_ms) == pytest.approx(86_400_000, abs=60_000)
 
 
 async def test_ping_comes_back_from_the_member(opened: Callable[..., Any]) -> None:

@@ -131,6 +131,7 @@ def _frontend(frontend: Frontend) -> Fields:
         ),
         "tcp_port": frontend.settings.client.port,
         **_certificate(frontend),
+        **_unresolved(frontend),
         "server_time_usec": frontend.date_us(),
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _SECONDS_PER_DAY,
@@ -142,6 +143,11 @@ def _frontend(frontend: Frontend) -> Fields:
         "listener0": f"name=tcp,bind={frontend.settings.client.host},port={frontend.settings.client.port}",
         **({"availability_zone": zone} if (zone := value_of(ZONE, frontend.unused_settings)) else {}),
     }
+
+
+def _unresolved(frontend: Frontend) -> Fields:
+    errors = frontend.log.unresolved
+    return {"unresolved_errors": ",".join(sorted(errors))} if errors else {}
 
 
 def _certificate(frontend: Frontend) -> Fields:
@@ -545,6 +551,7 @@ def health_fields(frontend: Frontend) -> Fields:
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
         "rdb_last_bgsave_status": "err" if replica.snapshots.last_failed else "ok",
         **_certificate(frontend),
+        **_unresolved(frontend),
         **_disk(frontend),
         **_backups(frontend, status),
         **_verified(status),
