@@ -47,6 +47,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.driver import Driver
 from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client
+from tests.support.buggy_code import Buggy
 from tests.support.machines import Recorder, Words
 from tests.support.ports import free_ports
 from tests.support.waiting import let_run_until
@@ -388,18 +389,17 @@ async def test_the_shown_log_is_its_end(opened: Callable[..., Any]) -> None:
         assert [entry["index"] for entry in server.inspect("log")] == list(range(23, 123))
 
 
-async def test_the_methods_work_after_a_restart_from_a_snapshot(opened: Callable[..., Any]) -> None:
-    async with opened() as server:
-        await server.write("PUT", "a", 1)
-        async with raftkv.connect([f"127.0.0.1:{server.port}"]) as client:
-            await client.call("RAFT.SNAPSHOT", "NOW")
-    async with opened() as server:
+async def test_the_methods_work_after_a_restart_from_a_snapshot(tmp_path: Path) -> None:
+    async with raftkv.open_server(Buggy, data=tmp_path) as server:
+        await server.write("CHOOSE", "a")
+    async with raftkv.open_server(Buggy, data=tmp_path) as server:
         assert await server.await_leader() == server.leader() == server.id == 1
-        await server.write_many([("PUT", "b", 2)])
+        await server.write_many([("CHOOSE", "b")])
         indexes = [entry["index"] for entry in server.inspect("log")]
         assert indexes == list(range(indexes[0], indexes[-1] + 1))
         assert indexes[0] > 1, "the log is compacted"
-        assert await server.read("GET", "a") == await server.read_dirty("GET", "a") is not None
+        assert await server.read("CHOSEN") == await server.read_dirty("CHOSEN") == b"b"
+        assert await server.invoke(Buggy.chosen) == "b"
         assert (server.role, server.inspect()["role"], [*server.members]) == ("leader", "leader", [1])
         assert await server.ping() == "pong"
         with pytest.raises(LastServer):
