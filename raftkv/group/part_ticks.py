@@ -19,19 +19,19 @@ class PartTicks:
     def make_due(self) -> None:
         self._last_ms = None
 
-    def take_due(self, *, somebody_waits: bool, is_frequent: bool) -> list[Part]:
-        """Return the parts that get this tick. `is_frequent`: see `Replica.on_tick`."""
+    def take_due(self, *, somebody_waits: bool) -> list[Part]:
+        """Return the parts that get this tick."""
         group = self._group
-        if self._are_all_due(somebody_waits=somebody_waits, is_frequent=is_frequent):
+        if self._are_all_due(somebody_waits=somebody_waits):
             self._last_ms = group.node.now_ms
             return group.parts
         return [part for part in group.parts if part in group.awake] if group.awake else []
 
-    def _are_all_due(self, *, somebody_waits: bool, is_frequent: bool) -> bool:
+    def _are_all_due(self, *, somebody_waits: bool) -> bool:
         group = self._group
         if self._last_ms is None or group.state.time.deadline_due() is not None:
             return True
         elapsed_ms = group.node.now_ms - self._last_ms
         if not somebody_waits:
             return elapsed_ms >= IDLE_INTERVAL_MS
-        return not is_frequent or group.node.leader_id is None or elapsed_ms >= BUSY_INTERVAL_MS
+        return group.node.leader_id is None or elapsed_ms >= BUSY_INTERVAL_MS

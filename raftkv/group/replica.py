@@ -493,20 +493,14 @@ class Replica:
             begins = self.follower_reads.wants_turn
         self.needs_turn = self.needs_turn or begins
 
-    def on_tick(self, now_ms: int, *, is_frequent: bool = False) -> None:
+    def on_tick(self, now_ms: int) -> None:
         """Time has passed: see to elections and heartbeats. The parts get some of these ticks (`part_ticks.py`).
-        `now_ms` never goes back.
-
-        is_frequent: the caller ticks every few milliseconds under load, and calls `on_quiet` itself.
-        """
+        `now_ms` never goes back."""
         self.needs_turn = True
         self.on_clock(now_ms)
         waited_ms, settings = self._timeouts.waited_until(now_ms), self.group.settings
-        parts = self._part_ticks.take_due(somebody_waits=not self.next_tick_ms, is_frequent=is_frequent)
-        if is_frequent:
-            self.node.on_quiet()  # reads may keep the leader from ever being quiet
-        elif parts:
-            self.on_quiet()
+        parts = self._part_ticks.take_due(somebody_waits=not self.next_tick_ms)
+        self.node.on_quiet()  # reads may keep the leader from ever being quiet
         self.node.on_tick(now_ms)
         if not parts:
             return

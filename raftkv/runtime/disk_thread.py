@@ -55,8 +55,7 @@ class DiskThread:
         is_awaited: Callable[[], bool] = lambda: True,
     ) -> None:
         """on_synced: called with the number of the last durable write. on_duration: called with the time that each
-        append took, in nanoseconds. is_awaited: whether to wake the event loop when writes are durable. At a
-        follower this is not necessary, because this thread itself answers the leader."""
+        append took, in nanoseconds. is_awaited: whether to wake the event loop when writes are durable."""
         self._store = store
         self._links = links
         self._on_synced = on_synced

@@ -3,20 +3,27 @@
 The event loop calls `turn` after each pass. Time is told by *ticks*. While somebody waits for something, there is a
 tick every `TICK_INTERVAL_MS`. An idle member has one only when its next heartbeat or election is due, so it needs
 hardly any processor time.
+
+The simulator and the test clusters run this driver, too. So it reaches the clock, the network and the disk only through
+`driver_protocols.py`.
 """
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from collections.abc import Iterator
+from typing import Final
 
-from raftkv.group.events import Event
+from raftkv.group.replica import Turn
 from raftkv.raft.state import Role
-from raftkv.runtime.clock import computed_ms, now_ms, now_ns, wall_ms
-from raftkv.runtime.disk_thread import DiskThread
-from raftkv.runtime.effect_runner import EffectRunner
-from raftkv.runtime.job_thread import JobThread
-from raftkv.runtime.peers.links import Links
-from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.driver_protocols import (
+    DriverClock,
+    DriverDisk,
+    DriverEffects,
+    DriverJobs,
+    DriverLinks,
+    DriverLiveness,
+    DriverOwner,
+)
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.wire.peer import LivenessHeartbeat
 
@@ -35,18 +42,6 @@ BUSY_SHARE: Final = 0.6
 """A member has spare CPU time if its event loop has used less than this share of a core in the last interval."""
 
 
-class DriverOwner(Protocol):
-    """Runs the member. The driver tells it what happens."""
-
-    @property
-    def pause_ms(self) -> int:
-        """How long the owner lets the next tick wait. Never less than `TICK_INTERVAL_MS`."""
-
-    def on_tick(self) -> None: ...
-
-    def on_event(self, event: Event) -> None: ...
-
-
 class Driver:
     """Drives one replica."""
 
@@ -55,13 +50,15 @@ class Driver:
         replica: ShardedReplica,
         owner: DriverOwner,
         *,
-        links: Links,
-        disk: DiskThread,
-        jobs: JobThread,
-        effects: EffectRunner,
-        liveness: LivenessThread,
+        clock: DriverClock,
+        links: DriverLinks,
+        disk: DriverDisk,
+        jobs: DriverJobs,
+        effects: DriverEffects,
+        liveness: DriverLiveness,
     ) -> None:
         self.replica = replica
+        self._clock = clock
         self._links = links
         self._disk = disk
         self._jobs = jobs
@@ -69,6 +66,9 @@ class Driver:
         self._liveness = liveness
         self.turned_ms = 0
         """When the event loop was last seen to run. The liveness thread reads this."""
+
+        self.has_more = False
+        """Whether the replica has more to do after the next pass."""
 
         self._has_postponed = False
         """Whether the last turn has left committed entries for the next one, because the disk comes first."""
@@ -91,7 +91,11 @@ class Driver:
         due_ms = self.replica.next_tick_ms
         if not due_ms:  # somebody waits
             return TICK_INTERVAL_MS
-        return min(max(due_ms - now_ms(), TICK_INTERVAL_MS), self._owner.pause_ms)
+        return min(max(due_ms - self._clock.now_ms(), TICK_INTERVAL_MS), self._owner.pause_ms)
+
+    def awaits_disk(self) -> bool:
+        """Whether a finished sync must wake the event loop. At a follower, the disk thread answers the leader."""
+        return self.replica.node.role is not Role.FOLLOWER
 
     def _is_tick_due(self, now: int) -> bool:
         return now >= self.replica.next_tick_ms or now - self._ticked_ms >= self._owner.pause_ms
@@ -100,7 +104,7 @@ class Driver:
         """Return the time now, and tell it to the replica. The event loop calls this before each pass. If this process
         was stopped, the messages that have arrived since must not be judged by the time before: a leader that was heard
         just now would count as silent since then."""
-        now = now_ns() // 1_000_000
+        now = self._clock.now_ms()
         if now != self.turned_ms:
             if now - self.turned_ms > LONG_TURN_MS:
                 # A candidate may have asked for our vote while we were busy. It gets none if the leader is alive.
@@ -129,7 +133,14 @@ class Driver:
 
     def turn(self, quiet: bool = False) -> bool:
         """Run turns until the replica has nothing more to do at once. `quiet`: nothing has arrived for a moment.
-        Returns whether the replica has more to do after the next pass."""
+        Returns `has_more`."""
+        for _ in self.steps(quiet):
+            pass
+        return self.has_more
+
+    def steps(self, quiet: bool) -> Iterator[Turn | None]:
+        """The body of `turn`. A process may be paused between any two lines, so the simulator may pause it at each
+        `yield`. It also sees each `Turn` before anything of it is executed."""
         replica, now = self.replica, self.turned_ms
         if self._disk.done != self._disk.told:
             self._disk.tell()
@@ -138,14 +149,16 @@ class Driver:
         # A tick comes early only if the event loop is about to sleep, or a part has work.
         interval_ms = TICK_INTERVAL_MS // 2 if quiet or replica.awake_parts else TICK_INTERVAL_MS
         if now - self._ticked_ms >= interval_ms and self._is_tick_due(now):
-            self._tick()
-        has_more = False
+            yield from self._tick()
+        self.has_more = False
         may_postpone, self._has_postponed = not (quiet or self._has_postponed), False
         while replica.needs_turn or replica.can_answer:
             if replica.needs_turn:
                 turn = replica.turn()
+                yield turn
                 if turn.sends:  # before the write: a leader's own disk is done long before the others answer
                     self._links.send_all(turn.sends)
+                    yield None
                 if turn.write is not None or turn.after_sync:
                     self._disk.submit(turn.sequence, turn.write, turn.after_sync)
                 if turn.jobs:
@@ -155,20 +168,22 @@ class Driver:
                     # leader waits for that write. So this follower applies when it is done, unless its clients wait.
                     self._has_postponed = True
                     break
-            has_more = replica.apply()
-            if has_more or not replica.needs_turn:
+            self.has_more = replica.apply()
+            if self.has_more or not replica.needs_turn:
                 break
+            yield None
             # Applying may have taken long. A lease must still hold after the answers were read.
             self.read_clock()
+            yield None
         if replica.events:
             for event in replica.take_events():
                 self._owner.on_event(event)
         if replica.effects.has_input:
             self._effects.on_input()
-        return has_more
 
-    def _tick(self) -> None:
+    def _tick(self) -> Iterator[None]:
         now = self._ticked_ms = self.read_clock()
+        yield
         self._liveness.beat(now)
         for peer_id, instance in self._liveness.take_unreachable():
             link = self._links.get(peer_id)
@@ -178,17 +193,19 @@ class Driver:
         # Otherwise nobody is silent.
         if node.role is not Role.LEADER or node.awaits_heartbeat_replies or self.replica.groups.routing is not None:
             self._hear_liveness()
-        self.replica.on_tick(now, is_frequent=True)
+        self.replica.on_tick(now)
         if now - self._owner_ticked_ms >= self._owner.pause_ms:
             self._owner_ticked_ms = now
-            date_ms = wall_ms()
+            date_ms = self._clock.wall_ms()
+            yield
             self.replica.on_wall_clock(self.read_clock(), date_ms)
             self._owner.on_tick()
             self._measure_cpu(now)
+        yield
 
     def _measure_cpu(self, now: int) -> None:
         elapsed_ms = now - self._cpu_measured_ms
         if elapsed_ms >= CPU_INTERVAL_MS:
-            cpu_ms = computed_ms()
+            cpu_ms = self._clock.computed_ms()
             self.replica.write_pace.has_spare_cpu = cpu_ms - self._cpu_ms < BUSY_SHARE * elapsed_ms
             self._cpu_ms, self._cpu_measured_ms = cpu_ms, now

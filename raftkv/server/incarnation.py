@@ -50,7 +50,6 @@ from raftkv.machine.nondeterminism import NondeterminismWarnings
 from raftkv.machine.user_code import user_code_of
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
-from raftkv.raft.state import Role
 from raftkv.runtime import clock as clock
 from raftkv.runtime.auto_joining import AutoJoiner, ask_for_vote, keep_place
 from raftkv.runtime.backups import BackupWriter
@@ -247,7 +246,7 @@ class Incarnation:
             self._links,
             self.replica.on_synced,
             partial(self.replica.meter.note_duration, DISK_SYNC),
-            is_awaited=lambda: self.replica.node.role is not Role.FOLLOWER,
+            is_awaited=lambda: self._driver.awaits_disk(),
         )
         self._jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)
         self.frontend = Frontend(
@@ -275,6 +274,7 @@ class Incarnation:
         self._driver: Driver = Driver(
             self.replica,
             self,
+            clock=clock,
             links=self._links,
             disk=self._disk,
             jobs=self._jobs,

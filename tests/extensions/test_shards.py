@@ -38,7 +38,9 @@ def test_commands_are_routed_by_their_keys(cluster):
 def test_a_backup_finishes_a_committed_transaction_or_refuses(cluster, tmp_path):
     cluster.connect().post(*(line.encode().split() for line in ADD_TO_BOTH))
     for _ in range(200):
-        cluster.step()
+        cluster.event_loop._pass(0.0)
+        cluster.turn(2, quiet=True)
+        cluster.turn(1, quiet=True)
         if cluster.replicas[1].machine.keyspace.databases[0].values:
             break
     assert shard_state(cluster.replicas[2].system_machine).transactions.prepared

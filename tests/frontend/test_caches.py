@@ -172,8 +172,6 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
             cluster.cut_off_only({random.randrange(1, 4)} if random.random() < 0.5 else set())
         elif chance < 0.80:
             cluster.now_ms += 10
-            for replica in cluster.replicas.values():
-                replica.on_tick(cluster.now_ms)
         cluster.step()
         cluster.event_loop.send_all()
         if step % STEPS_PER_CHECK == 0:

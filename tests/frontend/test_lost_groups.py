@@ -58,13 +58,11 @@ def interrupt(cluster, source, target, slots, is_taken):
     cluster.connect().post(f"RAFT.GROUP MOVE 0 {target} {slots}".encode().split())
     for _ in range(2000):
         cluster.event_loop._pass(0.0)
-        for number, replica in cluster.replicas.items():
-            cluster._turn(number, replica)
+        for number in cluster.replicas:
+            cluster.turn(number, quiet=True)
             if table(cluster, source).given and bool(keys_at(cluster, target, 0)) == is_taken:
                 return
         cluster.now_ms += 1
-        for replica in cluster.replicas.values():
-            replica.on_tick(cluster.now_ms)
     raise AssertionError("no portion was given")
 
 

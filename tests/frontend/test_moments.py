@@ -40,6 +40,7 @@ SKEWS = pytest.mark.parametrize("behind", [1, 2])
 
 def set_clocks(cluster: Cluster, group: int, ahead_ms: int) -> None:
     for member in GROUPS[group]:
+        cluster.wall_ahead_ms[member] = DATE_MS + ahead_ms
         for _ in range(4):  # the highest of the last readings counts
             cluster.replicas[member].on_wall_clock(cluster.now_ms, DATE_MS + cluster.now_ms + ahead_ms)
 

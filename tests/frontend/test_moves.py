@@ -113,10 +113,6 @@ def step_until(cluster: Cluster, condition) -> None:
             return
         cluster.step()
         cluster.now_ms += 1
-        for replica in cluster.replicas.values():
-            replica.on_tick(cluster.now_ms)
-        for port in cluster.ports.values():
-            port._frontend.on_tick()
     raise AssertionError("it has not come to that")
 
 

@@ -14,14 +14,18 @@ from random import Random
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply
+from raftkv.group.events import Event
+from raftkv.group.part_ticks import IDLE_INTERVAL_MS
 from raftkv.group.replica import Replica
 from raftkv.group.request import INTERNAL, Request
 from raftkv.group.settings import GroupSettings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import IN_DATABASE_0, StateMachine
 from raftkv.raft.membership import Membership
+from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
+from tests.support.driving import has_work, instant_driver
 
 
 class Catch:
@@ -69,6 +73,7 @@ class Alone:
 
     def __init__(self, machine: StateMachine, *, leads: bool = True, **settings: object) -> None:
         self.now_ms = 1000
+        self.wall_ahead_ms = 0
         self._writes: list[Write] = []
         self.store = MemoryLogStore()
         self.snapshots = MemorySnapshotStore()
@@ -76,13 +81,29 @@ class Alone:
         self.settings = GroupSettings(**settings)  # type: ignore[arg-type]
         self.reported: list[tuple[str, Exception]] = []
         self.skipped: dict[int, int] = {}
-        self.replica = self._replica(machine)
+        self._start(machine)
         if leads:
             self.advance(10)
             assert self.replica.node.leads_and_is_ready
 
+    def _start(self, machine: StateMachine) -> None:
+        self.replica = self._replica(machine)
+        self._events: list[Event] = []
+        self.driver = instant_driver(
+            self.replica,
+            now_ms=lambda: self.now_ms,
+            wall_ms=lambda: self.now_ms + self.wall_ahead_ms,
+            append=self._append,
+            submit_jobs=self.jobs.extend,
+            on_event=self._events.append,
+        )
+
+    def _append(self, writes: list[Write]) -> None:
+        self._writes += writes
+        self.store.append(writes)
+
     def _replica(self, machine: StateMachine) -> Replica:
-        return Replica(
+        return ShardedReplica(
             1,
             Membership((1,)),
             machine=machine,
@@ -98,7 +119,7 @@ class Alone:
     def restart(self, machine: StateMachine, *, leads: bool = True) -> None:
         self.store = MemoryLogStore(self._writes)
         self.jobs.clear()
-        self.replica = self._replica(machine)
+        self._start(machine)
         if leads:
             self.advance(10)
 
@@ -107,20 +128,22 @@ class Alone:
         # One large step would look like a pause of this member, after which it judges no other member.
         while self.now_ms < end_ms:
             self.now_ms = min(self.now_ms + 100, end_ms)
-            self.replica.on_tick(self.now_ms)
-        self.run()
+            self.run(quiet=True)
 
-    def run(self) -> None:
-        replica = self.replica
-        while replica.needs_turn or replica.can_answer:
-            if replica.needs_turn:
-                turn = replica.turn()
-                self.jobs += turn.jobs
-                if turn.write is not None:
-                    self._writes.append(turn.write)
-                    self.store.append([turn.write])
-                    replica.on_synced(turn.sequence)
-            replica.apply()
+    def run(self, quiet: bool = False) -> None:
+        self.driver.read_clock()
+        self.driver.turn(quiet)
+        while has_work(self.replica):
+            self.driver.turn()
+
+    def tick_parts(self) -> None:
+        """Let time pass until the sleeping parts have had a tick."""
+        self.advance(IDLE_INTERVAL_MS)
+
+    def take_events(self) -> list[Event]:
+        events = [*self._events, *self.replica.take_events()]
+        self._events.clear()
+        return events
 
     def do_job(self) -> str:
         """Execute the oldest job, and return its kind."""
@@ -139,8 +162,7 @@ class Alone:
     def send(self, kind: Kind, *commands: list[bytes], system: bool = False) -> Catch:
         responder = Catch()
         self.replica.submit(Request(kind, list(commands), IN_DATABASE_0, 1, responder, INTERNAL, system=system))
-        self.replica.on_quiet()
-        self.run()
+        self.run(quiet=True)
         return responder
 
     def write(self, *argv: bytes) -> Reply:

@@ -112,12 +112,10 @@ def test_writes_go_on_while_states_are_hashed(three: Cluster, client: Client, mo
     seen = 0
     for number in range(50):
         three.now_ms += 10
-        for replica in three.replicas.values():
-            replica.on_tick(three.now_ms)
         other._socket.sendall(f"*3\r\n$3\r\nSET\r\n$6\r\nkey:{number:02}\r\n$1\r\n2\r\n".encode())
         three.event_loop._pass(0.0)
         for member, replica in three.replicas.items():
-            three._turn(member, replica)
+            three.turn(member, quiet=True)
             seen += replica.consistency.hasher.mark is not None
         three.event_loop.send_all()
     assert seen > 50, "hashing must take many turns, otherwise this test shows nothing"

@@ -43,16 +43,17 @@ def test_an_exception_is_logged_and_a_consistency_check_begins(member: Alone) ->
     reply = member.write(b"GETDEL", b"a")
     assert isinstance(reply, Error)
     assert [(what, str(error)) for what, error in member.reported] == [("write getdel", "a bug")]
-    member.advance(10)
+    member.tick_parts()
     assert marks(member) == 1
 
 
 def test_a_repeated_failing_command_does_not_keep_the_members_busy(member: Alone) -> None:
-    for _ in range(50):
+    for _ in range(100):
         member.write(b"GETDEL", b"a")
         member.advance(10)
     assert marks(member) == 1
     member.advance(CHECK_INTERVAL_MS)
+    member.tick_parts()
     assert marks(member) == 2
 
 

@@ -136,7 +136,7 @@ def test_a_transaction_that_was_deferred_is_not_called_discarded_if_its_outcome_
     client, leader = cluster.connect(), cluster.replicas[1]
     client.post(list(LONG), [b"MULTI"], list(INCR), [b"EXEC"])
     before = leader.applied
-    while leader.applied == before:
+    while leader.node.log.commit == before:
         cluster.step()
     cluster.cut_off = {1}
     cluster.advance(8000, step_ms=50)

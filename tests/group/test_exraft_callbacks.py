@@ -306,8 +306,8 @@ def test_a_new_deadline_in_the_past_gets_an_entry_at_once() -> None:
     member = Alone(Waiting())
     for count in range(1, 5):
         last = member.replica.node.log.last_index
-        member.write(b"PUT", b"%d" % (member.now_ms - 10 * count))
-        member.advance(1)
+        member.write(b"PUT", b"%d" % (member.now_ms - 100 * count))
+        member.advance(10)
         assert member.replica.node.log.last_index == last + 2
 
 
@@ -393,6 +393,7 @@ def test_a_reply_waits_for_an_effect_at_most_as_long_as_a_request_may_take() -> 
     member.replica.effects.on_ended("3.0", True)
     assert late.replies is None, "the reply also waits for the second effect"
     member.advance(member.settings.request_timeout_ms + 1)
+    member.tick_parts()
     assert current(late.replies) == [OK, OK]
     member.replica.effects.on_ended("3.1", True)
 
@@ -460,7 +461,7 @@ def test_the_outbox_is_still_full_after_a_restart_from_a_snapshot() -> None:
 
     member = Alone(Sliced(), outbox_max=1, snapshots=SnapshotSettings(log_entries_max=1))
     member.send(Kind.WRITE, [b"LATE", b"a"])
-    member.advance(10)
+    member.tick_parts()
     member.do_jobs()
     member.restart(Sliced(), leads=False)
     assert member.replica.applied == 3
@@ -496,7 +497,7 @@ def test_an_entry_reports_at_most_a_thousand_ended_effects() -> None:
     for effect_id, _ in names(member):
         member.replica.effects.on_ended(effect_id, True)
     for _ in range(4):
-        member.advance(10)
+        member.tick_parts()
     assert len(member.replica.system_machine.outbox) == 0
     assert member.replica.node.log.last_index == last + 3
 

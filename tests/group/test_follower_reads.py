@@ -9,6 +9,7 @@ import pytest
 
 from raftkv.commands.failures import NO_QUORUM
 from raftkv.commands.replies import OK, Error
+from raftkv.group.part_ticks import BUSY_INTERVAL_MS
 from raftkv.raft.messages import RaftMessage
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
@@ -119,10 +120,10 @@ def test_a_deposed_leader_is_asked_again_only_once_per_tick(three: Cluster, clie
 
     three.replicas[1].on_message = refuse  # type: ignore[method-assign]
     client.send([b"GET", b"a"])
-    three.advance(30)
+    three.advance(3 * BUSY_INTERVAL_MS)
     assert len(asked) == 4
     del three.replicas[1].on_message
-    three.advance(10)
+    three.advance(BUSY_INTERVAL_MS)
     assert client.receive() == b"1"
 
 

@@ -19,7 +19,6 @@ def submit(lone):
 
 def tick(lone, ms):
     lone.now_ms += ms
-    lone.replica.on_tick(lone.now_ms, is_frequent=True)
     lone.run()
 
 

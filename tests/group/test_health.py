@@ -30,6 +30,7 @@ class ReportingCluster:
 
     def set_date(self, member: int, ahead_ms: int) -> None:
         now_ms = self.cluster.now_ms
+        self.cluster.wall_ahead_ms[member] = ahead_ms
         for _ in range(SAMPLES):
             self.cluster.replicas[member].health.on_date(now_ms, now_ms + ahead_ms)
 

@@ -86,11 +86,12 @@ def test_after_a_restart_of_all_members_the_clocks_tell_how_long_they_were_down(
 
 def test_a_new_leader_writes_nothing_before_it_knows_the_time() -> None:
     """Rights that it has just read from its log do not change this."""
-    member = Alone(RedisMachine())
-    member.replica.health.on_date(member.now_ms, NEWEST_MS)
+    member = Alone(RedisMachine(), leads=False)
+    member.wall_ahead_ms = NEWEST_MS - member.now_ms
+    member.tick_parts()
     member.send(Kind.WRITE, users_command(0, {b"anna": b"on"}), system=True)
     member.restart(machine := RedisMachine(), leads=False)
-    member.replica.health.on_date(member.now_ms, NEWEST_MS + HOUR_MS)
+    member.wall_ahead_ms += HOUR_MS
     member.send(Kind.WRITE, [b"SET", b"key", b"value", b"PX", b"5000"])
     member.advance(10)
     assert machine.keyspace.databases[0].expires[b"key"] >= NEWEST_MS + HOUR_MS + 5000

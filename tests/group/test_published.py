@@ -15,7 +15,7 @@ AFTER = (b"b", b"after", True)
 
 def messages(member: Alone) -> list[tuple[bytes, bytes, bool]]:
     """Return the messages since the last call."""
-    events = [event for event in member.replica.take_events() if isinstance(event, Published)]
+    events = [event for event in member.take_events() if isinstance(event, Published)]
     return [message for event in events for message in event.messages]
 
 

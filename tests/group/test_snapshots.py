@@ -59,7 +59,7 @@ def request(member: Alone) -> int:
 
 def write(member: Alone, value: bytes = b"1") -> None:
     member.write(b"SET", b"a", value)
-    member.advance(1)
+    member.tick_parts()
 
 
 # ---- taking snapshots
@@ -630,12 +630,12 @@ def test_old_received_snapshots_are_removed() -> None:
     request(donor)
     donor.do_jobs()
     member.snapshots.files.update(donor.snapshots.files)
-    member.replica.take_events()
+    member.take_events()
     for index in (10, 20, 30):
         received_by(member, index)
         member.do_jobs()
         assert member.replica.applied == index
-        assert KeysChanged([(None, 0)]) in member.replica.take_events(), (
+        assert KeysChanged([(None, 0)]) in member.take_events(), (
             "clients must drop their caches, because any key may have changed"
         )
     assert [info.meta.index for info in member.snapshots.list()] == [30]

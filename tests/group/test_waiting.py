@@ -23,13 +23,13 @@ BLPOP = [b"BLPOP", b"q", b"0"]
 def leader(machine: RedisMachine) -> Alone:
     alone = Alone(machine)
     alone.advance(100)  # until the newest machine version is in force
-    alone.replica.take_events()
+    alone.take_events()
     return alone
 
 
 def events_of(alone: Alone) -> list[Event]:
     alone.run()
-    return [event for event in alone.replica.take_events() if isinstance(event, WaitEnded | ClientServed)]
+    return [event for event in alone.take_events() if isinstance(event, WaitEnded | ClientServed)]
 
 
 def test_commands_that_are_too_long_do_not_wait() -> None:

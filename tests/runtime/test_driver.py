@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.group.replica import Turn
 from raftkv.raft.state import Role
+from raftkv.runtime import clock
 from raftkv.runtime.driver import Driver
 from raftkv.storage.interface import Write
 
@@ -44,7 +45,7 @@ def driver_of(replica: Any, done: list[str], links: Any = None, liveness: Any = 
     owner: Any = SimpleNamespace(pause_ms=1 << 62)
     disk: Any = SimpleNamespace(submit=lambda *_: done.append("write"), done=0, told=0)
     unused: Any = None
-    return Driver(replica, owner, links=links, disk=disk, jobs=unused, effects=unused, liveness=liveness)
+    return Driver(replica, owner, clock=clock, links=links, disk=disk, jobs=unused, effects=unused, liveness=liveness)
 
 
 def test_a_leader_applies_while_its_disk_writes() -> None:
@@ -92,7 +93,7 @@ def test_the_link_to_an_unreachable_machine_is_closed() -> None:
     )
     driver = driver_of(replica, [], links, liveness)
     driver._owner_ticked_ms = 1 << 62
-    driver._tick()
+    list(driver._tick())
     assert closed == [2]
 
 
@@ -103,7 +104,7 @@ def busy_leader(monkeypatch: pytest.MonkeyPatch, *, cpu_share: float = 1, awake:
     driver = driver_of(replica, [], liveness=MagicMock())
     driver._owner = MagicMock(pause_ms=250)
     monkeypatch.setattr(driver, "read_clock", lambda: driver.turned_ms)
-    monkeypatch.setattr("raftkv.runtime.driver.computed_ms", lambda: cpu_share * driver.turned_ms)
+    monkeypatch.setattr("raftkv.runtime.clock.computed_ms", lambda: cpu_share * driver.turned_ms)
     for _ in range(1000):
         driver.turned_ms += 1
         driver.turn()

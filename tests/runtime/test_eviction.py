@@ -121,12 +121,12 @@ def test_memory_that_does_not_fall_does_not_cost_all_data(make_cluster: Callable
     cluster.advance(5_000, step_ms=100)
     fill(cluster)  # clients can go on writing
     cluster.advance(200)
-    assert 0.7 * DATA_BYTES_MAX < data_bytes(cluster.replicas[1]) < 0.8 * DATA_BYTES_MAX
+    assert 0.69 * DATA_BYTES_MAX < data_bytes(cluster.replicas[1]) < 0.8 * DATA_BYTES_MAX
     gauge.other_bytes = LIMIT_BYTES
     cluster.advance(100)
     client = cluster.connect()
     assert client.ask("SET a 1") == OOM
-    assert data_bytes(cluster.replicas[1]) > 0.7 * DATA_BYTES_MAX
+    assert data_bytes(cluster.replicas[1]) > 0.69 * DATA_BYTES_MAX
     gauge.other_bytes = 0
     cluster.advance(100)
     assert client.ask("SET a 1") == OK

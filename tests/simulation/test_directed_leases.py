@@ -18,6 +18,7 @@ from raftkv.raft.messages import HeartbeatReply, TimeoutNow
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.testing.simulator.history import Operation
 from tests.simulation.directing import directed, elect
 
@@ -41,7 +42,7 @@ class Story:
         self.simulation.ask_until_done(leader, Kind.WRITE, [[b"APPEND", b"a1", b"<old>"]], 1000)
         self.simulation.run_until(self.simulation.has_recovered, 1000, "the first write")
         self.cut(1, 3)
-        self.simulation.run_for(SHORTEST_MS + 100)
+        self.simulation.run_for(SHORTEST_MS + IDLE_TICK_INTERVAL_MS)
         assert self.node(1).holds_lease
         assert not self.node(3).has_granted_lease
 

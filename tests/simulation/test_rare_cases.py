@@ -6,7 +6,6 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.replica import Turn
 from raftkv.raft.messages import VoteReply
 from raftkv.raft.state import FORGOTTEN
 from raftkv.storage.interface import Write
@@ -79,5 +78,5 @@ def test_one_write_may_have_a_snapshot_and_the_entries_behind_it() -> None:
         simulation.ask_until_done(leader, Kind.WRITE, [[b"SET", b"k", b"v"]], 1000)
     *_, in_snapshot, last = leader.log
     assert len(behind.log) < in_snapshot.index
-    behind._execute(Turn(100, Write(None, [last], (in_snapshot.index, in_snapshot.term)), [], [], []))
+    behind._observe(Write(None, [last], (in_snapshot.index, in_snapshot.term)))
     assert behind.log == leader.log

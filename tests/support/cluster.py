@@ -1,4 +1,4 @@
-"""A whole cluster in one thread, without trio, files or clocks. It has real replicas. One of them has the real
+"""A whole cluster in one thread, without trio, files or clocks. It has real replicas and drivers. One has the real
 `Frontend`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
 
 Other members get their `Frontend` when the first client connects to them: `cluster.connect(at=2)`.
@@ -35,6 +35,7 @@ from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Traffic
 from raftkv.raft.membership import Membership
 from raftkv.runtime.certificates import Certificates
+from raftkv.runtime.driver import Driver
 from raftkv.runtime.logs import LIBRARY_LOGGER, MemberLogger
 from raftkv.runtime.peers.links import LinkUser
 from raftkv.server.machine_loading import make_machine
@@ -44,6 +45,7 @@ from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.wire.peer import FOR_PROCEDURES, FOR_SUBSCRIBERS, PROTOCOL_VERSION, HealthReport, PeerMessage
+from tests.support.driving import has_work, instant_driver
 from tests.support.redis_server import encode_command, read_reply
 
 M = TypeVar("M", bound=PeerMessage)
@@ -54,10 +56,6 @@ KEPT_EVENTS = (ConsistencyVerdict, MoveChanged, StateDifference, WrongClock)
 FOR_FRONTEND = FOR_SUBSCRIBERS | FOR_PROCEDURES | {HealthReport}
 
 CLUSTER_ID = "00c0ffee00c0ffee"
-
-
-def has_work(replica: ShardedReplica) -> bool:
-    return replica.needs_turn or replica.can_answer
 
 
 class Log(MemberLogger):
@@ -115,6 +113,11 @@ class Cluster:
         self.groups: dict[int, tuple[int, dict[int, str]]] = {}
         """Member of another group than 1 -> its group, and the first members of this group."""
 
+        self.wall_ahead_ms: defaultdict[int, int] = defaultdict(int)
+        """Member -> how far its wall clock is ahead of `now_ms`."""
+
+        self._drivers: dict[int, Driver] = {}
+        self._jobs: list[Job] = []
         self.clients: list[Client] = []
         self._logs: dict[int, Log] = {}
         members = {number: f"127.0.0.1:{8000 + number}" for number in range(1, voters + 1)}
@@ -288,34 +291,35 @@ class Cluster:
 
     def run(self) -> None:
         """Run until no member has anything left to do."""
-        busy = True
-        while busy:
+        quiet = False
+        while True:
+            self._read_clocks()
             busy = self.event_loop._pass(0.0)
             for number, replica in self.replicas.items():
-                busy = self._turn(number, replica) or busy
+                busy = busy or has_work(replica)
+                self.turn(number, quiet=quiet and not busy)
             self.event_loop.send_all()
-            if not busy:
-                for replica in self.replicas.values():
-                    replica.on_quiet()
-                busy = self.event_loop.has_more or any(map(has_work, self.replicas.values()))
+            busy = busy or self.event_loop.has_more or any(map(has_work, self.replicas.values()))
+            if quiet and not busy:
+                return
+            quiet = not busy
 
     def step(self) -> None:
-        """Run one pass of the event loop, then one turn of each replica that needs one."""
-        self.event_loop._pass(0.0)
+        """Run one pass of the event loop, then one turn of each member."""
+        self._read_clocks()
+        quiet = not self.event_loop._pass(0.0)
         for number, replica in self.replicas.items():
-            self._turn(number, replica)
+            self.turn(number, quiet=quiet and not has_work(replica))
 
     def step_randomly(self, chance: Random, ms: int = 1) -> None:
         """Like `step`, but time passes, and some members rest, so that messages take different times."""
         self.now_ms += ms
+        self._read_clocks()
         self.event_loop._pass(0.0)
         for number, replica in self.replicas.items():
             self._tell_liveness(number, replica)
             if chance.random() < 0.6:
-                replica.on_tick(self.now_ms)
-                self._turn(number, replica)
-        for port in self.ports.values():
-            port._frontend.on_tick()
+                self.turn(number, quiet=not has_work(replica))
 
     def _tell_liveness(self, number: int, replica: ShardedReplica) -> None:
         for peer in replica.groups.foreign:
@@ -335,27 +339,44 @@ class Cluster:
         self.replicas[receiver].on_message = note  # type: ignore[method-assign]
         return seen
 
-    def _turn(self, number: int, replica: ShardedReplica) -> bool:
-        if not has_work(replica):
-            return False
-        replica.on_clock(self.now_ms)
-        jobs: list[Job] = []
-        if replica.needs_turn:
-            turn = replica.turn()
-            if turn.write is not None:
-                self.stores[number].append([turn.write])
-                replica.on_synced(turn.sequence)
-            self.deliver(number, [*turn.sends, *turn.after_sync])
-            jobs = turn.jobs if self.does_jobs else []
-        replica.apply()
-        for event in replica.take_events():
-            if isinstance(event, KEPT_EVENTS):
-                self.events[number].append(event)
-            if number in self.ports:
-                self.ports[number]._frontend.on_event(event)
-        for job in jobs:
-            replica.snapshots.on_job_done(job, *job.execute())
-        return True
+    def turn(self, number: int, quiet: bool = False) -> None:
+        """Give the driver of one member its turn. It ticks if enough time has passed."""
+        driver = self._driver_of(number)
+        driver.read_clock()
+        driver.turn(quiet)
+        jobs, self._jobs = self._jobs, []
+        for job in jobs if self.does_jobs else ():
+            driver.replica.snapshots.on_job_done(job, *job.execute())
+
+    def _read_clocks(self) -> None:
+        for number in self.replicas:
+            self._driver_of(number).read_clock()
+
+    def _driver_of(self, number: int) -> Driver:
+        """Tests replace replicas, stores and `deliver` at any time."""
+        replica = self.replicas[number]
+        if number not in self._drivers or self._drivers[number].replica is not replica:
+            self._drivers[number] = instant_driver(
+                replica,
+                now_ms=lambda: self.now_ms,
+                wall_ms=lambda: self.now_ms + self.wall_ahead_ms[number],
+                append=lambda writes: self.stores[number].append(writes),
+                submit_jobs=lambda jobs: self._jobs.extend(jobs),
+                send_all=lambda sends: self.deliver(number, sends),
+                on_event=partial(self._on_event, number),
+                on_tick=partial(self._on_tick, number),
+            )
+        return self._drivers[number]
+
+    def _on_tick(self, number: int) -> None:
+        if number in self.ports:
+            self.ports[number]._frontend.on_tick()
+
+    def _on_event(self, number: int, event: Event) -> None:
+        if isinstance(event, KEPT_EVENTS):
+            self.events[number].append(event)
+        if number in self.ports:
+            self.ports[number]._frontend.on_event(event)
 
     def deliver(self, sender: int, sends: Sequence[tuple[int, PeerMessage]]) -> None:
         for peer, message in sends:
@@ -375,9 +396,6 @@ class Cluster:
             self.now_ms += step_ms
             for number, replica in self.replicas.items():
                 self._tell_liveness(number, replica)
-                replica.on_tick(self.now_ms)
-            for port in self.ports.values():
-                port._frontend.on_tick()
             self.run()
 
     def _close_port(self, port: ClientPort) -> None:

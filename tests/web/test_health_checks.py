@@ -94,8 +94,6 @@ def test_an_emptied_member_is_ready_when_it_has_the_snapshot(three: Cluster) -> 
     seen = set()
     for _ in range(200):
         three.now_ms += 10
-        for replica in three.replicas.values():
-            replica.on_tick(three.now_ms)
         three.step()
         if three.replicas[3].leader_id and not three.replicas[3].applied:
             seen.add(problem(three, 3))

@@ -21,12 +21,13 @@ JUMPS_MS = (-YEAR_MS, -HOUR_MS, -10_000, -500, -20, 20, 500, 10_000, HOUR_MS, YE
 class Clock:
     """`drift_ppm`: parts per million that the clocks run too fast; negative: too slow. `start_ms`: first value of the
     monotonic clock; it differs between members, as on real machines. `wall_offset_ms`: error of the wall clock; it may
-    be changed at any time."""
+    be changed at any time. `cpu_share`: how much of a core the member seems to use."""
 
     schedule: Schedule
     drift_ppm: int
     start_ms: int
     wall_offset_ms: int
+    cpu_share: float = 1.0
 
     def _elapsed_ms(self) -> int:
         now_us = self.schedule.now_us
@@ -35,6 +36,10 @@ class Clock:
     def now_ms(self) -> int:
         """Read the monotonic clock."""
         return self.start_ms + self._elapsed_ms()
+
+    def computed_ms(self) -> int:
+        """Read the CPU time."""
+        return int(self.now_ms() * self.cpu_share)
 
     def jump(self, random: Random) -> None:
         """Set the wall clock forward or back by a random step."""

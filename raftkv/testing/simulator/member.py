@@ -1,8 +1,7 @@
-"""One simulated member: a real `Replica` with a simulated disk, network and clock. It is driven as `runtime/driver.py`
-drives a real one.
+"""One simulated member: a real `Replica` and a real `Driver`, with a simulated disk, network and clock.
 
-Everything that reaches a member goes to its inbox. A moment later one step handles all of the inbox: the inputs, then a
-tick if one is due, then turns until nothing is left to do.
+Everything that reaches a member goes to its inbox. A moment later one step handles all of the inbox, and gives the
+driver its turn, like a pass of `net/event_loop.py`. Then the member sleeps as long as the driver allows.
 
   busy      A long command runs. Inputs wait. The member still sends liveness heartbeats, until it has been busy for
             `Scenario.stall_ms_max`.
@@ -20,7 +19,7 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import Concatenate, ParamSpec
+from typing import Concatenate, NamedTuple, ParamSpec
 
 from msgspec.structs import replace
 
@@ -28,13 +27,13 @@ from raftkv.commands.command import Kind
 from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
 from raftkv.group.parts.effects import Due
-from raftkv.group.replica import Turn
 from raftkv.group.request import INTERNAL, Request, Responder
-from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.interface import StateMachine
+from raftkv.net.event_loop import LINGER_S
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
-from raftkv.raft.state import Role
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
+from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.applying import Applying
@@ -48,10 +47,21 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.network import Network, SimulatedLink
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
+from raftkv.testing.simulator.threads import (
+    Action,
+    LinkEnd,
+    SimulatedDiskThread,
+    SimulatedEffectRunner,
+    SimulatedJobThread,
+    SimulatedLinks,
+    SimulatedLivenessThread,
+)
 from raftkv.wire.peer import BACKUPS_PROTOCOL, PROTOCOL_VERSION, FrameParser, LivenessHeartbeat, PeerMessage
 
-TURNS_MAX = 1000
-"""A step that needs more turns than this is considered endless."""
+LINGER_US = round(LINGER_S * 1_000_000)
+
+ACTIONS_MAX = 4000
+"""A turn of the driver with more actions than this is considered endless."""
 
 
 class Observer:
@@ -95,6 +105,14 @@ class _ObservedApplying(Applying):
         super().begin(index, term)
         for observer in self._observers:
             observer.between_entries(self._member)
+
+
+class _Owner(NamedTuple):
+    on_event: Callable[[Event], None]
+    pause_ms: int = IDLE_TICK_INTERVAL_MS
+
+    def on_tick(self) -> None:
+        """There is no front end."""
 
 
 _Given = ParamSpec("_Given")
@@ -172,19 +190,16 @@ class SimulatedMember:
         self._observers = observers
         self._committed = committed
         self._events = events
-        self._links: dict[int, SimulatedLink] = {}
-        self._liveness: dict[int, tuple[SimulatedLink, LivenessHeartbeat, int]] = {}
-        """Peer -> (link, its newest liveness heartbeat, when the liveness heartbeat arrived)."""
+        self._links = SimulatedLinks(self._send)
         self._inbox: deque[Callable[[], None]] = deque()
         self._submitted: deque[Callable[[], None]] = deque()
         self._rest_of_step: Iterator[bool] | None = None
         self._pauses_after: tuple[int, int] | None = None
         """After how many more actions the process is paused, and for how many microseconds."""
         self._woken = False
-        self._ticked_ms = 0
-        self._synced_sequence = 0
-        self._promises: deque[tuple[int, Sequence[tuple[int, PeerMessage]]]] = deque()
-        """(number of a disk write, messages that wait for it)"""
+        self._lingers = False
+        """Whether the member waits a moment for input, and is quiet if none comes."""
+        self._slept_us = self._sleeps_until_us = 0
 
     @property
     def is_up(self) -> bool:
@@ -204,7 +219,7 @@ class SimulatedMember:
 
     def is_delayed_from(self, peer: int) -> bool:
         """Whether `Network.delay` holds back the messages of `peer`."""
-        link = self._links.get(peer)
+        link = self._links.to(peer)
         return link is not None and self._schedule.now_us < link.streams[peer].delayed_until_us
 
     @property
@@ -231,8 +246,6 @@ class SimulatedMember:
         self.incarnation += 1
         store = self.disk.reopen()
         self.log = list(self.disk.entries)
-        self._jobs: deque[Job] = deque()
-        self._ticked_ms = self.clock.now_ms()
         self.awake_ms = 0
         machine = self._new_machine()
         if self.machine_version is not None:
@@ -246,18 +259,36 @@ class SimulatedMember:
             digests=self.digests,
             settings=replace(self._scenario.replica, holds_upgrade=self.holds_upgrade),
             random=Random(self._random.getrandbits(64)),
-            now_ms=self._ticked_ms,
+            now_ms=self.clock.now_ms(),
             read_clock=self.clock.now_ms,
             applying=_ObservedApplying(self, self._observers) if self._scenario.groups > 1 else None,
         )
         self.replica.on_script_messages = self._on_script_messages
-        self.replica.on_wall_clock(self._ticked_ms, self.clock.wall_ms())
+        self.replica.on_wall_clock(self.clock.now_ms(), self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
         self._users_index, self.replica.retries.is_still_allowed = self.replica.users.index, self._is_still_allowed
+        self._start_driver(self.replica)
         for observer in self._observers:
             observer.on_start(self)
-        self._tick(self.incarnation)
-        self._send_liveness(self.incarnation)
+        self._wake()
+        self._send_liveness()
+
+    def _start_driver(self, replica: ShardedReplica) -> None:
+        self._disk_thread = SimulatedDiskThread(self.disk, self._links, replica.on_synced)
+        self._liveness = SimulatedLivenessThread(self._links)
+        draw_job_us = partial(self._random.choice, self._scenario.job_us)
+        self._driver = Driver(
+            replica,
+            _Owner(partial(self._on_event, replica)),
+            clock=self.clock,
+            links=self._links,
+            disk=self._disk_thread,
+            jobs=SimulatedJobThread(self._after, self._post, draw_job_us, replica.snapshots.on_job_done),
+            effects=SimulatedEffectRunner(
+                self._after, self._post, self._random, replica.effects, lambda due: self.execute_effect(due)
+            ),
+            liveness=self._liveness,
+        )
 
     def crash(self) -> None:
         """End the process at once. Everything but its disk is lost."""
@@ -268,12 +299,11 @@ class SimulatedMember:
         self.incarnation += 1
         self.paused = False
         self.disk.crash()
-        self._inbox, self._submitted, self._links, self._liveness = deque(), deque(), {}, {}
+        self._inbox, self._submitted = deque(), deque()
+        self._links.clear()
         self._rest_of_step = self._pauses_after = None
-        self._synced_sequence = 0
-        self._promises.clear()
         self._busy_until_us = 0
-        self._woken = False
+        self._woken = self._lingers = False
         self._network.on_crash(self.id)
         broken = [*self.open_requests.values(), *self.open_waits.values()]
         self.open_requests, self.open_waits = {}, {}
@@ -305,6 +335,7 @@ class SimulatedMember:
         if self.paused:
             self._events.record("resume", self.id)
             self.paused = False
+            self._disk_thread.keep_promises()
             self._wake()
 
     def compute(self, duration_us: int) -> None:
@@ -319,52 +350,56 @@ class SimulatedMember:
 
     def _on_synced(self, sequence: int) -> None:
         """The disk thread sends what has waited for the disk, even while the event loop is busy."""
-        self._synced_sequence = sequence
+        self._disk_thread.done = sequence
         if not self.paused:
-            self._keep_promises()
-        self._synced(sequence)
+            self._disk_thread.keep_promises()
+        if self._driver.awaits_disk():
+            self._post(self._disk_thread.tell)
 
-    def _keep_promises(self) -> None:
-        while self._promises and self._promises[0][0] <= self._synced_sequence:
-            self._send(self._promises.popleft()[1])
-
-    # ---- liveness heartbeats and ticks
+    # ---- liveness heartbeats
 
     def on_liveness(self, peer: int, link: SimulatedLink, liveness: LivenessHeartbeat) -> None:
         """The liveness thread receives a liveness heartbeat, even while the event loop is busy."""
         if self.is_responsive:
-            self._liveness[peer] = link, liveness, self.clock.now_ms()
+            heard = HeardLiveness(peer, link.number, liveness.term, liveness.leads, self.clock.now_ms())
+            self._liveness.newest[peer] = heard
+
+    def _send_liveness(self) -> None:
+        """Do one round of the liveness thread."""
+        if not self.paused and self.clock.now_ms() - self._driver.turned_ms <= self._scenario.stall_ms_max:
+            liveness = self._driver.make_liveness()
+            for peer, end in self._links.items():
+                self._network.send_liveness(self.id, peer, end.link, liveness)
+        self._after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_liveness)
+
+    # ---- sleeping and waking
+
+    def _after(self, delay_us: int, action: Action) -> None:
+        self._schedule.after(delay_us, self._run_in, self.incarnation, action)
+
+    def _run_in(self, incarnation: int, action: Action) -> None:
+        if incarnation == self.incarnation:
+            action()
+
+    def _post(self, action: Action) -> None:
+        self._inbox.append(action)
+        self._wake()
 
     def _wake(self) -> None:
         if not self._woken and not self.paused:
             self._woken = True
             self._schedule.after(self._random.choice((1, 10, 50, 300)), self._step)
 
-    def _tick(self, incarnation: int) -> None:
-        if incarnation == self.incarnation:
-            self._wake()
-            self._schedule.after(self.tick_ms * 1000, self._tick, incarnation)
+    def _sleep(self, duration_us: int) -> None:
+        """An input ends the sleep earlier."""
+        self._slept_us = self._schedule.now_us
+        self._sleeps_until_us = self._slept_us + duration_us
+        self._schedule.at(self._sleeps_until_us, self._on_timer)
 
-    def _send_liveness(self, incarnation: int) -> None:
-        """Do one round of the liveness thread."""
-        if incarnation != self.incarnation or self.replica is None:
-            return
-        if not self.paused and self.clock.now_ms() - self._ticked_ms <= self._scenario.stall_ms_max:
-            node = self.replica.node
-            liveness = LivenessHeartbeat(node.term, node.role is Role.LEADER)
-            for peer, link in self._links.items():
-                self._network.send_liveness(self.id, peer, link, liveness)
-        self._schedule.after(self._scenario.replica.raft.heartbeat_interval_ms * 1000, self._send_liveness, incarnation)
-
-    def _hear_liveness(self, replica: ShardedReplica) -> None:
-        for peer, (link, liveness, heard_ms) in list(self._liveness.items()):
-            if self._links.get(peer) is not link:
-                continue
-            if peer in replica.groups.foreign:
-                replica.groups.on_liveness(peer, heard_ms)
-                del self._liveness[peer]  # to tell it again changes nothing, and there may be hundreds
-            else:
-                replica.node.on_liveness(peer, liveness.term, heard_ms, leads=liveness.leads)
+    def _on_timer(self) -> None:
+        if self._schedule.now_us == self._sleeps_until_us and not self._woken:
+            self._woken = True
+            self._step()
 
     # ---- one step
 
@@ -376,7 +411,7 @@ class SimulatedMember:
         if self.replica is None or self.paused:
             return
         step, self._rest_of_step = self._rest_of_step or self._actions(self.replica), None
-        for has_sent in step:
+        for is_observed in step:
             if self._pauses_after is None:
                 continue
             actions, duration_us = self._pauses_after
@@ -385,39 +420,54 @@ class SimulatedMember:
                 self._rest_of_step = step
                 self.pause()
                 self._schedule.after(duration_us, self.resume)
-                if not has_sent:
+                if not is_observed:
                     return
                 break
         for observer in self._observers:
             observer.after_step(self)
 
     def _actions(self, replica: ShardedReplica) -> Iterator[bool]:
-        """Take one step. Yields after each action whether the observers have seen all its writes and messages."""
-        now_ms = self.clock.now_ms()
-        self._hear_liveness(replica)
-        replica.on_clock(now_ms)
+        """Take one step. Yields after each action whether the observers have seen all its writes."""
+        driver = self._driver
+        self.awake_ms += min(self._schedule.now_us, self._sleeps_until_us) // 1000 - self._slept_us // 1000
+        driver.read_clock()
         yield False
+        quiet = self._lingers and not (self._inbox or self._submitted)
         while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
             inbox.popleft()()
             yield False
-        if now_ms - self._ticked_ms >= self.tick_ms // 2:
-            self.awake_ms += min(now_ms - self._ticked_ms, 2 * self.tick_ms)
-            self._ticked_ms = now_ms
-            date_ms = self.clock.wall_ms()
-            yield False
-            replica.on_wall_clock(self.clock.now_ms(), date_ms)
-            replica.on_tick(now_ms)
-            yield False
-        yield from self._turns(replica)
-        for event in replica.take_events():
-            self._follow(replica, event)
-            self.on_event(self, event)
-            for observer in self._observers:
-                observer.on_event(self, event)
-        if replica.effects.has_input:
-            self._begin_effects(replica)
-        if self._inbox or self._submitted:
+        yield from self._turn(replica, quiet)
+        self._lingers = driver.somebody_waits and not (quiet or driver.has_more)
+        self._sleep(LINGER_US if self._lingers else 1000 * max(driver.pause_ms, self.tick_ms))
+        if driver.has_more or self._inbox or self._submitted:
             self._wake()
+
+    def _turn(self, replica: ShardedReplica, quiet: bool) -> Iterator[bool]:
+        applied, has_turned = replica.applied, False
+        for actions, turn in enumerate(self._driver.steps(quiet)):
+            if actions > ACTIONS_MAX:
+                raise RuleBroken("a step ends", f"member {self.id} took over {ACTIONS_MAX} actions in one turn")
+            if turn is not None:
+                has_turned = True
+                if turn.write is not None:
+                    self._observe(turn.write)
+            yield has_turned or replica.applied != applied
+
+    def _observe(self, write: Write) -> None:
+        if write.snapshot_position is not None:
+            index, term = write.snapshot_position
+            if index > len(self.log) or self.log[index - 1].term != term:
+                self.log = self._committed[:index]
+        for observer in self._observers:
+            observer.on_write(self, write)
+        if write.entries:
+            self.log[write.entries[0].index - 1 :] = write.entries
+
+    def _on_event(self, replica: ShardedReplica, event: Event) -> None:
+        self._follow(replica, event)
+        self.on_event(self, event)
+        for observer in self._observers:
+            observer.on_event(self, event)
 
     def _follow(self, replica: ShardedReplica, event: Event) -> None:
         """Do what the rest of a real member does."""
@@ -443,82 +493,11 @@ class SimulatedMember:
         self._allow(request.commands)
         return True
 
-    def _send(self, sends: Sequence[tuple[int, PeerMessage]]) -> None:
-        for peer, message in sends:
-            self._events.record(self.id, peer, message)
-            for observer in self._observers:
-                observer.on_send(self, peer, message)
-            self._network.send(self.id, peer, message, self._links.get(peer))
-
-    def _turns(self, replica: ShardedReplica) -> Iterator[bool]:
-        for _ in range(TURNS_MAX):
-            if not replica.needs_turn and not replica.can_answer:
-                return
-            if replica.needs_turn:
-                turn = replica.turn()
-                yield False
-                self._execute(turn)
-                yield True
-            if replica.apply():
-                self._wake()
-                return
-            yield True
-            replica.on_clock(self.clock.now_ms())
-            yield True
-        raise RuleBroken("a step ends", f"member {self.id} took {TURNS_MAX} turns")
-
-    def _execute(self, turn: Turn) -> None:
-        if turn.write is not None:
-            if turn.write.snapshot_position is not None:
-                index, term = turn.write.snapshot_position
-                if index > len(self.log) or self.log[index - 1].term != term:
-                    self.log = self._committed[:index]
-            for observer in self._observers:
-                observer.on_write(self, turn.write)
-            if turn.write.entries:
-                self.log[turn.write.entries[0].index - 1 :] = turn.write.entries
-            self.disk.submit(turn.sequence, turn.write)
-        if turn.jobs:
-            if not self._jobs:
-                self._begin_job()
-            self._jobs += turn.jobs
-        self._send(turn.sends)
-        if turn.after_sync:
-            self._promises.append((turn.sequence, turn.after_sync))
-            self._keep_promises()
-
-    def _begin_job(self) -> None:
-        self._schedule.after(self._random.choice(self._scenario.job_us), self._do_job, self.incarnation)
-
-    def _do_job(self, incarnation: int) -> None:
-        """Execute the oldest job. Its result reaches the replica a moment later."""
-        if incarnation != self.incarnation:
-            return
-        job = self._jobs.popleft()
-        self._job_done(job, *job.execute())
-        if self._jobs:
-            self._begin_job()
-
-    @_input
-    def _job_done(self, replica: ShardedReplica, job: Job, result: object, error: Exception | None) -> None:
-        replica.snapshots.on_job_done(job, result, error)
-
-    def _begin_effects(self, replica: ShardedReplica) -> None:
-        for due in replica.effects.take_due():
-            delay_us = self._random.choice((100, 5000, 200_000))
-            self._schedule.after(delay_us, self._execute_effect, self.incarnation, due)
-
-    def _execute_effect(self, incarnation: int, due: Due) -> None:
-        if incarnation != self.incarnation or self.replica is None:
-            return
-        well = self.execute_effect(due)
-        self._effect_ended(due.id, well)
-        if due.effect.durable and not well and self.replica.effects.leading:
-            self._schedule.after(50_000, self._execute_effect, incarnation, due)
-
-    @_input
-    def _effect_ended(self, replica: ShardedReplica, effect_id: str, well: bool) -> None:
-        replica.effects.on_ended(effect_id, well)
+    def _send(self, peer: int, message: PeerMessage) -> None:
+        self._events.record(self.id, peer, message)
+        for observer in self._observers:
+            observer.on_send(self, peer, message)
+        self._network.send(self.id, peer, message, self._links.to(peer))
 
     # ---- inputs from the network, the clients and the disk
 
@@ -526,7 +505,8 @@ class SimulatedMember:
     def on_link_up(self, replica: ShardedReplica, peer: int, group: int, link: SimulatedLink) -> None:
         if peer in self._links:
             replica.on_link_down(peer)
-        self._links[peer] = link
+        foreign_group = 0 if group == self.group else group
+        self._links[peer] = LinkEnd(link, foreign_group, close=lambda _: self._network.break_link(self.id, peer))
         self._events.record("up", self.id, peer, link.number)
         version = link.machine_versions.get(peer) or int(type(replica.machine).version)
         protocol = BACKUPS_PROTOCOL if any(link.machine_versions.values()) else PROTOCOL_VERSION
@@ -537,7 +517,7 @@ class SimulatedMember:
             replica.on_link_up(peer, version if is_newest else 1, protocol)
 
     def _link_down(self, replica: ShardedReplica, peer: int, link: SimulatedLink) -> None:
-        if self._links.get(peer) is link:
+        if self._links.to(peer) is link:
             del self._links[peer]
             self._events.record("down", self.id, peer, link.number)
             replica.on_link_down(peer)
@@ -546,7 +526,7 @@ class SimulatedMember:
 
     @_input
     def on_arrival(self, replica: ShardedReplica, peer: int, link: SimulatedLink, what: PeerMessage | bytes) -> None:
-        if self._links.get(peer) is not link:
+        if self._links.to(peer) is not link:
             return
         on_message = replica.groups.on_message if peer in replica.groups.foreign else replica.on_message
         if not isinstance(what, bytes):
@@ -629,14 +609,10 @@ class SimulatedMember:
         replica.router.waiting.stop(ticket)
 
     @_input
-    def _synced(self, replica: ShardedReplica, sequence: int) -> None:
-        self._keep_promises()  # some may have waited while this process was stopped
-        replica.on_synced(sequence)
-
-    @_input
     def campaign(self, replica: ShardedReplica) -> None:
         """Make the member start an election, as if it had not heard from a leader for too long."""
         replica.node.campaign()
+        replica.needs_turn = True
 
     @_input
     def trigger_election(self, replica: ShardedReplica) -> None:

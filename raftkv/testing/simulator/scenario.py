@@ -37,6 +37,10 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """How long the cluster may take afterwards until everything works again."""
 
     tick_ms: int = 20
+    """The timer of a sleeping member fires no sooner than this."""
+
+    cpu_share: float = 1.0
+    """How much of a core the members seem to use. With spare CPU time, a leader pipelines its entries."""
 
     # ---- network
     delay_us: tuple[int, int] = (100, 2000)
@@ -381,6 +385,7 @@ def _draw_scenario(seed: int) -> Scenario:
         replica=_draw_settings(random, sessions_random, operators_random, reading_random, chunk_bytes),
         duration_ms=choice((1500, 2500, 4000)) * (3 if delays else 1),
         tick_ms=choice((10, 20, 40)),
+        cpu_share=Random(f"cpu/{seed}").choice((0.2, 1.0)),
         delay_us=choice(((50, 300), (100, 2000), (500, 15_000))),
         datagrams=datagrams,
         loss=choice((0.0, 0.02, 0.2)) if datagrams else 0.0,

@@ -180,6 +180,7 @@ class Simulation:
             drift_ppm=self.random.randint(-drift, drift),
             start_ms=self.random.randint(0, 1_000_000),
             wall_offset_ms=self.random.randint(-spread_ms, spread_ms),
+            cpu_share=self.scenario.cpu_share,
         )
 
     # ---- the whole run
