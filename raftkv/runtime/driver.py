@@ -31,7 +31,11 @@ TICK_INTERVAL_MS: Final = 10
 """The time between two ticks while somebody waits for something. At least half of it lies between any two ticks."""
 
 IDLE_TICK_INTERVAL_MS: Final = 250
-"""The longest time between two ticks."""
+"""After this time without a tick, the next pass brings one."""
+
+TICK_GAP_MS_MAX: Final = IDLE_TICK_INTERVAL_MS + 2 * TICK_INTERVAL_MS
+"""The longest time between two ticks. The replica would take a longer gap for a pause of its process, and restart its
+election timeout. The margin lets the leader's heartbeat wake a follower before its own timer does."""
 
 LONG_TURN_MS: Final = 100
 """After a turn that took longer, the replica hears the liveness heartbeats of the others before it hears their
@@ -91,6 +95,7 @@ class Driver:
         due_ms = self.replica.next_tick_ms
         if not due_ms:  # somebody waits
             return TICK_INTERVAL_MS
+        due_ms = min(due_ms, self._ticked_ms + TICK_GAP_MS_MAX)
         return min(max(due_ms - self._clock.now_ms(), TICK_INTERVAL_MS), self._owner.pause_ms)
 
     def awaits_disk(self) -> bool:
