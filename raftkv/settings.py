@@ -37,6 +37,8 @@ NO_ENCRYPTION: Final = "none"
 SLOW_COMMANDS_MAX = 100_000
 TEN_YEARS_MS = 10 * 365 * 86_400_000
 NAME_PATTERN = r"^[\w.-]{1,64}$"
+NEW_CLUSTER_MEMORY_PERCENT: Final = 50
+
 MEMORY_PATTERN = r"^([0-9]{1,18}|([0-9]{1,2}|100)%)$"
 BUFFER_LIMIT_PATTERN = r"^[0-9]{1,19} [0-9]{1,19} [0-9]{1,10}$"
 CLASS_PATTERN = r"^(redis|register|[A-Za-z_][\w.]*:[A-Za-z_]\w*)$"
@@ -919,11 +921,22 @@ class RedisSettings:
     memory_bytes_max: int = _setting(
         0,
         "Memory limit per member (maxmemory). Above it, keys are evicted according to eviction_policy, or commands"
-        " that need more memory fail with -OOM. 0: no limit.",
+        " that need more memory fail with -OOM. 0: memory_percent_max applies.",
         "bytes",
         ge=0,
         set_for="cluster",
         same_in="shard",
+    )
+    memory_percent_max: int = _setting(
+        -1,
+        "Without memory_bytes_max, commands that need more memory fail with -OOM above this share of the memory of the"
+        " machine or container. It never evicts, and embedded members ignore it. A new cluster records the value, and"
+        f" then only CONFIG SET changes it. 0: no limit. -1: {NEW_CLUSTER_MEMORY_PERCENT} for a new cluster with the"
+        " Redis state machine, and otherwise no limit.",
+        "percent",
+        ge=-1,
+        le=100,
+        set_for="cluster",
     )
     eviction_policy: Literal[
         "volatile-lru",

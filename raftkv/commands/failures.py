@@ -180,6 +180,11 @@ COPY_RUNNING: Final = _define(
     Reason.LIMIT, "BUSY this member is making a copy for another client. Try again later, or ask another member"
 )
 MEMORY_FULL: Final = _define(Reason.FULL, "OOM command not allowed when used memory > 'maxmemory'.")
+AUTOMATIC_MEMORY_FULL: Final = _define(
+    Reason.FULL,
+    "OOM command not allowed when used memory > 'maxmemory'. Without maxmemory, the limit is a share of the leader's"
+    " memory. Delete keys, add memory, or raise the share with CONFIG SET redis-memory-percent-max",
+)
 DISKS_FULL: Final = _define(
     Reason.FULL,
     "MISCONF The disks of too many members are full (storage.reserve_bytes, storage.quota_bytes); the command was not"

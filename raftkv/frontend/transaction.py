@@ -77,7 +77,9 @@ def queue(client: ClientState, transaction: Transaction, spec: Command, argv: li
 def _limit_refusal(frontend: Frontend, transaction: Transaction, size_bytes: int, *, is_slow: bool) -> Error | None:
     if is_slow and transaction.slow_commands >= OWN_COMMANDS_MAX:
         return TOO_MANY_OWN
-    if frontend.replica.memory_is_full:  # a queued command takes memory here, whatever it does at EXEC
+    # As in Redis, nothing is queued above maxmemory. At the automatic limit, the leader judges the whole transaction,
+    # so that workers can drain their queues.
+    if frontend.replica.memory_is_full and frontend.settings.redis.memory_bytes_max:
         return OUT_OF_MEMORY
     if len(transaction.queue) >= frontend.settings.client.transaction_commands_max:
         return TOO_MANY
@@ -108,7 +110,7 @@ def whole_transaction(
         or multi[0] not in frontend.commands  # the machine has no transactions
         or not frontend.commands.checked_in_multi.isdisjoint(map(_name_of, queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
-        or frontend.replica.memory_is_full  # nothing may be queued
+        or frontend.replica.memory_is_full  # queuing may be refused
         or settings.routing == "redirect"  # a command may get MOVED
     ):
         return None

@@ -18,7 +18,7 @@ from collections.abc import Callable
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.commands.failures import DISKS_FULL, MEMORY_FULL, OUTBOX_FULL, Failure, Reason
+from raftkv.commands.failures import AUTOMATIC_MEMORY_FULL, DISKS_FULL, MEMORY_FULL, OUTBOX_FULL, Failure, Reason
 from raftkv.commands.replies import Error, Reply, unknown_command
 from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
@@ -48,10 +48,13 @@ class Admission:
         self.memory_is_full = False
         """Whether to refuse commands that may take more memory (Redis's flag "denyoom")."""
 
+        self.has_automatic_limit = False
+        """Whether -OOM has to explain that the limit is not `maxmemory`."""
+
         self.disks_are_full = False
         """Whether to refuse commands that may add data. Commands that free room are let in."""
         self.look_at_memory: Callable[[], None] | None = None
-        """Sets `memory_is_full`. Called before each entry while there is a limit."""
+        """Sets `memory_is_full`. Called before each entry while a limit may be near."""
 
         self.spare_bytes: Callable[[], int] | None = None
         """Measures how much more memory may be used without any eviction or -OOM. None: there is no limit."""
@@ -137,6 +140,8 @@ class Admission:
         return admitted
 
     def _named(self, error: Error) -> Error:
+        if error is MEMORY_FULL and self.has_automatic_limit:
+            error = AUTOMATIC_MEMORY_FULL
         if self.named_group and isinstance(error, Failure) and error.reason is Reason.FULL:
             return error.in_group(self.named_group)
         return error

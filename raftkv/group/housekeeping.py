@@ -11,7 +11,9 @@ from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
 from raftkv.group.system.machine import SET_SESSION_KEY
 from raftkv.group.system.sessions import SESSION_KEY_BYTES
+from raftkv.machine.internal_commands import settings_command
 from raftkv.raft.state import Role
+from raftkv.settings import FIRST_GROUP
 
 
 class Housekeeping(Part):
@@ -22,6 +24,9 @@ class Housekeeping(Part):
         self._config = config
         self._trial = MigrationTrial(group, proposer, config)
         self._awaits_trial = False
+        self.founding_settings: dict[str, str] = {}
+        """The shared settings of a cluster whose first leader is this member."""
+
         self._index = 0
         """The newest entry that this leader has proposed here."""
 
@@ -51,6 +56,8 @@ class Housekeeping(Part):
             commands = state.system_machine.housekeeping(group.settings.sessions, state.time.now_ms, done)
             if configuration:
                 commands = [configuration, *(commands or ())]
+            if is_new and self.founding_settings and group.settings.group == FIRST_GROUP:
+                commands = [*(commands or ()), settings_command(self.founding_settings)]
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
             if commands is not None:

@@ -226,12 +226,12 @@ class Replica:
         self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
         self.backups = Backups(group, self.snapshots)
-        self.effects = Effects(group, on_done=lambda: self._housekeeping.wake())
+        self.effects = Effects(group, on_done=lambda: self.housekeeping.wake())
         self.recorder = ChangeRecorder(group, digests or DigestLog(), self.snapshots)
         self._comparison = ChainComparison(group, self.recorder, self.snapshots, self.effects, sync_receiver)
-        self.machine_config = machine_config = MachineConfig(group, on_change=lambda: self._housekeeping.wake())
+        self.machine_config = machine_config = MachineConfig(group, on_change=lambda: self.housekeeping.wake())
         system_machine.options.before_reload = self.snapshots.interrupt
-        self._housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
+        self.housekeeping: Housekeeping = Housekeeping(group, proposer, self.effects, machine_config)
         self._finalization = Finalization(group, proposer, machine_config)
         self.consistency = ConsistencyChecker(group, proposer, self.snapshots)
         self.members = Members(group, self.snapshots.sender.offset_of, self.health.blank)
@@ -249,7 +249,7 @@ class Replica:
             *([] if views is None else [ViewUpkeep(group, views)]),
             self.effects,
             machine_config,
-            self._housekeeping,
+            self.housekeeping,
             self._finalization,
             ContainedExceptions(group),
             self.consistency,

@@ -21,7 +21,7 @@ ALLOWANCE_SHARE: Final = 32
 """The allowance is one part in this many of `maxmemory`."""
 
 HOST_SHARE: Final = 4
-"""Without `maxmemory`, the budget is one part in this many of the memory of the machine or container."""
+"""Without a memory limit, the budget is one part in this many of the memory of the machine or container."""
 
 ALLOWANCE_BYTES_MIN: Final = 1 << 20
 _MEASURE_INTERVAL_BYTES: Final = 64 * 1024
@@ -53,8 +53,8 @@ class Charge:
 
 
 class QueryMemory:
-    """limit_bytes: `maxmemory`, or 0. used_bytes: what counts towards it, including the queries.
-    resident_room_bytes: how far RSS is below its usual bound. default_bytes: the budget without `maxmemory`.
+    """limit_bytes: `maxmemory`, the automatic limit, or 0. used_bytes: what counts towards it, including the queries.
+    resident_room_bytes: how far RSS is below its usual bound. default_bytes: the budget without a limit.
     """
 
     def __init__(

@@ -14,6 +14,7 @@ from raftkv.net.event_loop import EventLoop
 from raftkv.portable.resources import available_bytes, resident_bytes
 from raftkv.runtime import clock
 from raftkv.runtime.audit import AuditTrail
+from raftkv.runtime.automatic_limit import automatic_limit_bytes, founding_settings, grace_bytes
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
 from raftkv.runtime.effect_runner import EffectStats
@@ -27,6 +28,9 @@ from raftkv.sharding.replica import ShardedReplica
 SPARE_MARGIN: Final = 16
 """One part in this many of the memory for data is never spare. Eviction begins at half of that margin, and the other
 members may use a little more than this one."""
+
+NEAR_BYTES: Final = 256 * 1024 * 1024
+"""Further below an automatic limit, only ticks measure memory, which saves each entry three system calls."""
 
 
 class Member:
@@ -80,7 +84,7 @@ class Member:
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes
         self.query_memory = QueryMemory(
-            lambda: self.settings.redis.memory_bytes_max,
+            lambda: self.memory_limit_bytes,
             self._counted_bytes,
             lambda: self.memory.resident_room_bytes(self.now_ms()),
             available_bytes() // HOST_SHARE,
@@ -93,6 +97,10 @@ class Member:
             self.query_memory.exempt_bytes,
             self.query_memory.slack_bytes,
         )
+        self._excused_bytes = 0
+        """The part of the last measured excess that does not count, because it is about to be freed."""
+
+        replica.housekeeping.founding_settings = founding_settings(settings)
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all)
 
@@ -122,23 +130,31 @@ class Member:
         is_connected = leader_id == self.settings.node.id or self.links.get(leader_id) is not None
         return leader_id if is_connected else None
 
+    @property
+    def memory_limit_bytes(self) -> int:
+        """`maxmemory`, or else the automatic limit. 0: there is neither."""
+        return self.settings.redis.memory_bytes_max or automatic_limit_bytes(self.settings)
+
+    @property
+    def _evicts(self) -> bool:
+        return bool(self.settings.redis.memory_bytes_max) and self.replica.eviction.is_on
+
     def _uncounted_bytes(self) -> int:
-        eviction = self.replica.eviction
-        return eviction.uncounted_bytes if eviction.is_on else 0
+        return self.replica.eviction.uncounted_bytes if self._evicts else 0
 
     def _counted_bytes(self) -> int:
         return self.memory.used_bytes() + self.memory.withheld_bytes - self._uncounted_bytes()
 
     def _spare_bytes(self) -> int:
-        limit_bytes = self.settings.redis.memory_bytes_max - self.memory.withheld_bytes
+        limit_bytes = self.memory_limit_bytes - self.memory.withheld_bytes
         margin_bytes = max(0, limit_bytes - PROGRAM.size_bytes) // SPARE_MARGIN
         counted_bytes = self.memory.used_bytes() - self._uncounted_bytes() - self.query_memory.reserved_bytes
         return limit_bytes - margin_bytes - counted_bytes
 
     def look_at_memory(self) -> None:
-        """While `redis.memory_bytes_max` is reached, have keys deleted, or refuse writes."""
+        """While the memory limit is reached, have keys deleted, or refuse writes."""
         admission, eviction = self.replica.admission, self.replica.eviction
-        limit_bytes = self.settings.redis.memory_bytes_max
+        limit_bytes, is_automatic = self.memory_limit_bytes, not self.settings.redis.memory_bytes_max
         if limit_bytes and self._warns_of_maxmemory:
             self._warns_of_maxmemory = False
             self.log.warning(
@@ -147,12 +163,17 @@ class Member:
                 to_do='mark commands with @raftkv.write(memory="uses") or memory="frees", or with the flag "denyoom"',
             )
         with self.meter.contained("memory limit"):
+            self.memory.grace_bytes = grace_bytes(limit_bytes) if is_automatic else 0
             if self.memory.look(limit_bytes, self.now_ms()):
-                if limit_bytes:
+                self._excused_bytes = min(self.memory.grace_bytes, eviction.held_bytes) if self.memory.is_full else 0
+                if is_automatic:
+                    eviction.forget()
+                else:
                     room_bytes = limit_bytes - PROGRAM.size_bytes - self.memory.withheld_bytes
                     eviction.on_measured(self.memory.excess_bytes, room_bytes, self.memory.withheld_bytes)
-                else:
-                    eviction.forget()
-        admission.memory_is_full = self.memory.is_full and not eviction.makes_room
+        excess_bytes = self.memory.excess_bytes - self._excused_bytes
+        admission.memory_is_full = excess_bytes > 0 and (is_automatic or not eviction.makes_room)
+        admission.has_automatic_limit = is_automatic and limit_bytes > 0
         admission.spare_bytes = self._spare_bytes if limit_bytes else None
-        admission.look_at_memory = self.look_at_memory if limit_bytes else None
+        is_far_below = is_automatic and excess_bytes < -NEAR_BYTES
+        admission.look_at_memory = self.look_at_memory if limit_bytes and not is_far_below else None

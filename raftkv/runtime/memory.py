@@ -1,4 +1,4 @@
-"""How much memory this process uses, and whether that is more than `redis.memory_bytes_max`.
+"""How much memory this process uses, and whether that is more than its limit.
 
 **Used memory** is the program and its live objects (`compiled/allocations.pyx`, or else `BlockEstimate`). Resident
 memory (RSS) would not do: freed memory stays with the process, so a server that was full once would stay full.
@@ -77,6 +77,9 @@ class BaseMemory:
     """
 
     def __init__(self) -> None:
+        self.is_member = False
+        """Whether the process is `raftkv serve`, and not an application that embeds a member."""
+
         self.measure()
 
     def measure(self) -> None:
@@ -167,6 +170,9 @@ class MemoryGauge:
         self._tolerated_bytes = 0
         """RSS up to this withholds nothing: it is older than the limit, or data far above the limit have needed it."""
 
+        self.grace_bytes = 0
+        """RSS may always exceed the limit by this much."""
+
         self.withheld_bytes = 0
         """The part of the limit that data may not use, because of fragmentation."""
 
@@ -221,7 +227,7 @@ class MemoryGauge:
         if needed_bytes > self._limit_bytes * (1 + FAR_ABOVE_SHARE):
             self._tolerated_bytes = max(self._tolerated_bytes, needed_bytes)
         self._tolerated_bytes = min(self._tolerated_bytes, resident)
-        return max(needed_bytes, self._tolerated_bytes) + uncounted_bytes
+        return max(needed_bytes, self._tolerated_bytes, self._limit_bytes + self.grace_bytes) + uncounted_bytes
 
     def _withhold(self, bound_bytes: int, now_ms: int) -> None:
         """Set `withheld_bytes`. It rises only right after free pages were returned, which may make that needless."""

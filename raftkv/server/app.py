@@ -67,6 +67,7 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
     _tune_process()
     collector = Collector(freezes=settings.machine.class_ == "redis")
     PROGRAM.measure()
+    PROGRAM.is_member = True
     has_user_code = settings.machine.class_ not in SHIPPED or bool(settings.redis.extensions)
     forced_stop = ForcedStop(settings, log).installed() if has_user_code else nullcontext()
     # Listen for signals before the member reads its log, so that it can be stopped while it does.

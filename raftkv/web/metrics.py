@@ -67,7 +67,7 @@ _GAUGES: Final = """
     maxclients clients_max  How many clients may be connected
     used_memory memory_used_bytes  Memory that counts towards the limit
     used_memory_rss memory_resident_bytes  Memory of the whole process
-    maxmemory memory_limit_bytes  The limit for memory; 0 means none
+    maxmemory_effective memory_limit_bytes  The limit for memory; 0 means none
     disk_free_bytes disk_free_bytes  Free room on the disk, or in the quota
     disk_reserve_bytes disk_reserve_bytes  When only this room is left, writes are refused
     disk_is_full disk_is_full  1 if writes are refused because a disk is full

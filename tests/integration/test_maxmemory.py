@@ -29,14 +29,16 @@ def member(tmp_path):
         yield cluster.wait_leader()
 
 
+def peak_bytes(member) -> int:
+    return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{member.pid}/status").read_text())[1])
+
+
 def assert_peak_is_near_the_limit(member) -> None:
-    """With eviction, fragmented memory settles at about 190 MB: RESIDENT_RATIO times the limit, 16 MB of cached log,
-    and the 8 MB of excess at which most memory is withheld. Evicted values that a running snapshot still holds come on
-    top. So a snapshot that a busy machine slows down can exceed this bound."""
-    status = Path(f"/proc/{member.pid}/status").read_text()
-    peak_bytes = 1024 * int(re.search(r"VmHWM:\s*(\d+)", status)[1])
-    print(f"peak RSS: {peak_bytes // MB} MB")
-    assert 0.9 * LIMIT_BYTES < peak_bytes <= 1.25 * LIMIT_BYTES
+    """This is stricter than the sizing rule, because a leader slows writes down for its own snapshots. With eviction,
+    fragmented memory settles at about 190 MB: RESIDENT_RATIO times the limit, 16 MB of cached log, and the 8 MB of
+    excess at which most memory is withheld."""
+    print(f"peak RSS: {peak_bytes(member) // MB} MB")
+    assert 0.9 * LIMIT_BYTES < peak_bytes(member) <= 1.25 * LIMIT_BYTES
 
 
 def used_bytes(client: Client) -> int:

@@ -196,6 +196,7 @@ def _memory(frontend: Frontend) -> Fields:
         "total_system_memory_human": human(system_bytes),
         "maxmemory": limit_bytes,
         "maxmemory_human": human(limit_bytes),
+        "maxmemory_effective": frontend.memory_limit_bytes,
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
         "mem_not_counted_for_evict": beside["replication.backlog"],
         "mem_replication_backlog": beside["replication.backlog"],
@@ -547,7 +548,10 @@ def health_fields(frontend: Frontend) -> Fields:
     replica, status = frontend.replica, frontend.replica.status()
     return {
         "used_memory": frontend.memory.used_bytes(),
+        "used_memory_rss": resident_bytes(),
+        "total_system_memory": available_bytes(),
         "maxmemory": frontend.settings.redis.memory_bytes_max,
+        "maxmemory_effective": frontend.memory_limit_bytes,
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
         "rdb_last_bgsave_status": "err" if replica.snapshots.last_failed else "ok",
         **_certificate(frontend),

@@ -125,6 +125,11 @@ def findings(sizes: Mapping[str, int], *, evicts: bool) -> Iterator[tuple[str, s
             if evicts
             else "At 100 %, writes get the error OOM. Delete keys, or raise the limit: CONFIG SET maxmemory.",
         )
+    if not limit_bytes and 0 < (automatic_bytes := sizes.get("maxmemory_effective", 0)) * NEARLY_FULL < used_bytes:
+        yield (
+            f"That is {100 * used_bytes // automatic_bytes} % of the automatic limit ({human(automatic_bytes)}).",
+            "At 100 %, writes get the error OOM. Delete keys, add memory, or raise redis-memory-percent-max.",
+        )
     if max(in_ram_bytes, limit_bytes) > system_bytes * SYSTEM_SHARE_MAX:
         yield (
             f"This machine has only {human(system_bytes)} of memory, and may run out of it. Then it kills this member.",
