@@ -42,6 +42,12 @@ from raftkv.raft.node import Node
 REMOVAL_PAUSE_MS: Final = 5
 """If more keys have expired than one entry removes, further entries follow. Reads get this much time between them."""
 
+ARGUMENTS_PER_REMOVAL: Final = 2000
+REMOVALS_MAX: Final = 100
+"""An entry removes 1,000 expired keys or fields, and creating one takes at least two arguments or cost units. So while
+some are left, writes are followed by an empty entry for each 2,000, up to REMOVALS_MAX. Otherwise long pipelines would
+create keys faster than they are removed."""
+
 _encode_batch = msgspec.msgpack.Encoder().encode
 
 
@@ -178,6 +184,15 @@ class Proposer(Part):
             for peer in self._node.peers:  # or they would begin when this member is done, and clients wait twice
                 self._node.on_asked(peer)
         self._pending.writes.on_begun(requests, self._node.now_ms)
+        if self._removed_ms:
+            self._keep_up_with_expiry(commands, sum(request.cost for request in requests))
+
+    def _keep_up_with_expiry(self, commands: list[list[bytes]], cost: int) -> None:
+        inner, commands_in = self._state.system_machine.inner, self._state.machine.commands_in
+        with self._state.meter.contained("estimating costs"):
+            cost += sum(len(part) for argv in commands for part in commands_in(inner(argv) or argv))
+        for _ in range(min(cost // ARGUMENTS_PER_REMOVAL, REMOVALS_MAX)):
+            self._propose_time()
 
     def _make_room_for_sessions(self, commands: list[list[bytes]]) -> None:
         """If these commands open more sessions than there may be, close others before, in an entry of its own."""
