@@ -312,6 +312,8 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
     for line, name in imports(tree):
         if name.startswith("datetime.") and path == "raftkv/extensions/search/aggregation/functions.py":
             continue  # it formats and parses the times in documents
+        if name.startswith(("datetime.", "uuid.UUID")) and path == "raftkv/machine/declared/standard_types.py":
+            continue  # it converts users' values
         if (path, name) == ("raftkv/portable/resources.py", "time"):
             continue  # it only chooses the clock
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.

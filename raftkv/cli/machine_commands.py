@@ -52,7 +52,8 @@ def example_write(machine: str) -> list[str]:
     for argument in spec.arguments:
         if "optional" not in argument.get("flags", ()):
             words += argument.get("token", "").split()
-            words.append(argument["name"] if argument["type"] in ("key", "string") else "1")
+            made_up = argument["name"] if argument["type"] in ("key", "string") else "1"
+            words.append(argument["examples"][0].decode() if "examples" in argument else made_up)
     return words + ["1"] * (abs(spec.arity) - len(words))  # a low-level machine need not document its arguments
 
 

@@ -101,7 +101,7 @@ def _plausible(random: Random, argument: Mapping[str, Any]) -> Argv:
     if argument["type"] == "pure-token":
         return token
     count = random.randint(1, 4) if "multiple" in flags else 1
-    return token + random.choices(_VALUES[argument["type"]], k=count)
+    return token + random.choices(argument.get("examples") or _VALUES[argument["type"]], k=count)
 
 
 def require_successes(machine: StateMachine, log: list[LoggedCommands], outcomes: list[EntryOutcome]) -> None:

@@ -154,6 +154,8 @@ def _argument(random: Random, argument: Mapping[str, Any], time_ms: int) -> Argv
 
 
 def _value(random: Random, argument: Mapping[str, Any], time_ms: int) -> Argv:
+    if "examples" in argument:
+        return [random.choice(argument["examples"])]
     inner = argument.get("arguments", ())
     match argument["type"]:
         case "block":

@@ -163,7 +163,8 @@ def args(names: Iterable[str]) -> SetReply:
 def described(value: Any) -> Reply:
     """A key spec or an argument with everything inside it."""
     if isinstance(value, Mapping):
-        return {name.encode(): args(part) if name == "flags" else described(part) for name, part in value.items()}
+        parts = {name: part for name, part in value.items() if name != "examples"}  # Redis has no such field
+        return {name.encode(): args(part) if name == "flags" else described(part) for name, part in parts.items()}
     if isinstance(value, list | tuple):
         return [described(each) for each in value]
     return value.encode() if isinstance(value, str) else int(value)

@@ -10,9 +10,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from raftkv.group.system.formats import FORMAT_0_6
+from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import declared_machine
+from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.options import Options
 from raftkv.machine.schemas.schema import CodeSchema, Schemas
@@ -26,6 +27,7 @@ class LoadedSchemas:
         schema = CodeSchema()
         if self._declared is not None:
             schema = self._declared._stored_form.schema(machine.version)
+            self._declared._stored_form.reply_types = ReplyTypes.PLAIN
         self._extensions = machine.inspection_part.extensions
         own = [replace(schema, options=tuple(options.to_record(options.in_use))), *self._extensions.schemas]
         self._by_checksum = {each.checksum(): each for each in own if each != CodeSchema()}
@@ -50,6 +52,8 @@ class LoadedSchemas:
         self._options.check_names(recorded, record.options if record else {})
         if self._declared is not None:
             self._declared._stored_form.follow(recorded)
+            has_all = record is not None and record.format >= FORMAT_0_7
+            self._declared._stored_form.reply_types = ReplyTypes.ALL if has_all else ReplyTypes.PLAIN
 
     def wanted(self, record: MachineRecord, offers: Sequence[MachineOffer]) -> Schemas | None:
         """Return the schemas for a new record, which has the present ones so far. `offers`: those of all members."""

@@ -19,6 +19,7 @@ from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.schemas import LoadedSchemas
 from raftkv.group.system.sessions import Session, SessionLimits, Sessions
 from raftkv.group.system.users import UserTable
+from raftkv.machine.declared.decimals import encode as _encode  # the arguments of effects may have decimals
 from raftkv.machine.digests import part_hash
 from raftkv.machine.extensions import ActiveVersions, missing_extension, newest_of
 from raftkv.machine.interface import Batch, Effect, StateMachine
@@ -74,7 +75,6 @@ class _HeadWithFormat(_HeadWithRecord):
 
 OUTBOX_SLICE: Final = 500
 USERS_SLICE: Final = 500
-_encode: Final = msgspec.msgpack.Encoder().encode
 _decode_head: Final = msgspec.msgpack.Decoder(_HeadWithFormat).decode
 _decode_users: Final = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 _decode_sessions: Final = msgspec.msgpack.Decoder(list[tuple[int, Session]]).decode

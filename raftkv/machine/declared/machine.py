@@ -49,6 +49,7 @@ from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.machine.declared.blocking import Condition, ConditionWaiting
+from raftkv.machine.declared.decimals import encode, in_default_context, needs_default_context
 from raftkv.machine.declared.decorators import (
     EFFECT_METHOD,
     MARK,
@@ -60,7 +61,8 @@ from raftkv.machine.declared.decorators import (
 from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
-from raftkv.machine.declared.state import Map, StateError, UndoLog
+from raftkv.machine.declared.standard_types import TEXT_TYPES, contains
+from raftkv.machine.declared.state import Map, StateError, UndoLog, new_map
 from raftkv.machine.declared.stored_form import StoredForm, UnreadableState
 from raftkv.machine.declared.values import checked
 from raftkv.machine.digests import EFFECTS_OF, part_hash
@@ -179,6 +181,7 @@ class Machine(StateMachine):
             cls._handlers |= dict.fromkeys(table, handler)
         if cls._conditions_by_command:
             cls.waiting_part = property(_waiting_part)  # type: ignore[assignment]
+        _fix_decimal_context(cls)
         definer = next(base for base in cls.__mro__ if _SYSTEM_WRITE.name in vars(base))
         is_new = definer is cls or not (definer is StateMachine or issubclass(definer, Machine))
         if is_new and _SYSTEM_WRITE.name not in (*methods, *cls._fields):
@@ -195,7 +198,7 @@ class Machine(StateMachine):
         put(machine, "time_ms", 0)
         for name, kind in cls._fields.items():
             is_plain = name in cls._first_values
-            put(machine, name, cls._first_values[name] if is_plain else Map(undo_log, name, *typing.get_args(kind)))
+            put(machine, name, cls._first_values[name] if is_plain else new_map(undo_log, name, *typing.get_args(kind)))
         return machine
 
     def __setattr__(self, name: str, value: Any) -> None:
@@ -294,7 +297,7 @@ class Machine(StateMachine):
         try:
             arguments, options = handler.signature.convert(argv)
             result = handler.call(self, *arguments, **options)
-            reply = OK if result is None and handler.answers_ok else reply_of(result)
+            reply = OK if result is None and handler.answers_ok else reply_of(result, 0, self._stored_form.reply_types)
         except (MemoryError, RecursionError):
             # These errors depend on the process and not on the log. As a reply they would make the members differ. A
             # recursion limit counted from this frame would not help: with a warm cache, or with values that share
@@ -361,10 +364,9 @@ class Machine(StateMachine):
 
     def snapshot(self) -> Iterator[bytes]:
         with contextlib.closing(self._parts()) as parts:
-            yield from map(msgspec.msgpack.encode, parts)
+            yield from map(encode, parts)
 
     def digests(self) -> Iterator[int]:
-        encode = msgspec.msgpack.encode
         with contextlib.closing(self._parts()) as parts:
             time_ms, plain = next(parts)
             yield part_hash(encode((time_ms, sorted(plain.items()))))
@@ -419,12 +421,12 @@ class Machine(StateMachine):
             ) from error
 
     def state_hash(self) -> bytes:
-        digest = hashlib.sha256(msgspec.msgpack.encode((self.time_ms, sorted(self._plain_fields().items()))))
+        digest = hashlib.sha256(encode((self.time_ms, sorted(self._plain_fields().items()))))
         for name, content in sorted(self._maps().items()):
             if content or self._stored_form.is_recorded(name):
-                digest.update(msgspec.msgpack.encode((name, len(content))))
+                digest.update(encode((name, len(content))))
             for item in content.items():
-                digest.update(msgspec.msgpack.encode(self._stored_form.codec.stored(item)))
+                digest.update(encode(self._stored_form.codec.stored(item)))
         return digest.digest()
 
 
@@ -432,6 +434,14 @@ def declared_machine(machine: StateMachine) -> Machine | None:
     """Return the `Machine` behind `as_state_machine`, or None for any other kind."""
     declared = getattr(machine, "_declared_machine", machine)
     return declared if isinstance(declared, Machine) else None
+
+
+def _fix_decimal_context(cls: type[Machine]) -> None:
+    stored = [kind if name in cls._first_values else tuple[kind.__args__] for name, kind in cls._fields.items()]  # type: ignore[name-defined]
+    taken = [kind for handler in cls._handlers.values() for kind in handler.signature.annotations]
+    if needs_default_context(cls.__name__, [*stored, *taken]):
+        for name in ("init", "_execute", "deadline_ms", "restore"):
+            setattr(cls, name, in_default_context(getattr(cls, name)))
 
 
 def _begin_entry(machine: Machine, context: Context) -> None:
@@ -448,7 +458,7 @@ def _initial_state(machine: Machine) -> object:
     form = machine._stored_form
     plain = machine._plain_fields() if form.has_record else {}  # only a record tells which fields were added later
     items = [(name, *item) for name, content in sorted(machine._maps().items()) for item in content.items()]
-    return sorted(plain.items()), form.codec.stored(items)
+    return msgspec.Raw(encode((sorted(plain.items()), form.codec.stored(items))))
 
 
 def run_as_write(machine: Machine, context: Context, name: str, function: Callable[[Machine], Any]) -> Reply:
@@ -495,7 +505,7 @@ def _canonical(effect: Effect) -> bytes:
 
 def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> list[Any]:
     """Return the arguments of a durable effect with their annotated types. After a restart, the effect comes from a
-    snapshot, which has lists for tuples, and dicts for Structs."""
+    snapshot, which has lists for tuples, dicts for Structs, and datetimes in UTC."""
     converted = list(arguments)
     try:
         kinds = typing.get_type_hints(function)
@@ -504,8 +514,11 @@ def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> l
     names = list(inspect.signature(function).parameters)[1 : len(arguments) + 1]
     for position, name in enumerate(names):
         # An argument that does not fit its annotation stays as it is.
-        with contextlib.suppress(msgspec.ValidationError, TypeError):
-            converted[position] = msgspec.convert(arguments[position], kinds.get(name, Any), builtin_types=(bytes,))
+        with contextlib.suppress(msgspec.ValidationError, NameError, TypeError):
+            argument, kind = arguments[position], kinds.get(name, Any)
+            if contains(kind, *TEXT_TYPES):
+                argument = msgspec.msgpack.decode(encode(argument))
+            converted[position] = msgspec.convert(argument, kind, builtin_types=(bytes,))
     return converted
 
 

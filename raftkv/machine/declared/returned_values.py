@@ -9,12 +9,13 @@ A `Push` is not allowed, because a RESP3 client does not take it for a reply and
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Sequence
+import enum
+from collections.abc import Callable
 from typing import Any, Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
 from raftkv.commands.replies import OK, ByProtocol, Error, NullArray, Reply, SetReply, Simple, Verbatim
+from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text, field_names
 from raftkv.machine.user_code import is_user_module
 
 DEPTH_MAX: Final = 16
@@ -22,6 +23,7 @@ DEPTH_MAX: Final = 16
 9)."""
 
 _READY: Final = frozenset({bytes, bool, float, type(None), NullArray})
+_STANDARD: Final = (enum.Enum, *TEXT_TYPES.values())
 _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
     int: int.__int__,
     str: str.__str__,
@@ -31,11 +33,17 @@ _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
 """Plain type -> how to convert an instance of a subclass, such as an IntEnum, to it."""
 
 
-def reply_of(result: Any, depth: int = 0, takes_records: bool = False) -> Reply:
-    """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one.
+class ReplyTypes(enum.IntEnum):
+    """What a command may return. An old entry must fail again if its reply made it fail."""
 
-    takes_records: a dataclass or a Struct becomes a map of its fields.
-    """
+    PLAIN = 0
+    RECORDS = 1
+    """A dataclass or a Struct becomes a map of its fields."""
+    ALL = 2
+
+
+def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) -> Reply:
+    """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one."""
     kind = type(result)
     if kind in _READY or result is OK:
         return result  # type: ignore[no-any-return]
@@ -46,16 +54,19 @@ def reply_of(result: Any, depth: int = 0, takes_records: bool = False) -> Reply:
     if kind is str:
         result.encode()  # raises for lone surrogates
         return result  # type: ignore[no-any-return]
+    if allowed is ReplyTypes.ALL and isinstance(result, _STANDARD):
+        return reply_of(result.value, depth) if isinstance(result, enum.Enum) else as_text(result)
     if depth == DEPTH_MAX:
         raise ValueError(f"a reply must not be nested more than {DEPTH_MAX} deep")
     if isinstance(result, tuple | list):
-        return [reply_of(item, depth + 1, takes_records) for item in result]
+        return [reply_of(item, depth + 1, allowed) for item in result]
     if isinstance(result, dict):
-        return {_key(key): reply_of(value, depth + 1, takes_records) for key, value in result.items()}
+        return {_key(key, allowed): reply_of(value, depth + 1, allowed) for key, value in result.items()}
+    inner = allowed if allowed is ReplyTypes.ALL else ReplyTypes.PLAIN
     if kind is ByProtocol:
-        return ByProtocol(reply_of(result.resp2, depth + 1), reply_of(result.resp3, depth + 1))
+        return ByProtocol(reply_of(result.resp2, depth + 1, inner), reply_of(result.resp3, depth + 1, inner))
     if kind is SetReply:
-        return SetReply([reply_of(item, depth + 1) for item in result.items])
+        return SetReply([reply_of(item, depth + 1, inner) for item in result.items])
     if kind in (Simple, Error) and type(result.text) is str:
         result.text.encode()
         return result  # type: ignore[no-any-return]
@@ -64,19 +75,11 @@ def reply_of(result: Any, depth: int = 0, takes_records: bool = False) -> Reply:
     for plain, convert in _PLAIN.items():
         if isinstance(result, plain):
             return reply_of(convert(result), depth)
-    if takes_records and (names := _field_names(kind)):
-        return reply_of({name: getattr(result, name) for name in names}, depth, takes_records)
+    if allowed >= ReplyTypes.RECORDS and is_user_module(kind.__module__) and (names := field_names(kind)):
+        return reply_of({name: getattr(result, name) for name in names}, depth, allowed)
     raise TypeError(f"a {kind.__name__} cannot be a reply: return a list, a dict, or a single value")
 
 
-def _field_names(kind: type) -> Sequence[str]:
-    if not is_user_module(kind.__module__):  # such as `Push`
-        return ()
-    if dataclasses.is_dataclass(kind):
-        return [field.name for field in dataclasses.fields(kind)]
-    return getattr(kind, "__struct_fields__", ())
-
-
-def _key(key: Any) -> Any:
-    plain = reply_of(key, DEPTH_MAX)
+def _key(key: Any, allowed: ReplyTypes) -> Any:
+    plain = reply_of(key, DEPTH_MAX, allowed)
     return plain.encode() if type(plain) is str else plain

@@ -3,8 +3,7 @@
     def move(self, source: str, target: str, amount: int = 1, *, force: bool = False, limit: int | None = None)
              MOVE  source       target       [amount]            [FORCE]              [LIMIT limit]
 
-- A bytes argument is taken as it is. A str must be UTF-8. An int has 64 bits. An int and a float are spelled as in
-  Redis. A bool is 0 or 1.
+- `argument_types.py` converts each argument to the type of its parameter.
 - An argument with a default is optional. ``T | None`` means T.
 - ``*rest`` takes all arguments that follow.
 - Keyword-only parameters are options. They follow the other arguments in any order. An option is its name, in upper or
@@ -24,62 +23,12 @@ import typing
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from raftkv.commands.numbers import parse_integer
-from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, Refused
-from raftkv.commands.replies import Error
-from raftkv.errors import RaftkvError
-
-Convert = Callable[[bytes], Any]
+from raftkv.commands.refusals import SYNTAX, Refused
+from raftkv.machine.declared.argument_types import ArgumentType, Convert, argument_type
+from raftkv.machine.declared.declaration_error import DeclarationError as DeclarationError
 
 SIGNATURE: Final = "__raftkv_signature__"
 """The attribute of a command's function that holds its `Signature`, for `typed_calls.py`."""
-
-
-class DeclarationError(RaftkvError, TypeError):
-    """The class is not a valid machine. The message gives the location and the reason."""
-
-
-NOT_A_BOOL: Final = Error("ERR value is not 0 or 1")
-NOT_TEXT: Final = Error("ERR value is not valid UTF-8")
-
-
-def _integer(text: bytes) -> int:
-    number = parse_integer(text)
-    if number is None:
-        raise Refused(NOT_AN_INTEGER)
-    return number
-
-
-def _float(text: bytes) -> float:
-    try:
-        number = float(text)
-    except ValueError:
-        raise Refused(NOT_A_FLOAT) from None
-    if number != number or text != text.strip() or b"_" in text:
-        raise Refused(NOT_A_FLOAT)
-    return number
-
-
-def _bool(text: bytes) -> bool:
-    if text not in (b"0", b"1"):
-        raise Refused(NOT_A_BOOL)
-    return text == b"1"
-
-
-def _text(text: bytes) -> str:
-    try:
-        return text.decode()
-    except UnicodeDecodeError:
-        raise Refused(NOT_TEXT) from None
-
-
-_CONVERTERS: Final[dict[Any, tuple[Convert, str]]] = {
-    bytes: (bytes, "string"),
-    str: (_text, "string"),
-    int: (_integer, "integer"),
-    float: (_float, "double"),
-    bool: (_bool, "integer"),
-}
 
 
 class Signature:
@@ -91,6 +40,7 @@ class Signature:
         self.parameters = inspect.Signature()
         """The parameters after the first, annotated with their types without None."""
 
+        self.argument_types: dict[str, ArgumentType] = {}
         self.arity = 1
         self.keys = (0, 0, 0)
         self.arguments: tuple[Mapping[str, Any], ...] = ()
@@ -124,11 +74,12 @@ class Signature:
                     f"{where}: {parameter.name!r} has no type: annotate it, such as {parameter.name}: str"
                 )
             kind = _without_none(kinds[parameter.name])
-            if kind not in _CONVERTERS:
-                known = "bytes, str, int, float, bool, each also with | None"
+            try:
+                signature.argument_types[parameter.name] = argument_type(kind)
+            except (NameError, TypeError) as error:
                 raise DeclarationError(
-                    f"{where}: {parameter.name!r} cannot be {kinds[parameter.name]}; possible types are {known}"
-                )
+                    f"{where}: {parameter.name!r} cannot be {kinds[parameter.name]}; {error}"
+                ) from error
             arguments.append(signature._take(parameter, kind, position, where))
             resolved.append(parameter.replace(annotation=kind))
         signature._finish(arguments)
@@ -136,13 +87,17 @@ class Signature:
         setattr(function, SIGNATURE, signature)
         return signature
 
+    @property
+    def annotations(self) -> list[Any]:
+        return [each.annotation for each in self.parameters.parameters.values()]
+
     def _take(self, parameter: inspect.Parameter, kind: Any, position: int, where: str) -> dict[str, Any]:
         """Add one parameter. Return its description for COMMAND DOCS."""
-        convert, type_name = _CONVERTERS[kind]
+        convert = self.argument_types[parameter.name].convert
         has_default = parameter.default is not parameter.empty
         if parameter.kind is parameter.KEYWORD_ONLY:
             return self._take_option(parameter, kind, has_default, where)
-        argument: dict[str, Any] = {"name": parameter.name, "type": type_name}
+        argument = self._described(parameter.name)
         if parameter.kind is parameter.VAR_POSITIONAL:
             self._rest = convert
             argument["flags"] = ["optional", "multiple"]
@@ -167,7 +122,7 @@ class Signature:
             raise DeclarationError(
                 f"{where}: a command cannot have both *arguments and options: nobody could tell them apart"
             )
-        convert, type_name = _CONVERTERS[kind]
+        convert = self.argument_types[parameter.name].convert
         token = parameter.name.upper()
         is_token = is_flag(parameter, kind)
         self._options[token.encode()] = (parameter.name, None if is_token else convert)
@@ -176,7 +131,11 @@ class Signature:
             self._required_options |= {parameter.name}
         if is_token:
             return {"name": parameter.name, "type": "pure-token", "token": token, **flags}
-        return {"name": parameter.name, "type": type_name, "token": token, **flags}
+        return {**self._described(parameter.name), "token": token, **flags}
+
+    def _described(self, name: str) -> dict[str, Any]:
+        kind = self.argument_types[name]
+        return {"name": name, "type": kind.documented_as, **({"examples": kind.examples} if kind.examples else {})}
 
     def _finish(self, arguments: list[dict[str, Any]]) -> None:
         """Compute the arity, after all parameters have been added."""

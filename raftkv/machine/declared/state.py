@@ -11,8 +11,8 @@ Every change goes through `UndoLog.record`. This makes three things possible:
 - A change outside of a write handler raises an error at once. Otherwise the members' states would differ.
 - A snapshot is taken in slices while writes go on. A Map keeps the old value of an item that changes before its slice.
 
-All this works only if no value can change without its Map. So values are immutable: numbers, text, bytes, tuples, and
-frozen msgspec Structs. To change a value, store a new one in its place. A Map iterates in the order of its keys, not in
+All this works only if no value can change without its Map. So values are immutable (`values.py`).
+To change a value, store a new one in its place. A Map iterates in the order of its keys, not in
 the order of insertion. So the order does not depend on what was deleted, undone or restored before.
 """
 
@@ -23,8 +23,10 @@ from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
 import msgspec
+from msgspec.inspect import DateTimeType, DecimalType, TimeType
 from sortedcontainers import SortedDict, SortedList
 
+from raftkv.machine.declared.standard_types import check_sortable, contains
 from raftkv.machine.declared.values import checked
 
 K = TypeVar("K")
@@ -137,7 +139,8 @@ class MapWalk:
         """Return the next keys of both sequences together, each key once."""
         first = None if self._passed is MISSING else self._passed
         present = islice(self._keys.irange(first, None, (self._passed is MISSING, True)), SLICE_ITEMS)
-        return sorted({*present, *islice(self._kept, SLICE_ITEMS)})[:SLICE_ITEMS]
+        # Of two equal keys, such as the decimals 1.0 and 1.00, the set takes the first.
+        return sorted({*islice(self._kept, SLICE_ITEMS), *present})[:SLICE_ITEMS]
 
     def _pass(self, key: Any) -> tuple[Any, Any]:
         self._passed = key
@@ -275,3 +278,33 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     def empty(self) -> None:
         """Remove everything, without a way to undo it. Only for `restore`."""
         self._hold({}, SortedList(), [])
+
+
+class _NormalizingMap(Map[K, V]):
+    """A Map whose keys have several forms. The decimals 1.0 and 1.00 are equal, but are encoded differently. A local
+    time in the hour that repeats in autumn is not equal to the same time in UTC, which is its stored form."""
+
+    def __getitem__(self, key: K) -> V:
+        return self._values[self._checked_key(key)]
+
+    def get(self, key: K, default: Any = None) -> Any:
+        return self._values.get(self._checked_key(key), default)
+
+    def __contains__(self, key: Any) -> bool:
+        return self._checked_key(key) in self._values
+
+    def __setitem__(self, key: K, value: V) -> None:
+        super().__setitem__(self._checked_key(key), value)
+
+    def __delitem__(self, key: K) -> None:
+        super().__delitem__(self._checked_key(key))
+
+    def _checked_key(self, key: K) -> K:
+        key = super()._checked_key(key)
+        check_sortable(key, self._key_label)
+        return next(self.between(key)) if key in self._values else key
+
+
+def new_map(undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> Map[Any, Any]:
+    cls = _NormalizingMap if contains(key_type, DecimalType, DateTimeType, TimeType) else Map
+    return cls(undo_log, name, key_type, value_type)

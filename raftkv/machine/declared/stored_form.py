@@ -15,6 +15,7 @@ from msgspec.inspect import Field as FieldInfo
 from raftkv.errors import SchemaChanged
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.decorators import EffectMark, marked_methods
+from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Item
 from raftkv.machine.schemas.codec import Codec
@@ -56,6 +57,7 @@ class StoredForm:
                 self._types[self.names[name]] = type_info(dict[typing.get_args(kind)])  # type: ignore[misc]
         for name, method in effects.items():
             self._types |= {_argument(self.names[name], at): info for at, info in _class_arguments(method)}
+        self.reply_types = ReplyTypes.ALL
         self.follow(None)
 
     def schema(self, version: int) -> CodeSchema:

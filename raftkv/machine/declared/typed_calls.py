@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast, get_args, get_origin
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, get_args, get_origin
 
+from raftkv.machine.declared.argument_types import argument_type
 from raftkv.machine.declared.signatures import SIGNATURE, Signature, is_flag
 from raftkv.machine.declared.typed_replies import typed_reply
 
@@ -22,15 +23,6 @@ Declared = Callable[Concatenate[Any, P], R]
 
 DeclaredSteps = Callable[Concatenate[Any, P], Generator[Any, Any, R]]
 """The function of a procedure that is a generator. Its result is what the generator returns."""
-
-_ENCODERS: Final[dict[type, tuple[tuple[type, ...], Callable[[Any], bytes]]]] = {
-    bytes: ((bytes,), bytes),
-    str: ((str,), str.encode),
-    int: ((int,), lambda number: b"%d" % number),
-    float: ((float, int), lambda number: b"%r" % float(number)),
-    bool: ((bool,), lambda flag: b"%d" % flag),
-}
-"""A parameter's type -> (the types of the values that it accepts, their encoder)."""
 
 
 class TypedCall(Generic[R]):
@@ -107,7 +99,7 @@ def _encode_default(parameter: inspect.Parameter, following: str) -> bytes:
 
 
 def _encode(parameter: inspect.Parameter, value: Any) -> bytes:
-    accepted, encode = _ENCODERS[parameter.annotation]
+    _, accepted, encode, *_ = argument_type(parameter.annotation)
     if not isinstance(value, accepted):
-        raise TypeError(f"{parameter.name!r} must be {parameter.annotation.__name__}, not {type(value).__name__}")
+        raise TypeError(f"{parameter.name!r} must be {accepted[0].__name__}, not {type(value).__name__}")
     return encode(value)

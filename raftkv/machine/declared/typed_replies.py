@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from contextlib import suppress
 from typing import Any
 
+import msgspec
 from msgspec import inspect as kinds
 
 from raftkv.commands.replies import Simple, Verbatim
+from raftkv.machine.declared.standard_types import TEXT_TYPES
 
 
 def typed_reply(reply: Any, annotation: Any) -> Any:
@@ -41,7 +44,10 @@ def _converted(reply: Any, kind: kinds.Type) -> Any:
         case kinds.LiteralType(values=values), _ if _as_text(reply) in values:
             return _as_text(reply)
         case kinds.EnumType(cls=enum), _:
-            return enum(_as_text(reply) if issubclass(enum, str) else reply)
+            return enum(reply if any(isinstance(each.value, bytes) for each in enum) else _as_text(reply))
+        case _, bytes() if type(kind) in TEXT_TYPES:
+            with suppress(msgspec.ValidationError):
+                return msgspec.convert(reply.decode(), TEXT_TYPES[type(kind)])
         case kinds.StructType(cls=struct, fields=fields), _ if struct in (Simple, Verbatim):
             return struct(_converted(reply, fields[0].type))
         case _, list():
@@ -84,8 +90,17 @@ def _converted_map(reply: dict[Any, Any], kind: kinds.Type) -> Any:
             required = {key for key, field in fields.items() if field.required}
             if required <= reply.keys():
                 given = [(field, reply[key]) for key, field in fields.items() if key in reply]
-                return kind.cls(**{field.name: _converted(value, field.type) for field, value in given})
+                return _instance(kind.cls, {field.name: _converted(value, field.type) for field, value in given})
     raise ValueError(kind)
+
+
+def _instance(cls: type, values: dict[str, Any]) -> Any:
+    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    computed = {each.name: values.pop(each.name) for each in fields if not each.init and each.name in values}
+    instance = cls(**values)
+    for name, value in computed.items():
+        object.__setattr__(instance, name, value)
+    return instance
 
 
 def _as_text(reply: Any) -> Any:

@@ -8,17 +8,32 @@ exactly the right type skip this step.
 
 from __future__ import annotations
 
+import dataclasses
+import enum
 import functools
 import typing
+from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
+from msgspec import inspect
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
+from raftkv.machine.declared.decimals import in_default_context
 from raftkv.machine.declared.signatures import DeclarationError, is_union
+from raftkv.machine.declared.standard_types import (
+    STANDARD_TYPES,
+    TEXT_TYPES,
+    check_offsets,
+    contains,
+    field_names,
+    scalars_in,
+)
+from raftkv.machine.schemas.factories import has_constant_default
+from raftkv.machine.schemas.layouts import classes_in, default_of
 
 PLAIN_TYPES: Final = frozenset({bytes, str, int, float, bool, type(None)})
-_KEY_TYPES: Final = frozenset({bytes, str, int, bool})
+_KEY_TYPES: Final = frozenset({bytes, str, int, bool, *TEXT_TYPES.values()})
 _ALWAYS_STORABLE: Final = frozenset({bytes, float, bool})
 _ORDERED: Final = ("__lt__", "__le__", "__gt__", "__ge__", "__eq__", "__hash__")
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -38,7 +53,7 @@ def checked(value: Any, wanted: Any, what: str) -> Any:
                 return value
             raise ValueError(f"{what}: {value} has more than 64 bits")
     try:
-        return _decoder(wanted).decode(_encode(value))
+        return _copier(wanted)(value)
     except msgspec.ValidationError as error:
         raise TypeError(f"{what}: {error}") from error
     except (OverflowError, ValueError) as error:
@@ -46,8 +61,24 @@ def checked(value: Any, wanted: Any, what: str) -> Any:
 
 
 @functools.cache
-def _decoder(wanted: Any) -> Any:
-    return msgspec.msgpack.Decoder(wanted)
+def _copier(wanted: Any) -> Callable[[Any], Any]:
+    """Return the function that turns a value into what a restart would load."""
+    decode = msgspec.msgpack.Decoder(wanted).decode
+    if not contains(wanted, *STANDARD_TYPES):
+        return lambda value: decode(_encode(value))
+    has_times = contains(wanted, inspect.TimeType)
+
+    def copy(value: Any) -> Any:
+        if has_times:
+            check_offsets(value)
+        given = _encode(value)
+        stored = _encode(result := decode(given))
+        # A conversion, such as that from text to a datetime, may take a second step to reach its final form.
+        if stored != given and _encode(result := decode(stored)) != stored:
+            raise ValueError("it would change at each restart, because __post_init__ runs again")
+        return result
+
+    return in_default_context(copy) if contains(wanted, inspect.DecimalType) else copy
 
 
 def require_immutable(kind: Any, where: str) -> None:
@@ -55,21 +86,37 @@ def require_immutable(kind: Any, where: str) -> None:
     stored."""
     _require_immutable(kind, where, ())
     try:
-        _decoder(kind)
-    except TypeError as error:
+        _copier(kind)
+        _require_stored_defaults(kind)
+    except (TypeError, ValueError) as error:
         raise DeclarationError(f"{where}: {error}") from error
 
 
+def _require_stored_defaults(kind: Any) -> None:
+    """A row that is older than a field gets its default as it is, but after the next restart as it was stored."""
+    for info in classes_in(inspect.type_info(kind)):
+        annotations = typing.get_type_hints(info.cls)
+        for field in info.fields:
+            if contains(annotations[field.name], *STANDARD_TYPES) and has_constant_default(field):
+                default, what = default_of(field), f"the default of {info.cls.__name__}.{field.name}"
+                stored = checked(default, annotations[field.name], what)
+                if [*map(repr, scalars_in(stored))] != [*map(repr, scalars_in(default))]:
+                    raise TypeError(f"write {what} as it is stored: {stored!r}")
+
+
 def _require_immutable(kind: Any, where: str, outer: tuple[Any, ...]) -> None:
-    """`outer`: the Structs that contain this type."""
-    if kind in PLAIN_TYPES or kind is None:
+    """`outer`: the classes that contain this type."""
+    kind = _underlying(kind)
+    if kind in PLAIN_TYPES or kind is None or kind in TEXT_TYPES.values():
+        return
+    if isinstance(kind, enum.EnumType) or typing.get_origin(kind) is typing.Literal:
         return
     if typing.get_origin(kind) is tuple or is_union(kind):
         for argument in typing.get_args(kind):
             if argument is not ...:
                 _require_immutable(argument, where, outer)
         return
-    if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and kind.__struct_config__.frozen:
+    if _is_named_tuple(kind) or getattr(_class_options(kind), "frozen", False):
         if kind in outer:
             raise DeclarationError(
                 f"{where}: a {kind.__name__} inside a {kind.__name__} could be nested without end. Put them into a Map"
@@ -79,24 +126,30 @@ def _require_immutable(kind: Any, where: str, outer: tuple[Any, ...]) -> None:
             _require_immutable(field, f"{where}.{name}", (*outer, kind))
         return
     raise DeclarationError(
-        f"{where}: values of type {kind} can change without the machine noticing, so changes could not be undone; use"
-        " bytes, str, int, float, bool, tuples of these, or a frozen msgspec.Struct"
+        f"{where}: values of type {kind} cannot be stored, or can change without the machine noticing; use bytes, str,"
+        " int, float, bool, enums, Literal, Decimal, dates and times, UUID, or tuples, named tuples, frozen dataclasses"
+        " and frozen Structs of these"
     )
 
 
 def require_key(kind: Any, where: str) -> None:
     """Raise DeclarationError if values of type `kind` have no total order. A Map keeps its keys sorted."""
+    kind = _underlying(kind)
     if kind in _KEY_TYPES:
+        return
+    if typing.get_origin(kind) is typing.Literal and {*map(type, typing.get_args(kind))} in ({str}, {int}):
         return
     if typing.get_origin(kind) is tuple:
         for argument in typing.get_args(kind):
             if argument is not ...:
                 require_key(argument, where)
         return
-    if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        config = kind.__struct_config__
-        is_ordered = all(getattr(kind, name) is getattr(msgspec.Struct, name) for name in _ORDERED)
-        if config.frozen and config.order and is_ordered:
+    if isinstance(kind, enum.EnumType):
+        if _compares_like(kind, int) or _compares_like(kind, str):
+            return
+        reason = f"a {kind.__name__} has no order: derive it from enum.IntEnum or enum.StrEnum"
+    elif _is_named_tuple(kind) or _class_options(kind):
+        if _is_ordered_by_fields(kind):
             for name, field in _fields(kind, where).items():
                 require_key(field, f"{where}.{name}")
             return
@@ -112,9 +165,42 @@ def require_key(kind: Any, where: str) -> None:
     raise DeclarationError(f"{where}: key of a Map: {reason}")
 
 
-def _fields(kind: type[msgspec.Struct], where: str) -> dict[str, Any]:
+def _underlying(kind: Any) -> Any:
+    if isinstance(kind, typing.NewType):
+        return _underlying(kind.__supertype__)
+    is_alias = type(kind).__name__ == "TypeAliasType"  # the `type` statement of Python 3.12
+    return _underlying(kind.__value__) if is_alias else kind
+
+
+def _is_named_tuple(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
+def _class_options(kind: Any) -> Any:
+    """Return the options of a Struct or a dataclass, such as `frozen`. None for other types."""
+    return getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
+
+
+def _compares_like(kind: type, base: type) -> bool:
+    return all(getattr(kind, name) is getattr(base, name) for name in _ORDERED)
+
+
+def _is_ordered_by_fields(kind: Any) -> bool:
+    if _is_named_tuple(kind):
+        return _compares_like(kind, tuple)
+    if not (_class_options(kind).frozen and _class_options(kind).order):
+        return False
+    if issubclass(kind, msgspec.Struct):
+        return _compares_like(kind, msgspec.Struct)
+    are_generated = len({getattr(kind, name).__code__.co_filename for name in _ORDERED}) == 1
+    return are_generated and all(each.compare for each in dataclasses.fields(kind))
+
+
+def _fields(kind: Any, where: str) -> dict[str, Any]:
     try:
-        return {field.name: field.type for field in msgspec.structs.fields(kind)}
+        annotations = typing.get_type_hints(kind)
+        names = kind._fields if _is_named_tuple(kind) else field_names(kind)
+        return {name: annotations.get(name, Any) for name in names}
     except NameError as error:
         raise DeclarationError(
             f"{where}: {kind.__name__}: {error}; define the types of its fields at module level"

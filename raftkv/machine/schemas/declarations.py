@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, TypeVar
 
-from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.declared.declaration_error import DeclarationError
 
 Class = TypeVar("Class", bound=type)
 

@@ -67,12 +67,16 @@ def parts_of(info: inspect.Type) -> tuple[inspect.Type, ...]:
     return ()
 
 
-def classes_in(*infos: inspect.Type) -> Iterator[ClassType]:
+def types_in(*infos: inspect.Type) -> Iterator[inspect.Type]:
+    """Yield these types, and those at all their levels."""
     pending, seen = list(infos), set()
     while pending:
         info = bare(pending.pop())
-        pending += parts_of(info)
-        if isinstance(info, ClassType) and id(info) not in seen:
+        if id(info) not in seen:
             seen.add(id(info))
-            pending += [each.type for each in info.fields]
+            pending += [each.type for each in info.fields] if isinstance(info, ClassType) else parts_of(info)
             yield info
+
+
+def classes_in(*infos: inspect.Type) -> Iterator[ClassType]:
+    return (each for each in types_in(*infos) if isinstance(each, ClassType))

@@ -13,7 +13,8 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Reply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
 from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic
-from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.decimals import in_default_context, needs_default_context
+from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler
@@ -21,7 +22,7 @@ from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE
 from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
-from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
+from raftkv.redis.extensions.value_types import STANDARD_TYPES_SINCE, ExtensionFailed, ValueType
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.types.module.value import MODULE, processed_bytes
 
@@ -53,6 +54,9 @@ class DeclaredCommand:
         self._function, self._flags, self._since = function, flags, since
         self._signature = Signature.of(function, name, where)
         _check_annotations(function)
+        for parameter, kind in self._signature.argument_types.items():
+            if _is_key(parameter) and not issubclass(kind.accepted[0], bytes | str | int | float):
+                raise DeclarationError(f"{where}: the key {parameter!r} must be bytes or str")
         self._first_key, self._last_key = _key_positions(function) if keys is None else _positions_in(keys, where)
         self._key_step = 1 if keys is None else keys.step or 1
         self._key_places = slice(self._first_key, self._last_key + 1 or None, self._key_step)
@@ -121,11 +125,7 @@ class DeclaredCommand:
             try:
                 handle = DatabaseHandle(db, argv, {*argv[key_places]}, types, writes, changes)
                 result = call(handle, *arguments, **options)
-                return (
-                    OK
-                    if answers_ok and result is None
-                    else reply_of(result, 0, keyspace.version >= RECORD_REPLIES_SINCE)
-                )
+                return OK if answers_ok and result is None else reply_of(result, 0, _reply_types(keyspace.version))
             except Refused as refused:
                 return reply_of(refused.reply)
             except NonDeterministic:
@@ -140,7 +140,17 @@ class DeclaredCommand:
                 if not in_script:
                     keyspace.script_keys.clear()
 
-        return execute
+        stored = [cls for cls in types if not hasattr(cls, "to_chunks")]
+        if not needs_default_context(self.name, [*stored, *signature.annotations]):
+            return execute
+        with_context = in_default_context(execute)
+        return lambda db, argv: (with_context if db.keyspace.version >= STANDARD_TYPES_SINCE else execute)(db, argv)
+
+
+def _reply_types(version: int) -> ReplyTypes:
+    if version >= STANDARD_TYPES_SINCE:
+        return ReplyTypes.ALL
+    return ReplyTypes.RECORDS if version >= RECORD_REPLIES_SINCE else ReplyTypes.PLAIN
 
 
 def _check_annotations(function: Callable[..., Any]) -> None:

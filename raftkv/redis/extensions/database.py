@@ -11,10 +11,11 @@ from typing import Any, Final, TypeVar
 
 from raftkv.commands.refusals import WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, printable, wrong_arity
+from raftkv.machine.declared.standard_types import check_offsets
 from raftkv.redis.engine.database import Database
 from raftkv.redis.extensions.calls import as_bytes, callable_commands, plain
 from raftkv.redis.extensions.changes import Change, change_of_call, change_of_put
-from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.extensions.value_types import STANDARD_TYPES_SINCE, ValueType
 from raftkv.redis.notifications import publishing_events
 from raftkv.redis.types.module.value import ModuleValue
 
@@ -124,6 +125,8 @@ class DatabaseHandle:
         if not self._may_write:
             raise self._misuse("is declared as a read, so it cannot call put")
         db, name, kind = self._db, self._declared(key), self._type_of(type(value))
+        if kind.has_times and db.keyspace.version >= STANDARD_TYPES_SINCE:
+            check_offsets(value)
         chunks = tuple(kind.to_chunks(value))
         if not {bytes}.issuperset(map(type, chunks)):
             raise TypeError(f"{type(value).__name__}.to_chunks must return a list of bytes")

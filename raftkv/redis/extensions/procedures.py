@@ -109,7 +109,7 @@ def _reply_in_slices(result: Any, depth: int, converted: _Converted) -> Steps[An
     if type(result) is set:
         return SetReply((yield from _reply_in_slices(sorted(result), depth, converted)))
     if depth == DEPTH_MAX or type(result) not in (list, dict):
-        return reply_of(result, depth, takes_records=True)
+        return reply_of(result, depth)
     items = []
     for item in result.values() if type(result) is dict else result:
         if type(item) is bytes:

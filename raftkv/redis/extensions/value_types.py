@@ -12,11 +12,14 @@ from msgspec import inspect
 from raftkv.commands.refusals import Refused
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.declared.standard_types import contains, require_encodable
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.schema import TypeShape
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
 from raftkv.redis.types.module.value import ModuleValue
+
+STANDARD_TYPES_SINCE: Final = 15
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -34,6 +37,7 @@ class ValueType(NamedTuple):
     to_chunks: Callable[[Any], Iterable[bytes]]
     from_chunks: Callable[[list[bytes], int], Any]
     subclass: type | None = None
+    has_times: bool = False
 
 
 def value_type(cls: Any, name: str, version: int, changed: Mapping[type, TypeShape] | None = None) -> ValueType:
@@ -59,7 +63,7 @@ def value_type(cls: Any, name: str, version: int, changed: Mapping[type, TypeSha
             encoded = _encode(codec.loaded(msgspec.msgpack.decode(encoded), info))
         return decode(encoded)
 
-    return ValueType(name, version, to_chunks, from_chunks)
+    return ValueType(name, version, to_chunks, from_chunks, has_times=contains(cls, inspect.TimeType))
 
 
 def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:
@@ -90,21 +94,9 @@ def _decoder(cls: Any) -> Callable[[bytes], Any]:
             " have the methods to_chunks and from_chunks"
         )
     try:
-        _check(inspect.type_info(cls), set())
+        require_encodable(inspect.type_info(cls))
         return msgspec.msgpack.Decoder(cls).decode
     except (NameError, TypeError) as error:
-        raise DeclarationError(f"{cls.__name__} cannot be stored: {error}") from error
-
-
-def _check(node: object, seen: set[int]) -> None:
-    """Raise TypeError if a part of this type description has no deterministic encoding."""
-    if isinstance(node, inspect.SetType | inspect.FrozenSetType):
-        raise TypeError("the order of a set differs between members. Use a list, or the keys of a dict")
-    if isinstance(node, inspect.CustomType):
-        raise TypeError(f"MessagePack has no {node.cls.__name__}. Use another type, or write to_chunks and from_chunks")
-    if isinstance(node, inspect.Type | inspect.Field) and id(node) not in seen:
-        seen.add(id(node))
-        node = msgspec.structs.astuple(node)
-    if isinstance(node, tuple):
-        for part in node:
-            _check(part, seen)
+        raise DeclarationError(
+            f"{cls.__name__} cannot be stored: {error}, or write to_chunks and from_chunks"
+        ) from error

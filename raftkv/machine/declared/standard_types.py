@@ -1,0 +1,93 @@
+"""The types of Python's standard library that values, arguments and replies can have, in machines and extensions.
+
+msgspec defines their forms, so these depend neither on the locale nor on the version of Python. An enum stands for its
+value. The others are text: RFC 3339 for dates and times, and ISO 8601 for durations.
+See docs/decisions/0085-types.md.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Iterator, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+import msgspec
+from msgspec import inspect
+
+from raftkv.machine.schemas.layouts import types_in
+
+TEXT_TYPES: Final[dict[type[inspect.Type], type]] = {
+    inspect.DecimalType: Decimal,
+    inspect.DateTimeType: datetime,
+    inspect.DateType: date,
+    inspect.TimeType: time,
+    inspect.TimeDeltaType: timedelta,
+    inspect.UUIDType: UUID,
+}
+STANDARD_TYPES: Final = (*TEXT_TYPES, inspect.EnumType, inspect.NamedTupleType, inspect.DataclassType)
+
+_MINUTE: Final = timedelta(minutes=1)
+
+
+@functools.cache
+def contains(annotation: Any, *kinds: type[inspect.Type]) -> bool:
+    return any(isinstance(each, kinds) for each in types_in(inspect.type_info(annotation)))
+
+
+def as_text(value: Any) -> str:
+    """For an instance of `TEXT_TYPES`. Raises ValueError."""
+    if isinstance(value, Decimal):
+        return str(value).replace("e", "E")  # the decimal context chooses the letter
+    check_offsets(value, is_text=True)
+    return str(msgspec.to_builtins(value))
+
+
+def check_offsets(value: Any, *, is_text: bool = False) -> None:
+    """Raise ValueError if encoding would drop or round a time zone. MessagePack holds a datetime as a timestamp."""
+    for each in scalars_in(value):
+        if (isinstance(each, time) or (is_text and isinstance(each, datetime))) and each.tzinfo is not None:
+            offset = each.utcoffset()
+            if offset is None or offset % _MINUTE:
+                raise ValueError(f"{each!r} needs a UTC offset of whole minutes, or no time zone")
+
+
+def check_sortable(key: Any, what: str) -> None:
+    """Raise ValueError if `key` cannot be compared with all other keys of its type."""
+    for each in scalars_in(key):
+        if isinstance(each, Decimal) and each.is_nan():
+            raise ValueError(f"{what} must not be NaN")
+        if isinstance(each, datetime) and each.tzinfo is None:
+            raise ValueError(f"{what} needs a time zone, such as datetime.UTC")
+        if isinstance(each, time) and each.tzinfo is not None:
+            raise ValueError(f"{what} must be a time without a time zone")
+
+
+def field_names(cls: type) -> Sequence[str]:
+    """Empty unless this is a dataclass or a Struct."""
+    if dataclasses.is_dataclass(cls):
+        return [field.name for field in dataclasses.fields(cls)]
+    return getattr(cls, "__struct_fields__", ())
+
+
+def scalars_in(value: Any) -> Iterator[Any]:
+    if isinstance(value, tuple | list | dict):
+        for each in value.items() if isinstance(value, dict) else value:
+            yield from scalars_in(each)
+    elif names := field_names(type(value)):
+        for name in names:
+            yield from scalars_in(getattr(value, name, None))
+    else:
+        yield value
+
+
+def require_encodable(info: inspect.Type) -> None:
+    """Raise TypeError if a part of this type has no deterministic encoding."""
+    for each in types_in(info):
+        if isinstance(each, inspect.SetType | inspect.FrozenSetType):
+            raise TypeError("the order of a set differs between members. Use a list, or the keys of a dict")
+        if isinstance(each, inspect.CustomType):
+            raise TypeError(f"MessagePack has no {each.cls.__name__}. Use another type")
