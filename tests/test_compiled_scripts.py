@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 from itertools import product
-from operator import length_hint
 from pathlib import Path
 
 import msgspec
@@ -47,7 +46,7 @@ def transcript() -> str:
             machine.keyspace.scripts.steps_max = steps_max
             entry = Context(index=len(lines) + 1, term=1, time_ms=1, seed=1, version=version)
             _, reply = machine.handle_write(entry, [[b"FLUSHALL"], [b"EVAL", SCRIPT, b"2", b"list", b"job", job]])
-            lines.append(repr((reply, machine.state_hash(), machine.keyspace.budget.units, runtime._bytes_left)))
+            lines.append(repr((reply, machine.state_hash(), machine.keyspace.budget.units, runtime.bytes_left)))
             if isinstance(reply, list):
                 break
         assert isinstance(reply, list)
@@ -79,7 +78,7 @@ def unpacked(unpack, text: bytes):
         values = list(map(described, unpack(runtime, text, 0, 0)))
     except (LuaError, OutOfSteps) as error:
         values = repr(error)
-    return values, length_hint(runtime.steps)
+    return values, runtime.steps_left()
 
 
 SCALARS = st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats() | st.text(max_size=300)
@@ -106,12 +105,12 @@ OPERANDS += [0.0, -0.0, -3.0, 17.0, 0.5, 1e14 - 1, 1e14, float("inf"), float("na
 def evaluated(operator, arguments, steps_max, rules, bytes_left):
     runtime = Runtime()
     runtime.begin(steps_max, 0, rules)
-    runtime._bytes_left = bytes_left
+    runtime.bytes_left = bytes_left
     try:
         result = described(operator(runtime, *arguments))
     except (LuaError, OutOfSteps) as error:
         result = repr(error)
-    return result, length_hint(runtime.steps), runtime._bytes_left
+    return result, runtime.steps_left(), runtime.bytes_left
 
 
 @pytest.mark.parametrize("name", ["concatenate", "construct"])

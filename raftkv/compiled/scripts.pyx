@@ -23,32 +23,35 @@ python = {}
 
 # ---- names of the Python modules, which import this one
 
-cdef object Table = None, OK = None
+cdef object Table = None, OK = None, Error = None
 cdef Py_ssize_t BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
+cdef Py_ssize_t ELEMENT_STEPS, SHORT_TEXT_BYTES
 cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
 
 
 cdef int _import_lua() except -1:
     global Table, BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
+    global ELEMENT_STEPS, SHORT_TEXT_BYTES
     if Table is None:
         from raftkv.lua import operations, values
 
         BYTES_PER_STEP, FEW_STEPS = values.BYTES_PER_STEP, values._FEW_STEPS
         TABLE_BYTES, FIELD_BYTES = values.TABLE_BYTES, values.FIELD_BYTES
         FEW_ITEMS, TEXT_BYTES = operations._FEW, values.TEXT_BYTES
+        ELEMENT_STEPS, SHORT_TEXT_BYTES = values.ELEMENT_STEPS, values.SHORT_TEXT_BYTES
         Table = values.Table
     return 0
 
 
 cdef int _import_scripting() except -1:
-    global OK, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
+    global OK, Error, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
     if OK is None:
         from raftkv.redis.scripting import conversions, library
 
         _import_lua()
         COMMAND_STEPS, FREE_WORDS = len(library._COMMAND_STEPS), library.FREE_WORDS
         LONG_BYTES, REPLY_DEPTH_MAX = conversions.LONG_BYTES, conversions.REPLY_DEPTH_MAX
-        OK = library.OK
+        OK, Error = library.OK, library.Error
     return 0
 
 
@@ -77,11 +80,19 @@ cdef int _spend(runtime, Py_ssize_t count) except -1:
 
 
 cdef int _allocate(runtime, int64_t size) except -1:
-    left = runtime._bytes_left - size
+    left = runtime.bytes_left - size
     if left < 0:
         runtime.allocate(size)
-    runtime._bytes_left = left
+    runtime.bytes_left = left
     return 0
+
+
+cdef bint _note_unreported(runtime, int64_t steps) except -1:
+    """Do what `Runtime.note_read` does, unless it would report the input."""
+    cdef int64_t left = <int64_t>runtime.unreported_steps - steps
+    if left > 0:
+        runtime.unreported_steps = left
+    return left > 0
 
 
 cpdef array(values):
@@ -155,20 +166,29 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
         runtime = caller.runtime
         _spend(runtime, size // <int64_t>runtime.rules.copied_bytes)
     found = (<dict>caller.allowed).get(argv[0])
-    handler, arity, _, least, for_word = <tuple>(caller.permitted(argv) if found is None else found)
+    handler, arity, writes, least, for_word = <tuple>(caller.permitted(argv) if found is None else found)
     if length != arity and (arity > 0 or length < -arity):
         caller.permitted(argv)  # it raises the error
     if for_word:
         _take(steps, least + for_word * max(0, length - FREE_WORDS))
+    earnings = caller.earnings
+    if earnings is None:
+        caller.last_command = argv
+    else:
+        earnings.before_command(caller.database, argv)
     try:
         reply = _call(handler, caller.database, argv)
     except Exception as error:
         reply = caller.reply_to_failed(argv, error)
-    if (type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES) or (reply is OK and not is_seen):
+    if writes and type(reply) is not Error:
+        caller.has_written = True
+    if earnings is not None:
+        earnings.after_command(argv, reply, writes=writes)
+    if (type(reply) is bytes and PyBytes_Size(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
         return reply
     if type(reply) is int:
         return PyLong_AsDouble(reply)
-    if type(reply) is list or type(reply) is dict or reply is None:
+    if type(reply) is bytes or type(reply) is list or type(reply) is dict or reply is None:
         return _lua_value(reply, caller.resp3, caller.runtime)
     return caller.value_of(reply)
 
@@ -177,7 +197,8 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
 
 cdef object _lua_value(reply, bint resp3, runtime):
     if type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES:
-        return reply
+        if PyBytes_Size(reply) < BYTES_PER_STEP or _note_unreported(runtime, PyBytes_Size(reply)):
+            return reply
     if type(reply) is int:
         return float(reply)
     if reply is None:
@@ -196,6 +217,8 @@ cpdef _list(items, Py_ssize_t count, bint resp3, runtime):
     if resp3:
         return python["_list"](items, count, resp3, runtime)
     _import_scripting()
+    if not _note_unreported(runtime, <int64_t>count * ELEMENT_STEPS):
+        runtime.note_read(<int64_t>count * ELEMENT_STEPS, 0)
     _spend(runtime, count)
     _allocate(runtime, TABLE_BYTES + <int64_t>count * FIELD_BYTES)
     for item in items:
@@ -248,7 +271,8 @@ def concatenate(*arguments):
         _spend(runtime, 1)
     if size >= BYTES_PER_STEP:
         runtime.spend_reading(size)
-    _allocate(runtime, TEXT_BYTES + size)
+    if size >= SHORT_TEXT_BYTES or not runtime.counts_stored:
+        _allocate(runtime, TEXT_BYTES + size)
     return PyBytes_FromStringAndSize(joined, size)
 
 

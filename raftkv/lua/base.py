@@ -193,6 +193,7 @@ def _field_functions(runtime: Runtime) -> dict[bytes, Function]:
         any_argument(value, 3, "rawset")
         if key.__class__ is bytes:
             runtime.spend_reading(len(key))
+        runtime.allocate_stored(runtime.field_bytes)
         try:
             fields.set(key, value)
         except LuaError as error:

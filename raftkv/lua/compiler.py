@@ -572,7 +572,7 @@ class _Writer:
             self._line = node.line
             iterator = self._call("zip", values, iterator)
             target = ast.Tuple([target, self._target("_")], _STORE, lineno=self._place, col_offset=0)
-            end = ast.Expr(self._call("check_steps", self._name("steps")), lineno=self._place, col_offset=0)
+            end = ast.Expr(self._call("check_steps", self._name("runtime")), lineno=self._place, col_offset=0)
 
         def write_body() -> None:
             if isinstance(node, (tree.NumericFor, tree.GenericFor, tree.While, tree.Repeat)):

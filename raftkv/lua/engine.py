@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from operator import length_hint
 from types import FunctionType, MappingProxyType
 from typing import Any, Final
 
@@ -145,7 +144,7 @@ def _standard_libraries(
         b"table": tables.library(runtime),
     }
     if is_newer:  # The clock counts a step as a microsecond, so it is the same on all members.
-        libraries[b"os"] = {b"clock": lambda *_: (runtime.steps_max - length_hint(runtime.steps)) / 1e6}
+        libraries[b"os"] = {b"clock": lambda *_: runtime.steps_used() / 1e6}
     basic = base.library(runtime, ReadonlyTable(coroutines.library(runtime)), loading.library(runtime, translate))
     read_only = {name: ReadonlyTable(fields) for name, fields in libraries.items()}
     return {**basic, **read_only, b"string": runtime.text_meta.get(b"__index")}

@@ -41,13 +41,17 @@ def _library(runtime: Runtime, settings: Callable[[], JsonSettings], is_newer: b
             raise bad_argument(1, "decode", "expected 1 argument")
         limits = settings()
         text = text_argument(values[0], 1, "decode")
-        return decode(
+        before = runtime.steps_used() if runtime.counts_stored else None
+        value = decode(
             runtime,
             text,
             limits.decode_max_depth,
             allow_invalid_numbers=bool(limits.decode_invalid_numbers),
             marks_arrays=bool(limits.decode_array_with_array_mt),
         )
+        if before is not None:
+            runtime.allocate_decoded(runtime.steps_used() - before)
+        return value
 
     def new(*_: Value) -> Table:
         """Return another library with its own settings."""

@@ -41,16 +41,16 @@ def library(runtime: Runtime) -> dict[bytes, Value]:
         return b"".join(parts)
 
     def unpack(text: Value = NOTHING, *_: Value) -> list[Value]:
-        return _unpack(runtime, text_argument(text, 1, "unpack"), 0, 0)
+        return _decode(runtime, text_argument(text, 1, "unpack"), 0, 0)
 
     def unpack_one(text: Value = NOTHING, start: Value = None, *_: Value) -> list[Value]:
         offset = optional_integer(start, 2, "unpack_one", 0)
-        return _unpack(runtime, text_argument(text, 1, "unpack_one"), 1, offset)
+        return _decode(runtime, text_argument(text, 1, "unpack_one"), 1, offset)
 
     def unpack_limit(text: Value = NOTHING, limit: Value = NOTHING, start: Value = None, *_: Value) -> list[Value]:
         count = integer_argument(limit, 2, "unpack_limit")
         offset = optional_integer(start, 3, "unpack_limit", 0)
-        return _unpack(runtime, text_argument(text, 1, "unpack_limit"), count, offset)
+        return _decode(runtime, text_argument(text, 1, "unpack_limit"), count, offset)
 
     return {
         b"_COPYRIGHT": b"Copyright (C) 2012, Salvatore Sanfilippo",
@@ -141,6 +141,16 @@ def _number(number: float) -> bytes:
 
 
 # Reading
+
+
+def _decode(runtime: Runtime, text: bytes, limit: int, offset: int) -> list[Value]:
+    """Like `_unpack`, and count the memory of the values."""
+    if not runtime.counts_stored:
+        return _unpack(runtime, text, limit, offset)
+    before = runtime.steps_used()
+    values = _unpack(runtime, text, limit, offset)
+    runtime.allocate_decoded(runtime.steps_used() - before)
+    return values
 
 
 @has_compiled

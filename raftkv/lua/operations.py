@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count, islice
 from math import copysign, inf, isinf, nan
-from operator import add, length_hint, mul, sub
+from operator import add, mul, sub
 from types import FunctionType
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import (
     BYTES_PER_STEP,
     FIELD_BYTES,
+    SHORT_TEXT_BYTES,
     TABLE_BYTES,
     TEXT_BYTES,
     Function,
@@ -194,13 +195,13 @@ def assign(runtime: Runtime, table: Value, key: Value, value: Value, name: str =
                 fields[key] = value
                 return
             if key == table.length + 1 and table.meta is None and key + 1.0 not in fields:
-                runtime.allocate(FIELD_BYTES)
+                runtime.allocate(runtime.field_bytes)
                 fields[key] = value  # the next element of an array
                 table.length += 1
                 return
         elif key.__class__ is bytes and len(key) < LONG and (table.meta is None or fields.get(key) is not None):
             if key not in fields:
-                runtime.allocate(FIELD_BYTES)
+                runtime.allocate(runtime.field_bytes)
             fields[key] = value
             return
     if key.__class__ is bytes and len(key) >= LONG:
@@ -215,7 +216,7 @@ def assign(runtime: Runtime, table: Value, key: Value, value: Value, name: str =
             handler = table.meta.get(b"__newindex")
         if handler is None:
             if value is not None:
-                runtime.allocate(FIELD_BYTES)
+                runtime.allocate(runtime.field_bytes)
             try:
                 table.set(key, value)
             except LuaError as error:
@@ -311,7 +312,8 @@ def concatenate(runtime: Runtime, names: tuple[str, ...], *values: Value) -> Val
         size += len(value)
     if size >= BYTES_PER_STEP:
         runtime.spend_reading(size)
-    runtime.allocate(TEXT_BYTES + size)
+    if not runtime.counts_stored or size >= SHORT_TEXT_BYTES:
+        runtime.allocate(TEXT_BYTES + size)
     return b"".join(values)
 
 
@@ -425,9 +427,9 @@ def is_true(value: Value) -> bool:
 # ---- loops
 
 
-def check_steps(steps: Iterator[None]) -> None:
+def check_steps(runtime: Runtime) -> None:
     """Raise OutOfSteps after a loop that ended because no step was left."""
-    if not length_hint(steps):
+    if not runtime.steps_left():
         raise OutOfSteps
 
 

@@ -19,7 +19,6 @@ from raftkv.lua.list_fields import ListFields
 from raftkv.lua.numbers import to_text
 from raftkv.lua.operations import less
 from raftkv.lua.values import (
-    FIELD_BYTES,
     Function,
     LuaError,
     Runtime,
@@ -116,7 +115,7 @@ def _concat(runtime: Runtime) -> Function:
 def _insert(runtime: Runtime) -> Function:
     def insert(table: Value = NOTHING, *values: Value) -> list[Value]:
         fields = table_argument(table, 1, "insert")
-        runtime.allocate(FIELD_BYTES)
+        runtime.allocate(runtime.field_bytes)
         if len(values) == 1:
             place = fields.length + 1
             if fields.__class__ is Table and values[0] is not None and place + 1 not in fields.hash:

@@ -16,17 +16,19 @@ of them. A list is never a Lua value itself. `first` and `all_of` read both form
 is left, the script ends with `OutOfSteps`, which `pcall` does not catch. The count depends on nothing but the script
 and its data, so every member stops at the same place. One step pays for a short loop iteration, and for at most about a
 microsecond of other work (`Rules`). `benchmarks/script_steps.py` times each operation. Whatever can take long
-or much memory must take its steps *before* it does the work.
+or much memory must take its steps *before* it does the work. Running loops hold the iterator, so it is a chain of
+slices: between two of them, the host can raise the limit and report progress.
 
 **Memory.** Strings, tables and functions are counted when they are made (`Runtime.allocate`). Nothing is given back,
 because members free memory at different moments. What takes less than `_BYTES_FOR_STEP` for a step need not be counted.
+That would be too much with a raised limit, so such a script then counts what it may keep (`Runtime.counts_stored`).
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Generator
-from itertools import islice, repeat
+from collections.abc import Callable, Generator, Iterator
+from itertools import chain, islice, repeat
 from operator import length_hint
 from typing import Any, Final, NamedTuple
 
@@ -49,6 +51,20 @@ TEXT_BYTES: Final = 40
 TABLE_BYTES: Final = 240
 FIELD_BYTES: Final = 80
 """What is counted for a string beside its letters, for a table or function, and for each field of a table."""
+
+SHORT_TEXT_BYTES: Final = 128
+"""With `Runtime.counts_stored`, joining a shorter string is not counted, and each new field counts this much more."""
+_DECODED_BYTES: Final = 48
+"""About how much memory one step of decoding JSON or MessagePack fills."""
+
+FIRST_SLICE_STEPS: Final = 10_000
+_FIRST_SLICE: Final = (None,) * FIRST_SLICE_STEPS
+_SLICE_STEPS: Final = 100_000
+
+ELEMENT_STEPS: Final = 200
+"""The steps that a script may need for each element of its input. A string may also need one for each byte."""
+UNREPORTED_STEPS: Final = FIRST_SLICE_STEPS * ELEMENT_STEPS
+"""How much input a script can read before `Runtime.on_read` is called."""
 
 CALL_DEPTH_MAX: Final = 400
 """How many calls of Lua functions may be on the stack. The same on all members, and far below the depth
@@ -323,33 +339,115 @@ class Runtime:
     spend_newly: takes steps for work that only the newest rules count. Under older rules, it does nothing. Each library
         function that takes much longer than a loop iteration needs a step more.
     spend_slow: the same for `Rules.is_for_long_scripts`.
+    on_long_run: called whenever the present slice has too few steps. It may call `extend`, and must not raise.
+    on_read: gets the arguments of `note_read` once `unreported_steps` are used up.
+    counts_stored: whether all that the script may keep is counted, and short temporary strings are not.
+    field_bytes: what is counted for a field that is added to a table.
+    free_decoding_steps: the tables from this many more steps of decoding are not counted. They stand for the input.
     """
 
     def __init__(self) -> None:
-        self.steps: Any = iter(())
-        self.steps_max = 0
-        self.bytes_max = self._bytes_left = ALLOCATED_BYTES_MAX
         self.depth = 0
         self.random = 0
         self.text_meta: Table | None = None
         self.kept: dict[str, Any] = {}
-        self.rules = RULES
-        self.spend_newly = self.spend_slow = self.spend
+        self.on_long_run: Callable[[], None] = lambda: None
+        self.on_read: Callable[[int, int], None] = lambda _steps, _size: None
+        self.unreported_steps = UNREPORTED_STEPS
+        self._reset(RULES)
+        self._set_limits(0)
+        self.begin(0, 0)
+
+    def _reset(self, rules: Rules) -> None:
+        self.rules = rules
+        self.spend_newly = self.spend if rules.counts_all else _spend_nothing
+        self.spend_slow = self.spend if rules.is_for_long_scripts else _spend_nothing
+        self.counts_stored = False
+        self.field_bytes = FIELD_BYTES
+        self.free_decoding_steps = 0
+        self._counts_stored_after = sys.maxsize
+        self._chain_from(iter(_FIRST_SLICE))
+        self._needs_reset = False
+        """Whether a run has gone beyond its first slice, or has changed its limits. Others just rewind that slice."""
+
+    def _set_limits(self, steps_max: int) -> None:
+        self.steps_max = steps_max
+        bytes_max = max(ALLOCATED_BYTES_MAX, steps_max * _BYTES_FOR_STEP)
+        self.bytes_max = bytes_max if self.rules.is_for_long_scripts else sys.maxsize
+        self._sliced = min(steps_max, FIRST_SLICE_STEPS)
+        """The steps of all slices so far."""
 
     def begin(self, steps_max: int, seed: int, rules: Rules = RULES) -> None:
-        """Begin the run of a script."""
-        if steps_max != self.steps_max or rules is not self.rules:
-            self.steps_max, self.rules = steps_max, rules
-            self.spend_newly = self.spend if rules.counts_all else _spend_nothing
-            self.spend_slow = self.spend if rules.is_for_long_scripts else _spend_nothing
-            bytes_max = max(ALLOCATED_BYTES_MAX, steps_max * _BYTES_FOR_STEP)
-            self.bytes_max = bytes_max if rules.is_for_long_scripts else sys.maxsize
-        self.steps = repeat(None, steps_max)
-        self._bytes_left = self.bytes_max
+        """Begin the run of a script. Hot."""
+        if self._needs_reset or rules is not self.rules:
+            self._reset(rules)
+            self._set_limits(steps_max)
+        elif steps_max != self.steps_max:
+            self._set_limits(steps_max)
+        self._slice.__setstate__(FIRST_SLICE_STEPS - self._sliced)
+        self.bytes_left = self.bytes_max
+        self.unreported_steps = UNREPORTED_STEPS
         self.depth = CALL_DEPTH_MAX - _FIRST_CALL_DEPTH_MAX if rules.is_first else 0
         if self.kept:
             self.kept.clear()
         self.random = seed
+
+    def _chain_from(self, first: Iterator[None]) -> None:
+        self._slice: Any = first
+        self.steps: Any = chain(first, chain.from_iterable(iter(self._next_slice, None)))
+        self._has_ended = False
+
+    def _next_slice(self) -> Iterator[None] | None:
+        self._needs_reset = True
+        self.on_long_run()
+        if self._sliced >= self._counts_stored_after:
+            self.count_stored_after(0)
+        count = min(_SLICE_STEPS, self.steps_max - self._sliced)
+        self._has_ended = not count
+        self._sliced += count
+        self._slice = repeat(None, count)
+        return self._slice if count else None
+
+    def steps_used(self) -> int:
+        unused: int = self._slice.__length_hint__()
+        return self._sliced - unused
+
+    def steps_left(self) -> int:
+        return self.steps_max - self._sliced + length_hint(self._slice)
+
+    def extend(self, steps: int, size: int) -> None:
+        """Raise the limits of this run. Steps come too late once the script has missed one."""
+        self._needs_reset = True
+        if not self._has_ended:
+            self.steps_max += steps
+        self.bytes_max += size
+        self.bytes_left += size
+
+    def renew_steps(self, steps: int) -> None:
+        """Set how many steps are left. Running loops would not notice, so call this only after the program."""
+        self._sliced = self.steps_used()
+        self.steps_max = self._sliced + steps
+        self._chain_from(iter(()))
+        self._needs_reset = True
+
+    def use_up_steps(self) -> None:
+        self.steps = self._slice = iter(())
+        self._sliced = self.steps_max
+        self._has_ended = self._needs_reset = True
+
+    def count_stored_after(self, steps: int) -> None:
+        """Turn `counts_stored` on with the first slice after this many steps."""
+        self._counts_stored_after = steps
+        self._needs_reset = True
+        if steps <= 0:
+            self.counts_stored = True
+            self.field_bytes = FIELD_BYTES + SHORT_TEXT_BYTES
+
+    def note_read(self, steps: int, size: int) -> None:
+        """The script is about to get input that may need this many steps. `size`: its bytes, if it is a string."""
+        self.unreported_steps -= steps
+        if self.unreported_steps < 0:
+            self.on_read(steps, size)
 
     def seed_random(self, seed: int) -> None:
         """Begin a new series of random numbers, as C's `srand48` does it."""
@@ -365,9 +463,11 @@ class Runtime:
                 if not steps:
                     return
             raise OutOfSteps
-        if length_hint(self.steps) < steps:
-            self.steps = iter(())
-            raise OutOfSteps
+        if length_hint(self._slice) < steps:
+            self.on_long_run()
+            if self.steps_left() < steps:
+                self.use_up_steps()
+                raise OutOfSteps
         next(islice(self.steps, steps - 1, steps))
 
     def call(self, function: Value, *arguments: Value) -> Any:
@@ -413,6 +513,17 @@ class Runtime:
 
     def allocate(self, size: int) -> None:
         """Count bytes of memory before they are used. Raises OutOfMemory."""
-        self._bytes_left -= size
-        if self._bytes_left < 0:
+        self.bytes_left -= size
+        if self.bytes_left < 0:
             raise OutOfMemory
+
+    def allocate_stored(self, size: int) -> None:
+        """Like `allocate`, for memory that the steps bound well enough unless their limit was raised."""
+        if self.counts_stored:
+            self.allocate(size)
+
+    def allocate_decoded(self, steps: int) -> None:
+        """Like `allocate_stored`, for the tables that this many steps have decoded."""
+        free = min(steps, self.free_decoding_steps)
+        self.free_decoding_steps -= free
+        self.allocate_stored((steps - free) * _DECODED_BYTES)

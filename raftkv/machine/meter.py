@@ -24,7 +24,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from raftkv.commands.command import Command
 from raftkv.commands.failures import Failure
@@ -178,6 +178,18 @@ class CommandFigures:
         return self.durations.count + self.extra_calls
 
 
+class PartialWrite(NamedTuple):
+    """A limit has stopped `subject`, a script or a command of a transaction, and other writes of it were executed.
+
+    entry: the index in the log. It is not positive for a script on copies, which runs outside the log.
+    """
+
+    subject: str
+    error: str
+    entry: int
+    date_ms: int
+
+
 class _Contained:
     """See `Meter.contained`. Hot: with notifications, each write needs one. `contextlib.contextmanager` takes several
     times as long."""
@@ -209,6 +221,8 @@ class Meter:
     called_by_scripts: the figures that have `script_calls`.
     events: the durations of EVENTS. on_long_event: called with each that has taken `long_event_ns_min` or longer.
     on_raised: called with the exceptions that `contained` has caught, and with the name of the work.
+    on_script_progress: called again and again during a long script, with its name, its entry and its remaining steps.
+    partial_writes, last_partial_write: how many there were, and the newest. on_partial_write: called with each.
     key_sampler: while hot keys are sampled, it gets commands, their databases, and whether they are in the log.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
     errors: first word of an error reply -> how often it was sent.
@@ -243,6 +257,8 @@ class Meter:
         self._hidden = CommandFigures()
         self.slow_ns_min = NEVER_NS
         self.on_raised: Callable[[str, Exception], None] = lambda _work, _error: None
+        self.on_script_progress: Callable[[bytes, int, int], None] = lambda _name, _entry, _steps_left: None
+        self.on_partial_write: Callable[[PartialWrite], None] = lambda _write: None
         self.run_read: Callable[..., Any] = operator.call
         """Calls the function of a user's read. A member limits its time (`runtime/read_timeout.py`)."""
 
@@ -265,6 +281,14 @@ class Meter:
         self.errors: Counter[str] = Counter()
         self.expired_keys = self.evicted_keys = self.expired_fields = 0
         self.keys_found = self.keys_missing = 0
+        self.partial_writes = 0
+        self.last_partial_write: PartialWrite | None = None
+
+    def note_partial_write(self, write: PartialWrite) -> None:
+        self.partial_writes += 1
+        self.last_partial_write = write
+        with self.contained("report of a partial write"):
+            self.on_partial_write(write)
 
     def calls_of(self, names: Iterable[str]) -> int:
         """Return how often these commands or their parts were timed here."""

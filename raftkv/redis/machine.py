@@ -42,10 +42,11 @@ from raftkv.redis.engine.lazy_free import free_some
 from raftkv.redis.engine.limits import BATCH_COST_MAX, ENTRY_COST_MAX, Budget
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.overlay import Overlay
-from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, STEPS_MAX
+from raftkv.redis.engine.script_store import FIRST_STEPS_MAX
 from raftkv.redis.engine.thresholds import changed
 from raftkv.redis.engine.values import Stored, type_name
 from raftkv.redis.engine.versions import (
+    ALLOWANCE_SINCE,
     CHANGE_STREAM_SINCE,
     CLUSTER_SCRIPTS_SINCE,
     LONG_SCRIPTS_SINCE,
@@ -290,7 +291,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def settings(self) -> Mapping[str, int | bytes]:
         return msgspec.structs.asdict(self.keyspace.configured_thresholds) | {
-            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max or STEPS_MAX,
+            SCRIPT_STEPS.decode(): self.keyspace.scripts.steps_max or 0,
             change_stream.TEXT.decode(): self.keyspace.stream_setting.text,
             change_stream.LENGTH_MAX.decode(): self.keyspace.stream_setting.length_max,
             **{name: each.default for name, each in self.keyspace.registry.settings.items()},
@@ -736,7 +737,9 @@ def _configure(db: Database, argv: list[bytes]) -> Reply:
     steps_max = keyspace.scripts.steps_max
     if SCRIPT_STEPS in args[::2] and not keyspace.is_first_version:
         place = 2 * args[::2].index(SCRIPT_STEPS)
-        steps_max = parse_integer(b"".join(args[place + 1 : place + 2])) or -1
+        text = b"".join(args[place + 1 : place + 2])
+        is_automatic = text == b"0" and not keyspace.is_before(ALLOWANCE_SINCE)
+        steps_max = None if is_automatic else parse_integer(text) or -1
         del args[place : place + 2]
     stream_setting: StreamSetting | None = keyspace.stream_setting
     if not keyspace.is_before(CHANGE_STREAM_SINCE):

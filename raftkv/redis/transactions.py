@@ -15,8 +15,9 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import NULL_ARRAY, Reply, unknown_command
+from raftkv.commands.replies import NULL_ARRAY, Error, Reply, unknown_command
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
+from raftkv.redis import partial_writes
 from raftkv.redis.admission.check import admits, is_bounded, is_light, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
@@ -57,8 +58,13 @@ def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWo
     keyspace.budget, keyspace.reading_budget = budget, reading_budget
     try:
         replies = run(keyspace, transaction.commands, transaction.databases)
+        for reply in () if is_read else replies:
+            if type(reply) is Error or budget.stopped_script:  # a wrapper can hide the error of a script
+                partial_writes.check_transaction(keyspace, transaction.commands, replies)
+                break
     finally:
         if not are_unspent(keyspace.budget, reading_budget):
+            budget.earnings = None  # they can be large, and the runner still refers to the budget
             whole.include(keyspace.budget)
             whole_reading.include(reading_budget)
             keyspace.bounded_budgets = admitted_budgets(is_bounded=True)

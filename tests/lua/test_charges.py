@@ -6,8 +6,6 @@ exact, and older rules keep theirs.
 
 from __future__ import annotations
 
-from operator import length_hint
-
 import pytest
 
 from raftkv.lua.engine import Engine
@@ -65,6 +63,6 @@ def test_the_steps_of_operations(before: str, operation: str, steps: int, older:
         for times in (0, 1):
             program = engine.load(f"{before} for _ = 1, {times} do {operation} end".encode(), b"user_script")
             engine.run(program, [], [], STEPS, 1, rules)
-            left.append(length_hint(engine.runtime.steps))
+            left.append(engine.runtime.steps_left())
         taken.append(left[0] - left[1])
     assert taken == [FOR_LONG_SCRIPTS.get(operation, steps), steps, older, older]

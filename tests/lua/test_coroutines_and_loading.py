@@ -6,7 +6,6 @@ import gc
 import inspect
 import sys
 from collections.abc import Callable
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -159,7 +158,7 @@ def test_each_run_takes_the_same_steps() -> None:
     taken = []
     for _ in range(2):
         engine.run(program, [], [], STEPS, 1, RULES)
-        taken.append(STEPS - length_hint(engine.runtime.steps))
+        taken.append(STEPS - engine.runtime.steps_left())
     assert taken == [4725, 4725]
 
 
@@ -170,7 +169,7 @@ def test_a_forgotten_coroutine_does_not_change_the_next_script() -> None:
     engine.run(engine.load(text.encode(), b"user_script"), [], [], STEPS, 1)
     engine.runtime.begin(STEPS, 1)
     gc.collect()
-    assert (engine.runtime.depth, length_hint(engine.runtime.steps)) == (0, STEPS)
+    assert (engine.runtime.depth, engine.runtime.steps_left()) == (0, STEPS)
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -198,11 +197,11 @@ def test_both_readers_agree() -> None:
     for _ in range(3000):
         text = b"".join(chance.choices(TOKENS, k=chance.randrange(1, 8)))
         # With a small limit of the depth, `decode` does not use `msgspec`.
-        steps = [length_hint(runtime.steps)]
+        steps = [runtime.steps_left()]
         shown = []
         for depth_max in (1000, 20):
             shown.append(_shown(runtime, text, depth_max))
-            steps.append(length_hint(runtime.steps))
+            steps.append(runtime.steps_left())
         assert shown[0] == shown[1], text
         assert steps[0] - steps[1] == steps[1] - steps[2], text
         accepted += not shown[0].startswith(b"error")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -133,5 +132,5 @@ def test_both_readers_take_the_same_steps() -> None:
     for function in ("unpack", "unpack_one"):
         program = engine.load(f"local text = {packed} cmsgpack.{function}(text)".encode(), b"user_script")
         engine.run(program, [], [], 1000, 1)
-        left.append(length_hint(engine.runtime.steps))
+        left.append(engine.runtime.steps_left())
     assert left[0] == left[1] < 1000

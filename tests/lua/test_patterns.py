@@ -8,7 +8,6 @@ import random
 import time
 from collections.abc import Callable
 from functools import lru_cache
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -167,6 +166,6 @@ def test_steps_do_not_depend_on_earlier_scripts() -> None:
         runtime.begin(10_000, 1)
         match(b"unusual 123", b"^unusual (%d+)$")
         match(b"unusual 456", b"^unusual (%d+)$")
-        used.append(10_000 - length_hint(runtime.steps))
+        used.append(10_000 - runtime.steps_left())
     assert used == [used[0]] * 3
     assert used[0] > 100

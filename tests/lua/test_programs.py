@@ -4,7 +4,6 @@ also take the same steps as in released versions."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -32,7 +31,7 @@ def test_programs_take_the_same_steps_as_ever(rules: Rules) -> None:
     taken = []
     for seed in range(100):
         run(engine, generate(seed), rules)
-        taken.append(STEPS - length_hint(engine.runtime.steps))
+        taken.append(STEPS - engine.runtime.steps_left())
     assert (taken[:10], sum(taken)) == STEPS_OF_PROGRAMS[rules]
 
 

@@ -7,7 +7,6 @@ limits, shows their steps, and compares their results with redis-server::
 from __future__ import annotations
 
 import sys
-from operator import length_hint
 from typing import NamedTuple
 
 from tests.redis_machine.casework import MachineClient
@@ -114,9 +113,7 @@ def main() -> int:
         with start_redis_server() as port, RespConnection(port) as redis:
             is_same = run(client.call, script, script.size) == run(redis.call, script, script.size)
         runtime = client.machine.keyspace.host.runner.runtime
-        print(
-            f"{runtime.steps_max - length_hint(runtime.steps):9,} steps  {name}: {'same' if is_same else 'DIFFERENT'}"
-        )
+        print(f"{runtime.steps_max - runtime.steps_left():9,} steps  {name}: {'same' if is_same else 'DIFFERENT'}")
         different += not is_same
     return different
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from operator import length_hint
-
 import pytest
 
 from raftkv.commands.replies import Error
@@ -12,7 +10,7 @@ from raftkv.machine.interface import ReadContext
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine.script_store import FIRST_STEPS_MAX, STEPS_MAX
 from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE
-from raftkv.redis.scripting import runner
+from raftkv.redis.scripting import limits
 from tests.redis_machine.casework import START_MS, MachineClient, context
 from tests.redis_machine.long_scripts import LONG_SCRIPTS, run
 from tests.redis_machine.test_newer_scripts import in_version
@@ -57,7 +55,7 @@ def test_the_limit_is_the_same_after_a_snapshot(version: int, setting: int | Non
     for each in (client, MachineClient(restored(client.machine))):
         assert f"after {older} steps" in in_version(each, OLDER, b"EVAL", ENDLESS, b"0").text
         assert f"after {newer} steps" in each.call(b"EVAL", ENDLESS, b"0").text
-        assert each.machine.settings()["script_steps_max"] == newer
+        assert each.machine.settings()["script_steps_max"] == (0 if newer == STEPS_MAX else newer)
 
 
 def test_the_work_of_commands_takes_steps() -> None:
@@ -78,7 +76,7 @@ def test_the_scripts_of_a_transaction_share_one_limit() -> None:
 
 @pytest.mark.parametrize("is_entry", [False, True])
 def test_read_only_scripts_share_one_limit_and_short_ones_still_run(is_entry: bool, monkeypatch) -> None:
-    monkeypatch.setattr(runner, "STEPS_MAX", 100_000)
+    monkeypatch.setattr(limits, "STEPS_MAX", 100_000)
     machine = MachineClient().machine
     commands = [*[[b"EVAL_RO", ENDLESS, b"0"]] * 5, [b"EVAL_RO", b"return 1", b"0"]]
     for index in (1, 2):
@@ -112,5 +110,5 @@ def test_memory_has_a_limit_of_its_own(keep: str, monkeypatch) -> None:
     reply = client.call(b"EVAL", text, b"0")
     assert isinstance(reply, Error)
     assert "more than 100000 bytes" in reply.text
-    assert length_hint(client.machine.keyspace.host.runner.runtime.steps) > 0
+    assert client.machine.keyspace.host.runner.runtime.steps_left() > 0
     assert in_version(client, OLDER, b"EVAL", text, b"0") == 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from operator import length_hint
 from typing import Any
 
 import pytest
@@ -187,7 +186,7 @@ def test_a_script_that_clears_a_long_queue_is_told_how_to_finish(client: Client)
     )
     client.call(b"RPUSH", b"jobs", *[b"job"] * 3000)
     client.call(*configure_command({"script_steps_max": 5000}))
-    assert "or raise the limit with CONFIG SET" in client.eval(clear).text
+    assert "CONFIG SET script-steps-max 0" in client.eval(clear).text
     left = client.call(b"LLEN", b"jobs")
     assert 0 < left < 3000
     client.call(*configure_command({"script_steps_max": 50_000}))
@@ -217,7 +216,7 @@ def test_scripts_take_the_same_steps_as_ever(client: Client, text: str, steps: i
     """Members of two versions run side by side during an upgrade, and must end a script at the same place."""
     about = Context(index=1, term=1, time_ms=START_MS, seed=1, version=11)
     client.machine.handle_write(about, [[b"EVAL", text.encode(), b"1", b"key", b"a", b"b"]])
-    left = length_hint(client.machine.keyspace.host.runner.runtime.steps)
+    left = client.machine.keyspace.host.runner.runtime.steps_left()
     assert script_store.FIRST_STEPS_MAX - left == steps
 
 
@@ -238,7 +237,7 @@ def test_long_replies_and_arguments_count_as_steps(client: Client) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [[b"script_steps_max"], [b"script_steps_max", b"0"], [b"script_steps_max", b"x"], [b"foo", b"1"]]
+    "words", [[b"script_steps_max"], [b"script_steps_max", b"-1"], [b"script_steps_max", b"x"], [b"foo", b"1"]]
 )
 def test_a_malformed_limit_changes_nothing(client: Client, words: list[bytes]) -> None:
     assert isinstance(client.call(b"CONFIGURE", *words), Error)

@@ -33,7 +33,7 @@ from raftkv.frontend.specs import LocalSpecs
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, setting_arg, settings_command
 from raftkv.redis import change_stream
-from raftkv.redis.engine.versions import CHANGE_STREAM_SINCE, REDIS_8_REPLIES_SINCE
+from raftkv.redis.engine.versions import ALLOWANCE_SINCE, CHANGE_STREAM_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.runtime.passwords import hashed, is_hash
 from raftkv.runtime.shared_settings import NOT_UPGRADED, PASSWORD
 from raftkv.settings import BY_NAME, FIRST_GROUP
@@ -135,6 +135,10 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     has_newer_letters = not _NEWER_LETTERS.isdisjoint(change.shared.get("redis.notify_keyspace_events", ""))
     if has_newer_letters and client.frontend.replica.status().machine_version_in_force < REDIS_8_REPLIES_SINCE:
         return _failed(NAMES["notify-keyspace-events"], f"this value {_needs(REDIS_8_REPLIES_SINCE)}")
+    steps_max = NAMES["script-steps-max"]
+    is_automatic = change.of_machine.get(steps_max.replicated) == b"0"
+    if is_automatic and client.frontend.replica.status().machine_version_in_force < ALLOWANCE_SINCE:
+        return _failed(steps_max, f"this value {_needs(ALLOWANCE_SINCE)}")
     if change.shared or change.of_machine:
         return Configuring(client, change).begin()
     change.make_here(client.frontend)

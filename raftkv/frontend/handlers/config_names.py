@@ -177,7 +177,7 @@ _REDIS_NAMES: Final = (
     *_replicated("hll-sparse-max-bytes", memory_size),
     *_replicated("stream-node-max-entries", whole_number),
     *_replicated("stream-node-max-bytes", memory_size),
-    *_replicated("script-steps-max", lambda text, _: whole_number(text, 1000, 1_000_000_000)),
+    *_replicated("script-steps-max", lambda text, _: 0 if text == "0" else whole_number(text, 1000, 1_000_000_000)),
     *(_constant(name, value) for name, value in FIXED.items()),
     *(_constant(name, value, refusal) for name, (value, refusal) in PROMISES.items()),
     *(ConfigName(each.name, _show_constant(each.default), read=each.read, unused=each.key) for each in UNUSED),

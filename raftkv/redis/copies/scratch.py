@@ -15,15 +15,18 @@ from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import KeyNeed
+from raftkv.redis import partial_writes
 from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.copies.effects import GroupEffects, KeyWrite
 from raftkv.redis.copies.needs import as_partial
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.limits import TRANSACTION_COST_MAX, Budget
 from raftkv.redis.engine.notifier import KeyEvent, Notifier
 from raftkv.redis.engine.values import Stored, later
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.growth import has_allow_oom_flag
 from raftkv.redis.scripting.host import sha_of
+from raftkv.redis.scripting.limits import is_automatic
 from raftkv.redis.sharing import Libraries
 from raftkv.redis.types.registry import Registry
 from raftkv.redis.types.stream.value import Stream
@@ -43,6 +46,8 @@ class Scratch:
     """Call `begin`, then `read` or `write` for each command, and `end`. Keep it, since it caches translated scripts.
 
     units: the work of the writes since `begin`.
+
+    Call `end_transaction` after the writes of each transaction.
     """
 
     def __init__(self, registry: Registry, databases: int) -> None:
@@ -56,6 +61,9 @@ class Scratch:
         keyspace.track(EVERY_KEY)
         # It is no group and owns no slot, so scripts reach only their declared keys.
         keyspace.group = SPREAD
+        self._scripts = Budget(script_steps=0)
+        """Has what the scripts of the present transaction share. Their steps are not in `units` yet."""
+
         self._indexes = count(-1, -1)
         self._copied_ms: dict[bytes, int] = {}
         self._excerpts: set[bytes] = set()
@@ -89,6 +97,7 @@ class Scratch:
     def end(self) -> None:
         self._db.clear()
         self._latest.clear()
+        self._scripts = Budget(script_steps=0)
         self._keyspace.scripts.flush()
         self._copied_ms, self._excerpts, self._recorder.events = {}, set(), []
 
@@ -103,9 +112,34 @@ class Scratch:
             version=now.version,
             databases={0: self._db.number},
         )
+        if index != now.index:  # a write
+            self._keyspace.advance(context)
+            self._keyspace.budget = self._keyspace.entry_budget = self._scripts = self._next_budget()
         [reply] = self._machine.handle_write(context, [command])
         now.exceptions += context.exceptions
         return reply, context
+
+    def _next_budget(self) -> Budget:
+        """The scripts of a transaction share an allowance. A fixed limit holds for each, and `is_spent` for all."""
+        shared = self._scripts
+        return Budget(script_steps=shared.script_steps, earnings=shared.earnings)
+
+    def _count_scripts(self) -> None:
+        self.units += self._scripts.script_steps or 0
+        self._scripts.script_steps = 0
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the transaction has to be refused if it has another write. Nothing has been written yet."""
+        return self.units > TRANSACTION_COST_MAX or self._scripts.stopped_script is not None
+
+    def end_transaction(self, *, has_other_commands: bool) -> None:
+        self._count_scripts()
+        if self._scripts.stopped_script is not None:
+            subject, error, has_written = self._scripts.stopped_script
+            if has_written or has_other_commands:
+                partial_writes.report(self._keyspace, subject, error)
+        self._scripts = Budget(script_steps=0)
 
     def _measure(self, command: list[bytes], index: int) -> tuple[Reply, Context]:
         """Execute a client's command. Its own member counts the call."""
@@ -140,6 +174,8 @@ class Scratch:
         fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []
         reply, context = self._measure(command, next(self._indexes))
         self.units += self._keyspace.budget.units
+        if not is_automatic(self._keyspace):
+            self._count_scripts()
         if self._keyspace.missed_keys:
             raise Refused(undeclared_key(self._keyspace.missed_keys[0]))
         if (known := as_partial(argv)) is not None:

@@ -22,7 +22,7 @@ costs.py has the cost of each command.
 from __future__ import annotations
 
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -43,7 +43,7 @@ UNFORESEEN_COST_MAX: Final = 16_000_000
 executes no scripts and few reads, and has other random numbers."""
 SCRIPT_COST_MAX: Final = 1_000_000
 """The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
-script (`scripting/runner.py`)."""
+script (`scripting/limits.py`)."""
 BATCH_COST_MAX: Final = 16_000_000
 """The most cost units of one read round, and of one log entry that cannot defer commands."""
 ENTRY_COST_MAX: Final = 250_000
@@ -105,6 +105,8 @@ class Budget(msgspec.Struct, gc=False):
         transaction, and scripts count as `units`.
     refusal: the reply to a command beyond `units_max`. has_refused: whether one has got it.
     replies: a separate budget for long replies. None: they count here.
+    earnings: what the scripts of a long transaction share (`scripting/earnings.py`).
+    stopped_script: the first of them that a limit has stopped, its error, and whether it had written.
     """
 
     units_max: float = BATCH_COST_MAX
@@ -115,6 +117,8 @@ class Budget(msgspec.Struct, gc=False):
     refusal: Error = COMMAND_TOO_LATE
     has_refused: bool = False
     replies: Budget | None = None
+    earnings: Any = None
+    stopped_script: tuple[str, Error, bool] | None = None
 
     def spend(self, units: int, repeated: int = 0) -> None:
         """Count the cost units of a command. Call this before the work is done. `repeated`: how many of these cost

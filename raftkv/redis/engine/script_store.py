@@ -28,7 +28,7 @@ SCRIPTS_BYTES_MAX: Final = 64 * 1024 * 1024
 """How many bytes the scripts of SCRIPT LOAD may have together. The same limit holds for libraries, and for the scripts
 of EVAL."""
 STEPS_MAX: Final = 5_000_000
-"""How many steps a script may take, unless CONFIG SET script-steps-max says otherwise."""
+"""The steps that a script begins with (`scripting/allowance.py`), unless `script-steps-max` is set."""
 FIRST_STEPS_MAX: Final = 500_000
 """The same before LONG_SCRIPTS_SINCE. Snapshots of these versions do not tell whether this very number was set."""
 

@@ -126,5 +126,8 @@ PROVISIONAL_WATCHES_SINCE: Final = 14
 MEDIUM_COLLECTIONS_SINCE: Final = 15
 """A script with many keys pays for each collection that may be packed, of up to 512 members."""
 
+ALLOWANCE_SINCE: Final = 15
+"""The limits of a script grow with its arguments and with the stored data that it reads (`scripting/allowance.py`)."""
+
 NEWEST: Final = 15
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

@@ -7,7 +7,10 @@ folder `raftkv/lua` has the language. This folder connects it with Redis's comma
     EVAL, SCRIPT, FUNCTION    runs one    the program
 
     host.py            the scripts of a machine, translated
-    runner.py          runs them with their limits, and words their errors
+    runner.py          runs them, and words their errors
+    limits.py          which limit a script gets; old_limits.py has those of old log entries
+    allowance.py       the automatic limit, which grows with arguments and data
+    earnings.py        what stored data adds to it
     library.py         the table `redis` that scripts see
     calls.py           `redis.call`: which commands scripts may call, and how
     conversions.py     replies <-> Lua values

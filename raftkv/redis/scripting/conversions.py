@@ -32,7 +32,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
-from raftkv.lua.values import FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
+from raftkv.lua.values import BYTES_PER_STEP, ELEMENT_STEPS, FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN
 
 REPLY_DEPTH_MAX: Final = 100
@@ -57,9 +57,8 @@ def lua_value(reply: Reply, resp3: bool, runtime: Runtime) -> Value:
     """Return a reply as a script sees it. Takes steps for long replies. Raises OutOfSteps."""
     kind = reply.__class__
     if kind is bytes:
-        if len(reply) >= LONG_BYTES:  # type: ignore[arg-type]
-            runtime.spend(len(reply) // _READ_BYTES_PER_STEP)  # type: ignore[arg-type]
-            runtime.allocate(len(reply) // _SHARED)  # type: ignore[arg-type]
+        if len(reply) >= BYTES_PER_STEP:  # type: ignore[arg-type]
+            _count_string(len(reply), runtime)  # type: ignore[arg-type]
         return reply
     if kind is int:
         return float(reply)  # type: ignore[arg-type]
@@ -67,6 +66,28 @@ def lua_value(reply: Reply, resp3: bool, runtime: Runtime) -> Value:
     if convert is None:  # None or a NullArray
         return None if resp3 else False
     return convert(reply, resp3, runtime)
+
+
+def _count_string(size: int, runtime: Runtime) -> None:
+    runtime.note_read(size, size)
+    if size >= LONG_BYTES:
+        runtime.spend(size // _READ_BYTES_PER_STEP)
+        runtime.allocate(size // _SHARED)
+    else:
+        runtime.allocate_stored(size // _SHARED)
+
+
+def _count_fields(count: int, runtime: Runtime) -> None:
+    """Count a map or set of RESP3."""
+    runtime.note_read(count * ELEMENT_STEPS, 0)
+    runtime.spend(count)
+    runtime.allocate_stored(TABLE_BYTES + count * FIELD_BYTES)
+
+
+def _text(reply: str, runtime: Runtime) -> bytes:
+    runtime.note_read(len(reply), len(reply))
+    runtime.allocate_stored(len(reply))
+    return _encoded(reply)
 
 
 def error_table(text: str) -> Table:
@@ -80,6 +101,7 @@ def _encoded(text: str) -> bytes:
 
 @has_compiled
 def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> Table:
+    runtime.note_read(count * ELEMENT_STEPS, 0)
     runtime.spend(count)
     runtime.allocate(TABLE_BYTES + count * FIELD_BYTES)
     table = Table()
@@ -95,7 +117,7 @@ def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> 
 def _map(pairs: Iterable[tuple[Any, Any]], count: int, resp3: bool, runtime: Runtime) -> Table:
     if not resp3:
         return _list(chain.from_iterable(pairs), 2 * count, resp3, runtime)
-    runtime.spend(2 * count)
+    _count_fields(2 * count, runtime)
     table = Table()
     for key, value in pairs:
         table.set(lua_value(key, resp3, runtime), lua_value(value, resp3, runtime))
@@ -105,7 +127,7 @@ def _map(pairs: Iterable[tuple[Any, Any]], count: int, resp3: bool, runtime: Run
 def _set(reply: SetReply, resp3: bool, runtime: Runtime) -> Table:
     if not resp3:
         return _list(reply.items, len(reply.items), resp3, runtime)
-    runtime.spend(len(reply.items))
+    _count_fields(len(reply.items), runtime)
     table = Table()
     for item in reply.items:
         table.set(lua_value(item, resp3, runtime), True)
@@ -137,6 +159,7 @@ def _double(text: bytes, resp3: bool) -> Value:
 
 
 def _excerpt(reply: Excerpt, runtime: Runtime) -> bytes:
+    runtime.note_read(len(reply), len(reply))
     runtime.spend(len(reply) // _READ_BYTES_PER_STEP)
     runtime.allocate(len(reply) // _SHARED)
     return reply[:]
@@ -163,7 +186,7 @@ _CONVERSIONS: Final[dict[type, Callable[[Any, bool, Runtime], Value]]] = {
     tuple: lambda reply, resp3, runtime: _list([stream_id_text(reply[0]), reply[1]], 2, resp3, runtime),
     Push: lambda reply, resp3, runtime: _list(reply.items, len(reply.items), resp3, runtime),
     float: lambda reply, resp3, runtime: _double(_double_text(reply, runtime), resp3),
-    str: lambda reply, _resp3, _runtime: _encoded(reply),
+    str: lambda reply, _resp3, runtime: _text(reply, runtime),
     SpelledDouble: lambda reply, resp3, _runtime: _double(reply.text, resp3),
     Excerpt: lambda reply, _resp3, runtime: _excerpt(reply, runtime),
     Verbatim: lambda reply, resp3, _runtime: _verbatim(reply, resp3),

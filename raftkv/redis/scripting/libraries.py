@@ -134,7 +134,7 @@ class Libraries:
         finally:
             self._registered = None
             self._registrations_max = inf
-            steps = FIRST_STEPS_MAX - self._loading.runtime.steps.__length_hint__()
+            steps = self._loading.runtime.steps_used()
             self.work = steps // LOADING_RULES.steps_in_microsecond
         return functions
 

@@ -52,7 +52,8 @@ from raftkv.redis.scripting.calls import (
     was_unchecked,
 )
 from raftkv.redis.scripting.command_steps import FREE_WORDS, steps_of
-from raftkv.redis.scripting.conversions import FRACTION_STEPS, LONG_BYTES, error_table, lua_value
+from raftkv.redis.scripting.conversions import FRACTION_STEPS, error_table, lua_value
+from raftkv.redis.scripting.earnings import Earnings
 from raftkv.redis.scripting.observed_calls import reporting
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
 from raftkv.redis.used_keys import CommandKeys
@@ -107,6 +108,8 @@ class Caller:
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
     allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
     reach: the keys that the script may use in a spread database. None: the database is whole.
+    earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
+    has_written: whether a write of the script has succeeded.
     """
 
     __slots__ = (
@@ -115,11 +118,14 @@ class Caller:
         "commands_of",
         "covers_shard",
         "database",
+        "earnings",
         "execute",
+        "has_written",
         "is_at_replica",
         "is_read_only",
         "is_speculative",
         "keys",
+        "last_command",
         "reach",
         "refuses_growth",
         "resp3",
@@ -134,6 +140,9 @@ class Caller:
         self.keys = CommandKeys(self.specs)
         self.runtime = runtime
         self.database: Any = None
+        self.earnings: Earnings | None = None
+        self.last_command: list[bytes] | None = None
+        self.has_written = False
         self.is_at_replica = False
         self.covers_shard = False
         self.is_read_only = False
@@ -299,17 +308,26 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
         next(steps, None)
     if size >= BYTES_PER_STEP:
         caller.runtime.spend_reading(size)
-    handler, arity, _, least, for_word = caller.allowed.get(argv[0]) or caller.permitted(argv)
+    handler, arity, writes, least, for_word = caller.allowed.get(argv[0]) or caller.permitted(argv)
     length = len(argv)
     if length != arity and (arity > 0 or length < -arity):
         raise _refused(WRONG_ARITY)
     if for_word and (count := least + for_word * max(0, length - FREE_WORDS)):
         next(islice(steps, count, count), None)
+    earnings = caller.earnings
+    if earnings is None:
+        caller.last_command = argv
+    else:
+        earnings.before_command(caller.database, argv)
     try:
         reply = handler(caller.database, argv)
     except Exception as error:
         reply = caller.reply_to_failed(argv, error)
-    if (reply.__class__ is bytes and len(reply) < LONG_BYTES) or (reply is OK and not is_seen):
+    if writes and reply.__class__ is not Error:
+        caller.has_written = True
+    if earnings is not None:
+        earnings.after_command(argv, reply, writes=writes)
+    if (reply.__class__ is bytes and len(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
         return reply
     return caller.value_of(reply)
 

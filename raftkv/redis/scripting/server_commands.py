@@ -156,7 +156,7 @@ def _memory_usage(handler_of: Callable[[bytes], Handler], db: Database, argv: li
     sample = lua_value(handler_of(name)(db, [name, key, *words]), False, runtime)
     if name.endswith(b"scan"):
         sample = sample.get(2.0)
-    db.keyspace.budget.add(_SAMPLE_STEPS + 2**62 - runtime.steps.__length_hint__())
+    db.keyspace.budget.add(_SAMPLE_STEPS + runtime.steps_used())
     members = max(1, sample.length // sampling.strings_per_member)
     size: int = _KEY_BYTES + len(key) + length * (_MEMBER_BYTES + _bytes_in(sample) // members)
     return size

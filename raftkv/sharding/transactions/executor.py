@@ -25,7 +25,7 @@ from raftkv.machine.internal_commands import decode_needs, exec_command
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.copies.copying import PIECE_BYTES, Copier, KeyCopy, decode_copies
 from raftkv.redis.copies.scratch import Scratch
-from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_TOO_LONG
 from raftkv.redis.sharing import Libraries, libraries_of
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.state import keyspace_of
@@ -112,6 +112,7 @@ class Executor:
                 except Refused as refused:  # the copies have a part of its writes, so no other can follow
                     result.refusals[id_] = AGAIN if result.commands else refused.reply.text
                     break
+                scratch.end_transaction(has_other_commands=any(len(own) > 1 for own in commands.values()))
                 del result.refusals[id_]
                 for group, own in commands.items():
                     branch = decode_envelope(transaction[group])
@@ -130,7 +131,7 @@ class Executor:
     ) -> None:
         """Execute each ONCOPIES of a transaction, and put its EFFECTS in its place. Raises Refused."""
         for marked in _marked_in(commands):
-            if scratch.units > TRANSACTION_COST_MAX:
+            if scratch.is_spent:
                 raise Refused(TRANSACTION_TOO_LONG)
             reply, effects = scratch.write(marked.command, marked.groups, copiers)
             scratch.check_memory(unwrap(marked.command), effects, full_groups)

@@ -1,0 +1,260 @@
+"""Counts the steps that scripts earn with the stored data that their commands return.
+
+Each key has an account, which is opened with the size of the key when a command first names it. Replies earn steps
+until the account is empty. So stored data earns once, and data that a script has created earns nothing. The keys of one
+command share an account from then on, because RENAME, LMOVE or ZUNIONSTORE carry data from one to the other.
+
+All members must count the same. So only lengths and contents matter here, and never how a value is stored.
+Any change needs a new version of the machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from raftkv.commands.command import WRITE, Command
+from raftkv.commands.numbers import parse_integer
+from raftkv.commands.replies import OK, Excerpt, Reply
+from raftkv.lua.values import ELEMENT_STEPS, FIELD_BYTES
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.packed import unpacked
+from raftkv.redis.engine.values import Collection, Packed, Stored
+from raftkv.redis.handlers.costs import PAYLOAD_BYTES_PER_UNIT, length_of
+from raftkv.redis.scripting.allowance import ScriptAllowance
+from raftkv.redis.types.module.value import ModuleValue
+from raftkv.redis.types.stream.value import Stream
+from raftkv.redis.types.string.rope import String
+from raftkv.redis.used_keys import CommandKeys
+
+KEY_STEPS: Final = 32
+"""What a stored key earns when it is first named, so that a loop can delete or expire keys without reading them."""
+
+_PART_STEPS: Final = 32
+"""What each string of an element adds to an account. A stream entry can have many."""
+_ASSUMED_STEPS: Final = ELEMENT_STEPS + 2 * _PART_STEPS
+"""What an element adds to an account until its collection is measured."""
+
+_FREE_UNITS: Final = 4
+"""The cost units of commands that are free for each stored element."""
+_OVERDRAFT: Final = 8
+"""One command may use this many times the free units that are left. SPOP and SORT need more than ZUNIONSTORE."""
+
+_POLLED_STEPS_MIN: Final = 100_000
+"""Smaller accounts do not remember their last read, because there can be millions of them."""
+_KEY_BYTES: Final = 200
+_LISTING_KEYS: Final = frozenset({"keys", "randomkey", "scan"})
+_SINGLE_ELEMENTS: Final = (bytes, Excerpt, str, float)
+_DELETING: Final = frozenset({"del", "unlink"})
+
+_Key = tuple[Database, bytes]
+
+
+class _Account(msgspec.Struct, gc=False):
+    """opening: the steps that the lengths of its keys promised. limit: the same, or more after a measurement.
+    free_units: the work that commands may still do without steps.
+    may_measure: whether a collection may have longer elements than were assumed.
+    earned: the steps that replies have earned. written: what the arguments of writes would earn.
+    last_read: the last command, if that was a read. Polling earns nothing.
+    successor: the account into which this one was merged.
+    """
+
+    opening: int = 0
+    limit: int = 0
+    free_units: int = 0
+    may_measure: bool = False
+    earned: int = 0
+    written: int = 0
+    last_read: list[bytes] | None = None
+    successor: _Account | None = None
+
+    def merge(self, other: _Account) -> None:
+        self.opening += other.opening
+        self.limit += other.limit
+        self.free_units += other.free_units
+        self.may_measure |= other.may_measure
+        self.earned += other.earned
+        self.written += other.written
+        other.successor = self
+
+    def current(self) -> _Account:
+        account = self
+        while account.successor is not None:
+            account.successor = account.successor.successor or account.successor  # this keeps chains short
+            account = account.successor
+        return account
+
+
+class Earnings:
+    """The accounts of a script, or of all scripts of a transaction."""
+
+    def __init__(self, databases: list[Database], keys: CommandKeys, allowance: ScriptAllowance) -> None:
+        self.allowance = allowance
+        self._command_keys = keys
+        self._accounts: dict[int, dict[bytes, _Account]] = {}
+        self._listings = {db.number: _account_for(len(db.values)) for db in databases if db.values}
+        """For the commands that return the names of keys."""
+
+        # The rest describes the present command.
+        self._spec: Command | None = None
+        self._keys: list[_Key] = []
+        self._account: _Account | None = None
+        self._is_repeated = False
+        self._returned = 0
+        self._measured: int | None = None
+        self._stored_bytes = 0
+        self._size_before: int | None = None
+
+    def before_command(self, db: Database, argv: list[bytes]) -> None:
+        """Find the account of a command. Hot in long scripts."""
+        spec = self._spec = self._command_keys.spec_of(argv)
+        self._account = self._measured = self._size_before = None
+        self._returned = self._stored_bytes = 0
+        self._is_repeated = False
+        if spec is None:
+            return
+        if spec.name in _LISTING_KEYS:
+            self._account = self._listings.get(db.number)
+        elif spec.name in _DELETING:
+            for name in argv[1:]:
+                if name in db.values:
+                    self._account_of(db, name)
+        else:
+            self._keys = self._keys_of(db, spec, argv)
+            self._account = self._shared_account(may_create=spec.kind is WRITE)
+            if self._account is not None:
+                self._note_use(self._account, spec, argv)
+
+    def join_command(self, db: Database, argv: list[bytes]) -> None:
+        """Like `before_command`, for one that may have run already. A pop may have removed its whole key."""
+        self.before_command(db, argv)
+        if self._account is not None and self._spec is not None and self._spec.kind is WRITE:
+            self._account.may_measure = True
+
+    def after_command(self, argv: list[bytes], reply: Reply, *, writes: bool) -> None:
+        """Call this before the reply is converted. Raises OutOfMemory."""
+        if isinstance(reply, _SINGLE_ELEMENTS):
+            self.earn(ELEMENT_STEPS, 0)  # the conversion reports the elements of arrays, and the bytes of strings
+        if not writes:
+            return
+        if self._spec is None:  # PUBLISH: the entry keeps the message
+            self._stored_bytes = _KEY_BYTES + sum(map(len, argv))
+        elif self._spec.name == "swapdb" and reply is OK:
+            one, other, accounts = int(argv[1]), int(argv[2]), self._accounts
+            accounts[one], accounts[other] = accounts.get(other, {}), accounts.get(one, {})
+        if self._size_before is not None:
+            self._stored_bytes += max(0, self._size_of_keys() - self._size_before)
+        self.allowance.runtime.allocate_stored(self._stored_bytes)
+
+    def earn(self, steps: int, size_bytes: int) -> None:
+        """Earn steps for a part of the present reply, as far as its account has them."""
+        account = self._account
+        if account is None or self._is_repeated:
+            return
+        self._returned += steps
+        if account.earned + steps > account.limit:
+            self._raise_limit(account)
+            steps = min(steps, account.limit - account.earned)
+        if steps:
+            account.earned += steps
+            self.allowance.grant(steps, min(steps, size_bytes))
+
+    def take_free(self, units: int) -> int:
+        """Return how many of these cost units of the present command are free."""
+        account = self._account
+        if account is None or account.free_units <= 0:
+            return 0
+        free = min(units, account.free_units * _OVERDRAFT)
+        account.free_units -= free
+        return free
+
+    def _keys_of(self, db: Database, spec: Command, argv: list[bytes]) -> list[_Key]:
+        keys = [(db, name) for name in self._command_keys.named_keys(argv)]
+        if spec.name in ("move", "copy"):
+            databases = db.keyspace.databases
+            for number in map(parse_integer, argv[1 + len(keys) :]):
+                if number is not None and 0 <= number < len(databases):
+                    keys.append((databases[number], keys[-1][1]))
+        return keys
+
+    def _shared_account(self, *, may_create: bool) -> _Account | None:
+        shared = None
+        for db, name in self._keys:
+            if may_create or name in db.values:
+                account = self._account_of(db, name)
+                if shared is None:
+                    shared = account
+                elif account is not shared:
+                    shared.merge(account)
+        return shared
+
+    def _account_of(self, db: Database, name: bytes) -> _Account:
+        accounts = self._accounts.setdefault(db.number, {})
+        if (known := accounts.get(name)) is not None:
+            return known.current()
+        value = db.values.get(name)
+        if value is None:
+            self._stored_bytes += _KEY_BYTES + len(name)
+        else:
+            self.allowance.grant(KEY_STEPS, 0)
+        account = accounts[name] = _opened(value)
+        return account
+
+    def _note_use(self, account: _Account, spec: Command, argv: list[bytes]) -> None:
+        if spec.kind is not WRITE:
+            if account.limit >= _POLLED_STEPS_MIN:
+                self._is_repeated, account.last_read = argv == account.last_read, argv
+            return
+        account.last_read = None
+        if "denyoom" in spec.flags:
+            count, size_bytes = len(argv) - 2, sum(map(len, argv[2:]))
+            account.written += count * _ASSUMED_STEPS + size_bytes
+            self._stored_bytes += count * FIELD_BYTES + size_bytes
+            if spec.cost is not None or len(self._keys) > 1:  # it may store much more than its arguments
+                self._size_before = self._size_of_keys()
+
+    def _raise_limit(self, account: _Account) -> None:
+        """Measure the collections once. Replies have returned about as much by now, so this is linear work, too."""
+        if account.may_measure:
+            account.may_measure = False
+            self._measured = sum(map(_measured_steps, self._values())) - account.written
+        if self._measured is not None:
+            may_have_removed = self._spec is not None and self._spec.kind is WRITE
+            removed = account.opening + self._returned if may_have_removed else 0
+            account.limit = max(account.limit, self._measured + removed)
+
+    def _values(self) -> list[Stored]:
+        return [db.values[name] for db, name in dict.fromkeys(self._keys) if name in db.values]
+
+    def _size_of_keys(self) -> int:
+        return sum(len(each) if isinstance(each, String) else length_of(each) * FIELD_BYTES for each in self._values())
+
+
+def _account_for(elements: int, size_bytes: int = 0, *, may_measure: bool = False) -> _Account:
+    steps = elements * _ASSUMED_STEPS + size_bytes
+    return _Account(steps, steps, elements * _FREE_UNITS + size_bytes // PAYLOAD_BYTES_PER_UNIT, may_measure)
+
+
+def _opened(value: Stored | None) -> _Account:
+    if value is None:
+        return _Account()
+    if isinstance(value, String):
+        return _account_for(1, len(value))
+    if type(value) is ModuleValue:
+        return _account_for(1, sum(map(len, value.chunks)))
+    return _account_for(len(value), may_measure=True)
+
+
+def _measured_steps(value: Stored) -> int:
+    if isinstance(value, String):
+        return len(value)
+    return len(value) * ELEMENT_STEPS + sum(_PART_STEPS + len(part) for part in _strings_of(value))
+
+
+def _strings_of(value: Collection | Packed) -> Iterable[bytes]:
+    whole = unpacked(value) if isinstance(value, Packed) else value
+    if isinstance(whole, Stream):  # its digest has whole nodes
+        return (part for _, fields in whole.entries(0, whole.last_id) for part in fields)
+    return whole.digest_parts()
