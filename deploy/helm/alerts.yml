@@ -250,6 +250,13 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has been building indexes for 30 minutes"
           description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
+      - alert: RaftkvHistoryDiffers
+        expr: max by (job, group) (raftkv_problem{kind="history_differs"})
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has members with different histories"
+          description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
+
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}

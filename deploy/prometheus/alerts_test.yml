@@ -446,6 +446,20 @@ tests:
               summary: "Group 2 has a durable effect that keeps failing"
               description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
+  - name: a shard has members with different histories
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="history_differs", severity="critical"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvHistoryDiffers}
+      - eval_time: 2m
+        alertname: RaftkvHistoryDiffers
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has members with different histories"
+              description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
+
   - name: all members die, and then their targets disappear
     interval: 1m
     input_series:

@@ -505,7 +505,11 @@ def member_demote(member_id: MemberId, at: At = HERE, password: Password = "") -
 
 
 @members.command("verify")
-def member_verify(at: At = HERE, password: Password = "") -> None:
+def member_verify(
+    at: At = HERE,
+    password: Password = "",
+    needs_all: Annotated[bool, typer.Option("--all", help="Also exit with code 1 if a member was skipped.")] = False,
+) -> None:
     """Check that all members have the same data.
 
     The cluster keeps serving clients. Members that are unreachable or taking a snapshot are skipped.
@@ -518,7 +522,7 @@ def member_verify(at: At = HERE, password: Password = "") -> None:
     """
     from raftkv.cli import member
 
-    raise typer.Exit(0 if member.verify(at, password) else 1)
+    raise typer.Exit(0 if member.verify(at, password, needs_all=needs_all) else 1)
 
 
 upgrades = typer.Typer(help="Finalize a held upgrade.", no_args_is_help=True)

@@ -137,22 +137,28 @@ def _rows(admin: AdminClient) -> list[dict[str, Any]]:
     return [row for row in rows if row["role"] != "none"]  # "none": it was removed, and does not know this yet
 
 
-def verify(at: str, password: str) -> bool:
-    """Compare the data of all members at one entry of the log, and print the result. Returns whether it is equal."""
-    return all(_in_each_group(_admin(at, password), _verify))
+def verify(at: str, password: str, *, needs_all: bool = False) -> bool:
+    """Compare the data of all members at one entry of the log, and print the result. Returns False if a member differs,
+    or is skipped in spite of `needs_all`."""
+    return all(_in_each_group(_admin(at, password), lambda admin: _verify(admin, needs_all)))
 
 
-def _verify(admin: AdminClient) -> bool:
+def _verify(admin: AdminClient, needs_all: bool) -> bool:
     verdict = _change(["RAFT.VERIFY"], None, admin)
     members, index = verdict["members"], verdict["index"]
-    compared = [each for each in members if each["digest"]]
     _show_verdicts(members)
-    if verdict["equal"]:
-        how_many = f"{len(compared)} of {counted(len(members), 'member')} {'was' if len(compared) == 1 else 'were'}"
-        print_line(f"{how_many} compared at entry {index}: their data is equal")
-    else:
+    if not verdict["equal"]:
         print_line(f"the members do not have the same data at entry {index}", "bold red")
-    return bool(verdict["equal"])
+        return False
+    skipped = [each["id"] for each in members if not each["digest"]]
+    compared = len(members) - len(skipped)
+    how_many = f"{compared} of {counted(len(members), 'member')} {'was' if compared == 1 else 'were'}"
+    print_line(
+        f"{how_many} compared at entry {index}: {'the check is incomplete' if skipped else 'their data is equal'}"
+    )
+    for member_id in skipped:
+        print_line(f"member {member_id} was skipped, so its data may differ", "yellow")
+    return not (skipped and needs_all)
 
 
 def transfer(member_id: int | None, at: str, password: str) -> None:

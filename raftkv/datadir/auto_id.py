@@ -4,7 +4,8 @@
 2. Any other directory gets a new number. So nobody votes under a number whose votes and entries are gone.
 3. A member with a new number never begins a cluster. It joins one as a learner, and gets the vote of the member that
    had its peer address (`raft/changes.py`).
-4. Data that cannot be used is set aside only after a leader with the same history has accepted the new number.
+4. Data that cannot be used is set aside only after a leader with the same history has accepted the new number. If
+   the member has met another history, its data may be the only copy, so an operator has to decide.
 5. A member that was removed comes back only if the cluster still has a member at its address. Then it was replaced.
    Otherwise an operator wants it gone.
 6. Only an empty directory begins a group other than 1. It keeps its number from then on, because the list of groups
@@ -21,7 +22,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.datadir import data_directory, origin
+from raftkv.datadir import data_directory, origin, other_histories
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import NotDone, Removed, StateDiffers, StorageCorrupt
 from raftkv.storage.directory import IDENTITY, load_identity
@@ -46,6 +47,7 @@ class Stored(msgspec.Struct, frozen=True):
     began: ClusterOrigin | None = None
     problem: str = ""
     is_removed: bool = False
+    has_met_other_history: bool = False
 
 
 class ClusterView(msgspec.Struct, frozen=True):
@@ -87,6 +89,7 @@ def examine(files: Files, data_dir: str, problem: str = "") -> Stored | None:
         began=None if problem else began,
         problem=problem.partition(". What to do")[0],
         is_removed=is_removed,
+        has_met_other_history=other_histories.exists(files, data_dir),
     )
 
 
@@ -113,7 +116,7 @@ def is_same_cluster(cluster_id: str, history: str, view: ClusterView) -> bool:
 
 def check_may_join(stored: Stored | None, address: str, view: ClusterView, *, is_forced: bool = False) -> None:
     """Rules 4 and 5. Raises NotDone if the member has to wait, and Removed if it must stay out. `is_forced`: an
-    operator wants a removed member back."""
+    operator has asked for the rebuild, even of a removed member."""
     if stored is None:
         return
     if not is_same_cluster(stored.cluster_id, stored.history, view):
@@ -125,3 +128,8 @@ def check_may_join(stored: Stored | None, address: str, view: ClusterView, *, is
         raise NotDone(f"the removal of member {stored.member_id} is not finished")
     if not (is_forced or stored.member_id in view.addresses or address in view.addresses.values()):
         raise Removed(stored.member_id, stored.cluster_id)
+    if stored.has_met_other_history and not is_forced:
+        raise NotDone(
+            "the members have different histories, and this one may have the only copy of acknowledged writes. To give"
+            " up its data, start it with --rebuild yes"
+        )

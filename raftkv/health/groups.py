@@ -42,6 +42,12 @@ class Group(msgspec.Struct, frozen=True):
         return {each.id: each.resources for each in self.reports if each.resources is not None}
 
     @property
+    def differing_pairs(self) -> set[frozenset[int]]:
+        """The pairs of members that refuse their link, because they have different histories."""
+        found = self.member_resources.items()
+        return {frozenset((member, other)) for member, each in found for other in each.other_histories}
+
+    @property
     def member_settings(self) -> dict[int, dict[str, str]]:
         return {member: each.settings for member, each in self.member_resources.items()}
 

@@ -46,6 +46,10 @@ _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBL
 KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}#fenced-members"),
     "declared_lost": (CRITICAL, "Repeat `raftkv group remove {group} --lost`"),
+    "history_differs": (
+        CRITICAL,
+        f"Keep all data directories, and choose one side: see {_TROUBLESHOOTING}#different-histories",
+    ),
     "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
     "results_differ": (CRITICAL, _KEEP_ONE),
@@ -62,7 +66,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
     "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
-    "member_down": (WARNING, "Start or replace each missing member. If it is running, check the network"),
+    "member_down": (WARNING, "Start each missing member, or check its network. Replace it only if its data is lost"),
     "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
     "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
@@ -165,18 +169,26 @@ def _members_with(group: Group, condition: Callable[[Resources], bool]) -> list[
 # ---- the rules
 
 
+def _histories(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if pairs := sorted(map(sorted, group.differing_pairs)):
+        named = ", ".join(" and ".join(map(str, pair)) for pair in pairs)
+        text = f"has members with different histories ({named}). Each may have the only copy of acknowledged writes"
+        yield _problem("history_differs", group, text, {member for pair in pairs for member in pair})
+
+
 def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
     if not group.members:
         yield _problem("declared_lost", group, "was declared lost, but still owns slots")
         return
     voters = {*(group.reports[0].voters if group.reports else group.members)}
     lacks_quorum = bool(voters) and 2 * len(voters - {*group.down}) <= len(voters)
+    missing = {*group.down}.difference(*group.differing_pairs)  # the advice for those could destroy the only copy
     if group.leader is None and lacks_quorum:
-        yield from _at_members("no_quorum", group, "has no quorum, so its commands fail: no answer from {}", group.down)
+        yield from _at_members("no_quorum", group, "has no quorum, so its commands fail: no answer from {}", missing)
         return
     if group.leader is None:
         yield _problem("no_leader", group, "has no leader, so its commands wait or fail")
-    yield from _at_members("member_down", group, "is incomplete: no answer from {}", group.down)
+    yield from _at_members("member_down", group, "is incomplete: no answer from {}", missing)
 
 
 def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -254,7 +266,7 @@ def _links(group: Group, groups: Groups) -> Iterator[Problem]:
     for report in group.reports:
         for other in sorted(report.links.keys() & up.keys()):
             relay = report.relays.get(other)
-            if relay or not report.links[other]:
+            if (relay or not report.links[other]) and frozenset((report.id, other)) not in group.differing_pairs:
                 where = "" if up[other] is group else f" of {up[other].name}"
                 detour = f" (relayed by member {relay})" if relay else ""
                 text = f"member {report.id} to member {other}{where}{detour}"
@@ -392,6 +404,7 @@ def _has_expiring_certificate(resources: Resources) -> bool:
 
 
 _RULES: Final = (
+    _histories,
     _availability,
     _ownership,
     _memory,

@@ -64,6 +64,7 @@ class Resources(msgspec.Struct, frozen=True):
     archive: ArchiveStatus | None = None
     snapshot_failed: bool = False
     diverged: tuple[int, ...] = ()
+    other_histories: tuple[int, ...] = ()
     certificate_days_left: int | None = None
     unresolved_errors: tuple[str, ...] = ()
     move_stalled_s: int = 0
@@ -191,6 +192,7 @@ def _resources(info: Info) -> Resources:
         snapshot_failed=info.get("rdb_last_bgsave_status") == "err",
         diverged=_members(info, "raft_state_differs"),
         divergence=_divergence(info),
+        other_histories=_members(info, "raft_history_differs"),
         certificate_days_left=_number(info, "tls_certificate_days_left"),
         unresolved_errors=tuple(info.get("unresolved_errors", "").replace(",", " ").split()),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,

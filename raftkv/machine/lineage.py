@@ -87,6 +87,10 @@ class Lineage:
             return self.base_version + version - base_version
         return version
 
+    def version_on(self, base_version: int) -> int:
+        """Return the version that the loaded code has in the release with this base version."""
+        return self._machine.version - (max(0, self.base_version - base_version) if self._is_relative else 0)
+
     def common(self, members: list[tuple[int, int]]) -> tuple[int, int]:
         """Take the (version, base version) of each member, and return the newest pair that all can execute."""
         lowest_base = min(base for _, base in members)

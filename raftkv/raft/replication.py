@@ -86,10 +86,8 @@ def on_append(state: RaftState, sender: int, message: Append) -> None:
         # that arrives late, and the entries after it may have been acknowledged meanwhile.
         if not log.has(entry.index, entry.term):
             if entry.index <= log.commit:
-                raise ProtocolError(
-                    f"entry {entry.index} of term {entry.term} contradicts what is committed here. After raftkv"
-                    " recover, all other members must start with --rebuild yes"
-                )
+                state.contradicted_by.add(sender)
+                raise ProtocolError(f"entry {entry.index} of term {entry.term} contradicts what is committed here")
             if entry.index <= log.last_index:
                 state.cut_from(entry.index)
             state.accept(message.entries[position:])

@@ -281,6 +281,9 @@ class RaftState:
         self.missing_voters: tuple[int, ...] = ()
         """The voters that did not grant their vote the last time that this member asked with an empty log."""
 
+        self.contradicted_by: set[int] = set()
+        """Leaders that have sent another entry than the one that is committed here. They have another history."""
+
         self.unelected_leader: int | None = None
         """A leader that this member does not know, although it is the only voter in its own log. Nobody can get a vote
         without the only voter. So this log is an old copy, and must not be used."""

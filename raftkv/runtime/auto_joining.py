@@ -7,7 +7,6 @@ leader, the member waits for ever.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -35,6 +34,7 @@ from raftkv.runtime.joining import (
     peer_address,
     status_of,
 )
+from raftkv.runtime.peers.histories import Histories
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -140,9 +140,10 @@ async def ask_for_vote(settings: Settings, cluster_id: str, machine: str, log: A
             await trio.sleep(LOOK_S)
 
 
-async def keep_place(settings: Settings, node: Node, cluster_id: str, history: Callable[[], bytes], log: Any) -> None:
+async def keep_place(settings: Settings, node: Node, cluster_id: str, histories: Histories, log: Any) -> None:
     """Run until cancelled. Raises Removed if the cluster has gone on without this member. Nobody tells it so if all
-    members that it knows were replaced meanwhile."""
+    members that it knows were replaced meanwhile. A leader with another history has no say."""
+    history = histories.beginning
     is_noted = had_no_leader = False
     while True:
         if history() and not is_noted:
@@ -154,7 +155,7 @@ async def keep_place(settings: Settings, node: Node, cluster_id: str, history: C
             with suppress(Exception):  # another server may say anything
                 view = _view_of(*await find_leader(settings, address, log))
             is_ours = view is not None and auto_id.is_same_cluster(cluster_id, history().hex(), view)
-            if view is not None and is_ours and node.id not in view.addresses:
+            if view is not None and is_ours and node.id not in view.addresses and not histories.differing:
                 raise Removed(node.id, cluster_id)
         had_no_leader = node.leader_id is None
         await trio.sleep(LOOK_S)

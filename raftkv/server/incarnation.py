@@ -267,6 +267,8 @@ class Incarnation:
         self.client_port = ClientPort(self.frontend)
         if isinstance(store, Wal):
             self.frontend.shared.use_directory(plan.settings.node.data_dir, self._jobs.submit)
+            applied_before = self.applying.durable if plan.settings.storage.fsync == "always" else 0
+            self.frontend.histories.use_directory(plan.settings.node.data_dir, applied_before)
         self.calls = Calls(self.frontend)
         self._effects = EffectRunner(
             self.replica, plan.settings.effects, self.frontend.effects, plan.random, self.calls.wake, plan.log
@@ -364,7 +366,7 @@ class Incarnation:
             self._links,
             self._liveness,
             self._skipped,
-            self.replica.machine_view.history,
+            self.frontend.histories,
             plan.certificates,
             plan.random,
             plan.log,
@@ -394,8 +396,8 @@ class Incarnation:
             elif plan.settings.cluster.join and not plan.is_auto and node.members == {plan.identity.member_id}:
                 nursery.start_soon(self._check_cluster)
             if plan.is_auto and not plan.waits:
-                history = self.replica.machine_view.history
-                nursery.start_soon(keep_place, plan.settings, node, plan.identity.cluster_id, history, plan.log)
+                histories = self.frontend.histories
+                nursery.start_soon(keep_place, plan.settings, node, plan.identity.cluster_id, histories, plan.log)
             nursery.start_soon(self._end_when_needed)
             await self.frontend.cluster_setup.run()
             nursery.cancel_scope.cancel()

@@ -117,6 +117,22 @@ class Proof(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=26):
 MachineVersion = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
 
+class EntryChecksum(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """checksum: None if the entry is compacted or unreadable."""
+
+    index: Number
+    term: Number
+    checksum: int | None
+
+
+class LogSummary(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Where a log begins, its last committed entry, and its last entry (`runtime/peers/log_comparison.py`)."""
+
+    snapshot_index: Number
+    committed: EntryChecksum
+    last: EntryChecksum
+
+
 class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     """Describes the member that has opened the connection. It comes after the proofs of both members.
 
@@ -131,6 +147,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     group: that of the sender. `cluster_id`, `members`, `skipped` and `history` are about this group.
     first_cluster_id: the `cluster_id` of group 1, which is that of the whole cluster. Empty in group 1 itself.
     relay_to: see `Purpose.RELAY`. relayed_by: the member that relays this connection, or 0.
+    log: for a link within a group, from protocol version 11 on.
     """
 
     protocol: int
@@ -152,6 +169,7 @@ class Hello(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=16):
     first_cluster_id: str = ""
     relay_to: Number = 0
     relayed_by: Number = 0
+    log: LogSummary | None = None
 
 
 class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17):
@@ -172,7 +190,8 @@ class HelloReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=17)
     skipped: list[tuple[int, int]] = []
     history: bytes = b""
     group: int = 1
-    """These three as in `Hello`."""
+    log: LogSummary | None = None
+    """These four as in `Hello`."""
 
 
 class LivenessHeartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=10):

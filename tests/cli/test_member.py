@@ -252,6 +252,15 @@ def test_states_are_compared_and_a_difference_is_exit_code_1() -> None:
     assert "the members do not have the same data at entry 120" in second.output
 
 
+def test_a_skipped_member_is_not_called_equal() -> None:
+    partial = verdict((1, "ab" * 32, "equal"), (2, "ab" * 32, "equal"), (3, "", "busy"))
+    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.VERIFY": partial}) as address:
+        result = run("member", "verify", "--all", "--at", address)
+    assert result.exit_code == 1
+    assert "member 3 was skipped" in result.output
+    assert "is equal" not in result.output
+
+
 def test_that_a_new_member_never_came_is_told_with_what_is_certain() -> None:
     told = Exception("TIMEOUT Member 9 is a learner, but was not heard for 30 s; RAFT.NODE REMOVE 9 takes it back")
     with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": told}) as address:

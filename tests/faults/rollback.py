@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+from raftkv.group.parts.consistency_check import COMPARABLE_SINCE
 from raftkv.redis.engine.versions import NEWEST
 from tests.faults.failures import offer_leadership
 from tests.faults.maintenance import reported, start_until_ready
@@ -45,9 +46,7 @@ def rollback(bed: Testbed) -> None:
 
 
 def _switch_all(bed: Testbed, release: Path | None) -> None:
-    """Restart one member of each shard at a time, so that each release leads the other one.
-
-    Members of different releases cannot be compared, but their snapshots preserve a difference until the next stage."""
+    """Restart one member of each shard at a time, so that each release leads the other one, and is compared with it."""
     for place, members in enumerate(zip(*bed.shards, strict=True)):
         for member in members:
             _take_snapshot(member)
@@ -59,6 +58,8 @@ def _switch_all(bed: Testbed, release: Path | None) -> None:
                 bed.stop(member)
             use_release(member, release)
         start_until_ready(bed, *members)
+        if min(reported(bed, "machine_version_effective")) >= COMPARABLE_SINCE:
+            bed.compare_members()
         if place == 1:
             for member in members:
                 offer_leadership(member)

@@ -59,6 +59,7 @@ def run(
         bed.kill(*bed.cluster)
         for workload in workloads:
             workload.check_restores()
+        bed.check_histories()
         bed.log("all checks have passed")
     return bed.counts
 

@@ -133,6 +133,11 @@ class Testbed(ExitStack):
         for shard in self.shards:
             self.wait("all members are compared", lambda shard=shard: _compare_members(shard), SLOW_S)
 
+    def check_histories(self) -> None:
+        """No fault makes a majority forget anything, so each report is false. Restored clusters count, too."""
+        for log in self.directory.rglob("log.txt"):
+            assert b" data_differs " not in log.read_bytes(), f"{log} reports different histories"
+
     def wait_archived(self, shard: Cluster) -> None:
         if self.archive:
             wait_archived(shard.wait_leader())

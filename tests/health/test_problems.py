@@ -46,6 +46,7 @@ def with_info(**fields):
 CASES = {
     "fenced": everybody(report(5, fenced="why")),
     "declared_lost": everybody(without=(4, 5, 6), second={"members": [], "leader": None}),
+    "history_differs": everybody(report(4, INFO | {"raft_history_differs": "6"}, unlinked=(6,))),
     "no_quorum": everybody(without=(4, 5), second={"leader": None}),
     "no_leader": everybody(second={"leader": None}),
     "results_differ": with_info(**DIVERGENCE),
@@ -112,6 +113,14 @@ def test_the_next_step_depends_on_whether_a_member_is_left() -> None:
     cause, effect = assess(everybody(without=(4, 5, 6), second={"leader": None}, moving=MOVE)).problems
     assert "raftkv group remove 2 --lost" in cause.next_step
     assert effect.text == "group 2 is stuck moving database 0 to group 1: group 2 has no leader"
+
+
+def test_nobody_is_told_to_replace_or_recover_a_member_with_another_history() -> None:
+    majority = everybody(report(4, INFO | {"raft_history_differs": "6"}), without=(6,))
+    leaderless = {"second": {"leader": None}}
+    minority = everybody(report(6, INFO | {"raft_history_differs": "4,5"}, **leaderless), without=(4, 5), **leaderless)
+    for reports in (majority, minority):
+        assert [each.kind for each in assess(reports).problems] == ["history_differs"]
 
 
 def test_the_archive_is_not_blamed_for_a_missing_leader() -> None:

@@ -20,7 +20,7 @@ from raftkv.settings import DEFAULTS
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.support.forked import run_raftkv
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.internal_errors("data_differs")]
 
 TIMEOUT_MS = DEFAULTS.cluster.bootstrap_timeout_ms
 
@@ -74,8 +74,13 @@ def run(case: Case, directory: Path) -> Outcome:
         outcome = wait_until("the members have met", lambda: _outcome(cluster, emptied, others))
         assert outcome in case.expected, outcome
         assert all(member.status() for member in cluster), "no member exits"
+        if outcome is Outcome.SPLITS:
+            _, said = run_raftkv("status", f"127.0.0.1:{emptied[0].port}")
+            assert "critical: 1 problem" in said
+            assert "different histories" in said
         if outcome in (Outcome.WAITS, Outcome.SPLITS):
             _recover(cluster, others[0], rebuilt=emptied if outcome is Outcome.SPLITS else [])
+        assert outcome is Outcome.SPLITS or not any(_lines(member, "data_differs") for member in cluster)
         if outcome is not Outcome.EMPTY:
             wait_until("all have the key", lambda: _values(cluster) == {b"old"})
             wait_until("all vote", lambda: all((each.status() or {}).get("voters") == [1, 2, 3] for each in cluster))

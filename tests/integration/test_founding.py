@@ -189,6 +189,7 @@ def test_a_founder_with_an_old_copy_of_its_data_stops(tmp_path: Path) -> None:
         assert "So the directory is an old copy" in first.log_text()
 
 
+@pytest.mark.internal_errors("data_differs")
 def test_a_member_with_old_data_stays_apart_when_a_majority_has_begun_anew(tmp_path: Path) -> None:
     """Once, it followed the others with its old data, because the entries of both logs had the same numbers and terms.
     Clients read different data from different members, and nobody was told."""

@@ -288,8 +288,9 @@ def test_entries_that_contradict_committed_ones_are_refused() -> None:
     alone = Alone()
     alone.receives(2, Append(1, 0, 0, 1, entries(1, 1)))
     assert alone.node.log.commit == 1
-    with pytest.raises(ProtocolError, match=r"contradicts what is committed.* must start with --rebuild yes"):
+    with pytest.raises(ProtocolError, match="contradicts what is committed"):
         alone.receives(3, Append(2, 0, 0, 0, entries(1, 2)))
+    assert alone.node.contradicted_by == {3}
     assert alone.terms() == [1]
 
 

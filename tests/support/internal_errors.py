@@ -20,8 +20,8 @@ import pytest
 from raftkv.runtime.logs import LIBRARY_LOGGER
 
 EVENT_START = re.compile(r"^(?=\d{4}-\d\d-\d\dT|\{\")", re.MULTILINE)
-INTERNAL_ERROR = re.compile(r"Traceback \(most recent call last\)|machine_raised.*asked")
-"""An exception that is reported without being raised has no traceback."""
+INTERNAL_ERROR = re.compile(r"Traceback \(most recent call last\)|machine_raised.*asked| data_differs ")
+"""An exception that is reported without being raised has no traceback. Nor has a report of different histories."""
 
 FAILED_EFFECT = re.compile(r"effect.failed")
 """An effect raises whenever the service that it calls is down."""

@@ -450,6 +450,7 @@ def _raft(frontend: Frontend) -> Fields:
         "raft_proposals_waiting": status.proposals_waiting,
         "raft_forwards_waiting": status.forwards_waiting,
         **(_locks(frontend) if groups.are_several else {}),
+        **_histories(frontend),
         **_verified(status),
         **_divergence(status),
         **frontend.user_code.fields(frontend.now_ms()),
@@ -491,6 +492,10 @@ def _verified(status: GroupStatus) -> Fields:
         "raft_state_differs": ",".join(map(str, sorted(alarms))) or "no",
         "raft_state_differs_index": max(alarms.values(), default=0),
     }
+
+
+def _histories(frontend: Frontend) -> Fields:
+    return {"raft_history_differs": ",".join(map(str, sorted(frontend.histories.differing))) or "no"}
 
 
 def _keyspace(frontend: Frontend) -> Fields:
@@ -558,6 +563,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_unresolved(frontend),
         **_disk(frontend),
         **_backups(frontend, status),
+        **_histories(frontend),
         **_verified(status),
         **_settings(frontend),
         **frontend.user_code.fields(frontend.now_ms()),

@@ -66,6 +66,7 @@ class StateHasher:
 
         self._parts: Generator[int, None, None]
         self._sum = 0
+        self._version = ""
         self._parts_left = 0
 
     @property
@@ -84,6 +85,7 @@ class StateHasher:
         self.abandon()
         self.mark, self._parts, self._sum = (term, index), self._both(), 0
         self._parts_left = PARTS_PER_TICK
+        self._version = digest_version(self._system_machine)
         return self.step()
 
     def _both(self) -> Generator[int, None, None]:
@@ -113,7 +115,7 @@ class StateHasher:
             self._sum += part
             return None
         (term, index), self.mark = self.mark, None
-        return StateDigest(term, index, sum_bytes(self._sum), digest_version(self.machine))
+        return StateDigest(term, index, sum_bytes(self._sum), self._version)
 
     def abandon(self) -> StateDigest | None:
         """Give up the hash, because the state is about to be replaced. Returns the message for the others if a hash was
@@ -276,7 +278,7 @@ class ConsistencyChecker(Part):
         self._tell(self.hasher.abandon())
 
     def _on_digest(self, member: int, digest: StateDigest) -> None:
-        is_comparable = digest.version == digest_version(self.hasher.machine)
+        is_comparable = digest.version == digest_version(self.group.state.system_machine)
         self.check.on_digest(member, digest if is_comparable else msgspec.structs.replace(digest, digest=b""))
         self.majority.on_digest(member, digest)
 
@@ -292,10 +294,14 @@ DIGEST_VERSION: Final = 3
 """Raise this number when the hash of an equal state changes. Otherwise, in a rolling upgrade, members of two versions
 would take each other's state for wrong. `test_majority.py` has the hash of a known state."""
 
+COMPARABLE_SINCE: Final = 13
+"""Releases with an older version of the Redis machine may hash an equal state differently."""
 
-def digest_version(machine: StateMachine) -> str:
-    """Two hashes can be compared only if these texts are equal."""
-    return f"{DIGEST_VERSION}.{machine.version}"
+
+def digest_version(system: SystemMachine) -> str:
+    """Two hashes can be compared only if these texts are equal. raftkv's own code counts with its active version, so
+    a held canary is compared. User code counts with the loaded one, because it may have migrated the state."""
+    return f"{DIGEST_VERSION}.{system.lineage.version_on(max(system.version, COMPARABLE_SINCE))}"
 
 
 def majority_digest(digests: Mapping[int, bytes | None], is_quorum: IsQuorum) -> bytes | None:

@@ -4,10 +4,9 @@ The other end has proven that it is a member (`handshake.py`). There are no sock
 receives the messages.
 
 A member refuses another one that speaks no common protocol version, is too old for the data of this cluster, belongs
-to another cluster, was removed, skips other entries (`datadir/skipped_entries.py`), or has other data, because a
-majority had lost its data and has begun anew (`_has_other_data`). It also refuses a second process with the id of a
-connected member. A member with an unknown id is let in, because this member may not know the newest membership yet. The
-Raft core decides whether its votes count.
+to another cluster, was removed, skips other entries (`datadir/skipped_entries.py`), or has another history
+(`histories.py`). It also refuses a second process with the id of a connected member. A member with an unknown id is let
+in, because this member may not know the newest membership yet. The Raft core decides whether its votes count.
 
 A member of another group is let in if the list of groups has this group. Its data and its log are no concern here.
 
@@ -17,9 +16,8 @@ begun a cluster, and learns that it belongs to an older one.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -30,6 +28,7 @@ from raftkv.errors import ProtocolError, Removed, StateDiffers
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
 from raftkv.runtime.peers.first_group import FirstGroup
+from raftkv.runtime.peers.histories import OTHER_HISTORY, Histories
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
@@ -48,16 +47,6 @@ need a few seconds (`KEEPALIVE_S`) to notice that the former process is gone."""
 CONNECTED_ALREADY: Final = "connected already"
 """Why a connection is refused if two members dial each other at the same moment. The other connection remains."""
 
-OTHER_DATA: Final = (
-    "the members have different data: a majority had lost its data and has begun anew, while another member still has"
-    " the old data (see 'When a majority has bootstrapped again' in docs/operations/troubleshooting.md)"
-)
-WHICH_DATA: Final = (
-    "choose which data to keep. Until then, both stay as they are, and only members with a majority serve clients. To"
-    " keep the new data, rebuild the member with the old data. To keep the old data, stop all members, run raftkv"
-    " recover for the member with the old data, and rebuild the others"
-)
-
 
 class ConnectionPolicy:
     def __init__(
@@ -69,17 +58,14 @@ class ConnectionPolicy:
         first_group: FirstGroup,
         links: Links,
         skipped: SkippedEntries,
-        history: Callable[[], bytes],
-        log: Any,
+        histories: Histories,
     ) -> None:
-        """`history`: returns the `SystemState.history` of this member."""
         self._identity = identity
         self._node, self._groups = node, groups
         self._first_group = first_group
         self._links = links
         self._skipped = skipped
-        self._history = history
-        self._log = log
+        self._histories = histories
         self._data_dir = data_dir
         self._founding_until_ms = 0
         # A log that begins after a snapshot comes from a backup, if it is so young.
@@ -92,32 +78,29 @@ class ConnectionPolicy:
         self._has_duplicate_since_ms: dict[int, int] = {}
         """Member -> since when it says that another process is connected as this member."""
 
-        self._with_other_data: set[int] = set()
-        self._not_compared: dict[int, bytes] = {}
-        """Member -> its history. They were let in while this member had no data yet."""
-
     def on_tick(self) -> None:
-        """Once this member has data, close the links if another member had other data before. The next handshake says
-        so. Likewise for a group that was removed."""
+        """Close the links to a group that was removed, and to members with another history."""
         for peer_id, group in list(self._groups.foreign.items()):
             if self._is_removed_group(group) and (link := self._links.get(peer_id)) is not None:
                 link.close(f"group {group} was removed")
-        if self._not_compared and self._history():
-            if {*self._not_compared.values()} != {self._history()}:
-                self._links.close("the data of two members differ from the first entry on")
-            self._not_compared.clear()
+        self._histories.on_tick()
 
     def on_linked(self, peer_id: int) -> None:
         self._has_duplicate_since_ms.pop(peer_id, None)
 
     # ---- this member has dialled
 
-    def hello(self, purpose: Purpose) -> Hello:
+    def hello(self, peer_id: int, purpose: Purpose) -> Hello:
+        compares_logs = purpose == Purpose.LINK and peer_id in self._node.members
         return msgspec.structs.replace(
-            self._identity.hello(), skipped=self._skipped.positions, purpose=purpose, history=self._history()
+            self._identity.hello(),
+            skipped=self._skipped.positions,
+            purpose=purpose,
+            history=self._histories.beginning(),
+            log=self._histories.summary_for(peer_id) if compares_logs else None,
         )
 
-    def check_reply(self, reply: HelloReply, peer_id: int) -> None:
+    def check_reply(self, reply: HelloReply, peer_id: int, purpose: Purpose) -> None:
         """Raises ProtocolError if the other member refused, and Removed as soon as a quorum says that this one was
         removed."""
         if reply.member_id != peer_id:
@@ -128,8 +111,8 @@ class ConnectionPolicy:
         is_foreign = reply.group != self._identity.group
         if reply.ok and is_foreign and (reason := self._unlisted(peer_id, reply.group) or self._too_old(reply)):
             raise ProtocolError(reason)
-        if self._has_other_data(peer_id, reply.history):
-            raise ProtocolError(OTHER_DATA)
+        if purpose == Purpose.LINK and not is_foreign and self._histories.refuses(reply):
+            raise ProtocolError(OTHER_HISTORY)
         if reply.reason == _duplicate_of(self._identity.member_id):
             self._on_duplicate(peer_id)
         if not reply.ok and self._take_over(reply.skipped):
@@ -179,6 +162,7 @@ class ConnectionPolicy:
     def answer(self, knock: Knock, hello: Hello, *, is_in_handshake: bool) -> HelloReply:
         """Let the caller in, or refuse it. `is_in_handshake`: whether it is in a handshake on another connection."""
         reason, identity = self._refusal(knock, hello, is_in_handshake), self._identity
+        is_same_group = hello.cluster_id == identity.cluster_id
         return HelloReply(
             reason is None,
             reason or "",
@@ -189,8 +173,9 @@ class ConnectionPolicy:
             reason is not None and self._was_removed(hello),
             min(hello.protocol, PROTOCOL_VERSION),
             self._skipped.positions if hello.group == identity.group else [],
-            self._history() if hello.cluster_id == identity.cluster_id else b"",
+            self._histories.beginning() if is_same_group else b"",
             identity.group,
+            self._histories.summary_for(hello.member_id) if is_same_group and hello.log is not None else None,
         )
 
     def _refusal(self, knock: Knock, hello: Hello, is_in_handshake: bool) -> str | None:
@@ -235,8 +220,8 @@ class ConnectionPolicy:
             # process is really gone, its connection ends soon: at once if the process ended, within KEEPALIVE_S if its
             # machine did.
             return _duplicate_of(hello.member_id)
-        if not is_foreign and self._has_other_data(hello.member_id, hello.history):
-            return OTHER_DATA
+        if hello.purpose == Purpose.LINK and not is_foreign and self._histories.refuses(hello):
+            return OTHER_HISTORY
         is_connected = link is not None or is_in_handshake
         if is_connected and hello.member_id > identity.member_id and hello.purpose == Purpose.LINK:
             return CONNECTED_ALREADY
@@ -290,24 +275,6 @@ class ConnectionPolicy:
         return hello.cluster_id == self._identity.cluster_id and hello.member_id in self._node.membership.removed
 
     # ---- at both ends
-
-    def _has_other_data(self, peer_id: int, history: bytes) -> bool:
-        """Whether the log of another member began separately. This happens if a majority loses its data, and stops
-        waiting for the member that has it. The entries of both logs have the same numbers, and perhaps the same terms,
-        so the core could not tell them apart.
-
-        Neither side gives way: both may have acknowledged writes, and only an operator knows which ones matter."""
-        own = self._history()
-        if history and not own:
-            self._not_compared[peer_id] = history
-            self._node.know_nobody_is_new()  # before any vote on this link
-        if not history or not own or history == own:
-            self._with_other_data.discard(peer_id)
-            return False
-        if peer_id not in self._with_other_data:
-            self._with_other_data.add(peer_id)
-            self._log.error("data_differs", peer=peer_id, reason=OTHER_DATA, to_do=WHICH_DATA)
-        return True
 
     def _take_over(self, skipped: list[tuple[int, int]]) -> bool:
         """Skip the entries that another member skips, if this one may. Returns whether there were any."""

@@ -43,6 +43,7 @@ from raftkv.runtime.peers.complaints import Complaints
 from raftkv.runtime.peers.connection_policy import CONNECTED_ALREADY, ConnectionPolicy
 from raftkv.runtime.peers.first_group import FirstGroup
 from raftkv.runtime.peers.handshake import Handshake, receive, send
+from raftkv.runtime.peers.histories import Histories
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
@@ -100,14 +101,13 @@ class Peers:
         links: Links,
         liveness: LivenessThread,
         skipped: SkippedEntries,
-        history: Callable[[], bytes],
+        histories: Histories,
         certificates: Certificates,
         jitter: random.Random,
         log: Any,
         accept_commands: Callable[[socket.socket | TlsSocket, str], None],
     ) -> None:
-        """`history`: returns the `SystemState.history` of this member. `accept_commands`: takes a connection for
-        commands (`commands.py`), and the caller's address."""
+        """`accept_commands`: takes a connection for commands (`commands.py`), and the caller's address."""
         self._settings = settings.peer
         self._busy_ms_max = settings.raft.stall_ms_max
         self._identity = identity
@@ -118,9 +118,10 @@ class Peers:
 
         self._links = links
         self._liveness = liveness
+        self._histories = histories
         self._first_group = FirstGroup(settings, identity.first_cluster_id, groups, log)
         self._policy = ConnectionPolicy(
-            settings.node.data_dir, identity, node, groups, self._first_group, links, skipped, history, log
+            settings.node.data_dir, identity, node, groups, self._first_group, links, skipped, histories
         )
         self._jitter = jitter
         self._tls = settings.tls.members
@@ -277,11 +278,11 @@ class Peers:
             own_id, contexts = self._identity.member_id, self._certificates.contexts
             stream = await self._handshake.connect(address, own_id, peer_id, contexts, on_no_tls, open_relayed)
             try:
-                hello = replace(self._policy.hello(purpose), relay_to=relay_to, relayed_by=relay_id)
+                hello = replace(self._policy.hello(peer_id, purpose), relay_to=relay_to, relayed_by=relay_id)
                 with self._one_handshake(peer_id, purpose, replaced):
                     await send(stream, hello)
                     reply = await receive(stream, HelloReply)
-                    self._policy.check_reply(reply, peer_id)
+                    self._policy.check_reply(reply, peer_id, purpose)
             except BaseException:
                 take_socket(stream).close()
                 raise
@@ -419,13 +420,15 @@ class Peers:
         sock = take_socket(stream)
         wait_for_busy(sock, self._busy_ms_max)
         foreign_group = 0 if said.group == self._identity.group else said.group
-        self._links.add(
+        link = self._links.add(
             sock, peer_id, said.instance, said.client_address, said.machine_version, protocol, foreign_group, relay_id
         )
         if foreign_group:  # liveness heartbeats take the route of the new link, without waiting for a dial that hangs
             self._liveness.forget(peer_id)
             if (step := self._steps.get(peer_id)) is not None:
                 step.cancel()
+        else:
+            self._histories.on_linked(link, said)
 
 
 def _reason(error: Exception) -> str:
