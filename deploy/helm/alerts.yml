@@ -257,6 +257,27 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has members with different histories"
           description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
+      - alert: RaftkvLogDamaged
+        expr: max by (job, group) (raftkv_problem{kind="log_damaged"})
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a member with a damaged log"
+          description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
+
+      - alert: RaftkvDiskDamaged
+        expr: max by (job, group) (raftkv_problem{kind="disk_damaged"})
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a disk that has damaged files"
+          description: "raftkv status names the member. Check or replace its disk."
+
+      - alert: RaftkvArchiveGap
+        expr: max by (job, group) (raftkv_problem{kind="archive_gap"})
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a gap in its archive"
+          description: "It resumes with a new backup. Times within the gap cannot be restored."
+
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}

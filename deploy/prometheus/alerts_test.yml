@@ -460,6 +460,48 @@ tests:
               summary: "Group 2 has members with different histories"
               description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
+  - name: a shard has a member with a damaged log
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="log_damaged", severity="critical"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvLogDamaged}
+      - eval_time: 2m
+        alertname: RaftkvLogDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has a member with a damaged log"
+              description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
+
+  - name: a shard has a disk that has damaged files
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="disk_damaged", severity="warning"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvDiskDamaged}
+      - eval_time: 2m
+        alertname: RaftkvDiskDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has a disk that has damaged files"
+              description: "raftkv status names the member. Check or replace its disk."
+
+  - name: a shard has a gap in its archive
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="archive_gap", severity="warning"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvArchiveGap}
+      - eval_time: 2m
+        alertname: RaftkvArchiveGap
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Group 2 has a gap in its archive"
+              description: "It resumes with a new backup. Times within the gap cannot be restored."
+
   - name: all members die, and then their targets disappear
     interval: 1m
     input_series:

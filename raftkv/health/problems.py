@@ -20,6 +20,7 @@ from raftkv.wording import as_duration, as_size, counted
 
 OLD_ARCHIVE_S: Final = 300
 STALLED_MOVE_S: Final = 300
+ARCHIVE_GAP_S: Final = 3600
 OLD_LOCK_MS: Final = 5000
 STUCK_CODE_S: Final = 3
 WRONG_CLOCK_MS: Final = 1000
@@ -59,6 +60,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     "needs_rebuild": (CRITICAL, f"Rebuild them with the code of the majority and {_REBUILD}: see {_REPAIR}"),
     "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
+    "log_damaged": (CRITICAL, f"Keep them running until it is repaired: see {_TROUBLESHOOTING}#corrupt-files"),
     "memory_full": (CRITICAL, _MAKE_MEMORY),
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
@@ -66,6 +68,8 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
     "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
+    "archive_gap": (WARNING, "It resumes with a new backup. Times within the gap cannot be restored"),
+    "disk_damaged": (WARNING, "Check or replace their disks. A restart clears this warning"),
     "member_down": (WARNING, "Start each missing member, or check its network. Replace it only if its data is lost"),
     "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
@@ -229,6 +233,19 @@ def _disks(group: Group, _groups: Groups) -> Iterator[Problem]:
     yield from _at_members("disk_low", group, "is low on disk space at {}", {*low} - {*full})
     failed = _members_with(group, lambda each: each.snapshot_failed)
     yield from _at_members("snapshot_failed", group, "cannot write snapshots at {}, so the log grows", failed)
+
+
+def _damage(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if damaged := _members_with(group, lambda each: each.log_is_damaged):
+        text = f"has a damaged log at {_named(damaged)}, which prevents a restart"
+        for member in sorted(damaged):
+            if obstacle := group.member_resources[member].log_repair_obstacle:
+                text += f". Member {member} cannot repair it: {obstacle}"
+        yield _problem("log_damaged", group, text, damaged)
+    others = _members_with(group, lambda each: each.disk_damage_found > 0 and not each.log_is_damaged)
+    yield from _at_members("disk_damaged", group, "has found damaged files at {}", others)
+    if _members_with(group, lambda each: each.archive_gap_age_s is not None and each.archive_gap_age_s < ARCHIVE_GAP_S):
+        yield _problem("archive_gap", group, "has dropped entries that its archive lacks")
 
 
 def _archive(group: Group, groups: Groups) -> Iterator[Problem]:
@@ -410,6 +427,7 @@ _RULES: Final = (
     _memory,
     _indexes,
     _disks,
+    _damage,
     _archive,
     _settings,
     _links,

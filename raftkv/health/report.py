@@ -63,6 +63,10 @@ class Resources(msgspec.Struct, frozen=True):
     disk_is_full: bool = False
     archive: ArchiveStatus | None = None
     snapshot_failed: bool = False
+    disk_damage_found: int = 0
+    log_is_damaged: bool = False
+    log_repair_obstacle: str = ""
+    archive_gap_age_s: int | None = None
     diverged: tuple[int, ...] = ()
     other_histories: tuple[int, ...] = ()
     certificate_days_left: int | None = None
@@ -190,6 +194,10 @@ def _resources(info: Info) -> Resources:
         disk_is_full=info.get("disk_is_full") == "1",
         archive=archive_in(info),
         snapshot_failed=info.get("rdb_last_bgsave_status") == "err",
+        disk_damage_found=_number(info, "disk_damage_found") or 0,
+        log_is_damaged=info.get("log_is_damaged") == "1",
+        log_repair_obstacle=info.get("log_repair_obstacle", ""),
+        archive_gap_age_s=_number(info, "backup_gap_age_seconds"),
         diverged=_members(info, "raft_state_differs"),
         divergence=_divergence(info),
         other_histories=_members(info, "raft_history_differs"),

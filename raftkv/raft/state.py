@@ -554,6 +554,10 @@ class RaftState:
             self.log.compact(index)
             self._begin_behind(index)
 
+    def write_snapshot_position(self) -> None:
+        """Tell the store once more where the log begins, so that it removes the files before."""
+        self._begin_behind(self.log.snapshot_index)
+
     def reset_to_snapshot(self, index: int, term: int, membership: Membership) -> None:
         """Forget the whole log, and go on after a snapshot. As in `cut_from`, no disk write in flight may make entries
         durable that are yet to come. Up to `index`, the snapshot is durable itself."""

@@ -290,6 +290,7 @@ class BackupWriter:
             if end.last < self._node.log.snapshot_index:
                 hint = "the log has dropped entries that the archive lacks. The archive goes on with a new backup"
                 self._log.error("archive_has_gap", after_entry=end.last, hint=hint)
+                self._member.archive_gap_ms = clock.now_ms()
                 self._end = None
                 return
             self._end = end = await self._write_file(archive, end, last)

@@ -55,7 +55,7 @@ class EarlySnapshots:
         return self._user_index > self._snapshots.newest_index
 
     @property
-    def _obstacle(self) -> str:
+    def obstacle(self) -> str:
         """Why there are no early snapshots. Empty if there are."""
         kind = class_of(self._replica.machine)
         if kind.snapshot is StateMachine.snapshot or kind.restore is StateMachine.restore:
@@ -70,7 +70,7 @@ class EarlySnapshots:
         if self._user_index != self._seen_index or applied < self._seen_index:
             self._seen_index = self._user_index
             self._due_ms = max(self._due_ms, now_ms + PAUSE_MS)
-        elif now_ms >= self._due_ms and self._has_entries_to_replay and self._is_cheap and not self._obstacle:
+        elif now_ms >= self._due_ms and self._has_entries_to_replay and self._is_cheap and not self.obstacle:
             self._due_ms = now_ms + INTERVAL_MS_MIN
             self._snapshots.request(applied)
 
@@ -93,7 +93,7 @@ class EarlySnapshots:
         await self._settle()
         close_links()
         self._source.on_tick()
-        reason = self._obstacle
+        reason = self.obstacle
         with trio.move_on_after(self._settings.stop_timeout_ms / 1000):
             if self._is_cheap and self._replica.applied and not reason:
                 reason = await self._take()  # built-in commands may have deleted the keys of an extension

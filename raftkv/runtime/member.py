@@ -104,7 +104,9 @@ class Member:
 
         replica.housekeeping.founding_settings = founding_settings(settings)
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
-        self.scrub = Scrub(replica.snapshots.replace_all)
+        self.scrub = Scrub(replica.snapshots.replace_all, log)
+        self.archive_gap_ms: int | None = None
+        """When this member has last left a gap in the archive."""
 
     now_ms = staticmethod(clock.now_ms)
 

@@ -3,15 +3,14 @@
 Data that nobody reads may be damaged for a year. If the damage is found only when the other copies are lost too, it is
 too late. So each member reads its own files slowly: about a megabyte at a time, in a thread, with pauses in between.
 
-Damage is reported as an error in the log and in INFO. The member goes on serving, because its memory is intact. A
-member with a damaged log would not start again, so its operator should know now, while the other members have all data.
-A damaged snapshot is repaired: the member writes a new snapshot from its memory, which replaces all old ones.
+A member with damaged files goes on serving, because its memory is intact, and repairs them from there: a new snapshot
+replaces all old ones, and `log_repair.py` sees to the log. The disk stays reported until the member restarts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import trio
 
@@ -30,42 +29,58 @@ class Scrub:
     snapshot and removes all others.
     """
 
-    def __init__(self, replace_snapshots: Callable[[], None]) -> None:
+    def __init__(self, replace_snapshots: Callable[[], None], log: Any) -> None:
         self.ended_ms: int | None = None
         self.read_bytes = 0
         self.damage: list[str] = []
-        self._replace_snapshots = replace_snapshots
+        """What the last pass has found."""
 
-    async def run(self, settings: StorageSettings, data_dir: str, wal: Wal, log: Any) -> None:
+        self.damage_count = 0
+        self.log_is_damaged = trio.Event()
+        self.repair_obstacle = ""
+        """Why the last attempt to repair the log has failed."""
+
+        self._replace_snapshots = replace_snapshots
+        self._log = log
+
+    async def run(self, settings: StorageSettings, data_dir: str, wal: Wal) -> None:
         """Do one pass every `scrub_interval_s`, for ever. The first one waits for that time too, because the member has
         just read its whole log at the start."""
         while settings.scrub_bytes_per_s:
             await trio.sleep(settings.scrub_interval_s)
-            await self.read_all(settings.scrub_bytes_per_s, data_dir, wal, log)
+            await self.read_all(settings.scrub_bytes_per_s, data_dir, wal)
 
-    async def read_all(self, bytes_per_s: int, data_dir: str, wal: Wal, log: Any) -> None:
+    async def read_all(self, bytes_per_s: int, data_dir: str, wal: Wal) -> None:
         """Do one pass."""
         files, read_bytes, damage = Files(), 0, []
-        checks = {
-            REBUILD: scrub.check_log(files, wal.full_segments()),
-            REPLACED: scrub.check_snapshots(files, data_dir),
-        }
-        for action, steps in checks.items():
+        checks: list[tuple[Iterator[int], Callable[[Exception], None]]] = [
+            (scrub.check_log(files, wal.segments(), wal.has_segment), self.on_log_damaged),
+            (scrub.check_snapshots(files, data_dir), self._on_snapshot_damaged),
+        ]
+        for steps, on_damaged in checks:
             try:
                 while (step := await trio.to_thread.run_sync(next, steps, None)) is not None:
                     read_bytes += step
                     await trio.sleep(step / bytes_per_s)
             except (StorageCorrupt, OSError) as error:
                 damage.append(str(error))
-                log.error("scrub_found_damage", error=str(error), action=action)  # noqa: TRY400
-                if action is REPLACED:
-                    self._replace_snapshots()
+                on_damaged(error)
         self.ended_ms, self.read_bytes, self.damage = clock.wall_ms(), read_bytes, damage
-        log.info("scrubbed", read_bytes=read_bytes, damaged=len(damage))
+        self._log.info("scrubbed", read_bytes=read_bytes, damaged=len(damage))
 
+    def on_log_damaged(self, error: Exception) -> None:
+        if not self.log_is_damaged.is_set():
+            self._report(error, "do not restart this member until it logs log_repaired")
+            self.log_is_damaged.set()
 
-REBUILD: Final = (
-    "this member serves on from memory, but will not start from these files: stop it while the others are sound, and"
-    " start it with --rebuild yes --join HOST:PORT, which fetches everything anew"
-)
-REPLACED: Final = "nothing: a new snapshot is being taken, and takes the place of this one"
+    def on_log_repaired(self) -> None:
+        self.log_is_damaged, self.repair_obstacle = trio.Event(), ""
+
+    def _on_snapshot_damaged(self, error: Exception) -> None:
+        self._report(error, "nothing: a new snapshot is being taken, and takes the place of this one")
+        self._replace_snapshots()
+
+    def _report(self, error: Exception, action: str) -> None:
+        """The error's own advice is for a member that cannot start, and would discard the copy in memory."""
+        self.damage_count += 1
+        self._log.error("scrub_found_damage", error=str(error).partition(". What to do")[0], action=action)

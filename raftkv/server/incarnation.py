@@ -64,6 +64,7 @@ from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.extensions_log import ExtensionsLog
 from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
+from raftkv.runtime.log_repair import LogRepair
 from raftkv.runtime.options_log import OptionsLog
 from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
@@ -386,8 +387,9 @@ class Incarnation:
             if isinstance(self._store, Wal):
                 nursery.start_soon(self.frontend.disk_watch.run, self._disk)
                 nursery.start_soon(
-                    self.frontend.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store, plan.log
+                    self.frontend.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store
                 )
+                nursery.start_soon(LogRepair(self.frontend, self._store, self._code_obstacle, self.calls.wake).run)
             if self._backups is not None:
                 nursery.start_soon(self._backups.run)
             if self._wants_to_be_added():
@@ -412,6 +414,9 @@ class Incarnation:
             while self.replica.recorder.is_replaying:
                 await trio.lowlevel.checkpoint()
                 self.replica.applier.apply_committed()
+
+    def _code_obstacle(self) -> str:
+        return "" if self._early_snapshots is None else self._early_snapshots.obstacle
 
     async def _link(self, peers: Peers, listeners: list[trio.SocketListener]) -> None:
         with self._linking:

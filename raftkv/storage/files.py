@@ -360,7 +360,7 @@ class Files:
 HOW_TO_REBUILD = (
     "start this member with --rebuild yes --join HOST:PORT (a client address of another member): it keeps the old files"
     " aside, and fetches everything from the others. Never do so on a majority of the members, because acknowledged"
-    " writes would be lost"
+    " writes would be lost. If no member can start, give the newest backup or snapshot file to raftkv restore"
 )
 
 

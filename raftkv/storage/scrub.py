@@ -13,7 +13,7 @@ and not what the disk has made of it. After, because the file would push out pag
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 
 from raftkv.storage.files import Files, storage_corrupt
@@ -32,12 +32,17 @@ STEP_BYTES = 1 << 20
 TAKE_ANOTHER = "take a new snapshot with BGSAVE, then remove this file"
 
 
-def check_log(files: Files, segments: Iterable[Segment]) -> Iterator[int]:
-    """Check full segments. Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read."""
+def check_log(
+    files: Files, segments: Iterable[Segment], is_needed: Callable[[int], bool] = lambda _number: False
+) -> Iterator[int]:
+    """Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read. `is_needed` tells a lost
+    segment from a compacted one."""
     for segment in segments:
         try:
             fd = files.open_read(segment.path)
         except FileNotFoundError:
+            if is_needed(segment.number):
+                raise storage_corrupt(segment.path, 0, "this segment is missing") from None
             continue
         try:
             files.drop_cached(fd)
@@ -77,12 +82,16 @@ def check_snapshots(files: Files, data_dir: str) -> Iterator[int]:
         except FileNotFoundError:
             continue
         with closing(file):
-            file.drop_cached()
-            read = 0
-            for _, data in file.slices():
-                read += len(data)
-                if read >= STEP_BYTES:
-                    yield read
-                    read = 0
+            yield from check_snapshot(file)
+
+
+def check_snapshot(file: SnapshotFile) -> Iterator[int]:
+    file.drop_cached()
+    read = 0
+    for _, data in file.slices():
+        read += len(data)
+        if read >= STEP_BYTES:
             yield read
-            file.drop_cached()
+            read = 0
+    yield read
+    file.drop_cached()

@@ -31,12 +31,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
+from copy import copy
 from typing import Any
 from zlib import crc32
 
 import msgspec
 
-from raftkv.errors import BrokenInvariant, StorageFailed, StorageFull
+from raftkv.errors import BrokenInvariant, StorageCorrupt, StorageFailed, StorageFull
 from raftkv.raft.messages import Entry, HardState
 from raftkv.storage.directory import TEMPORARY, DirectoryLock, Owner, store_identity
 from raftkv.storage.files import NO_SPACE, Buffer, Files, storage_corrupt, storage_failed
@@ -135,6 +136,9 @@ class Wal(LogStore):
         self._write: Callable[[int, Sequence[Buffer], int], None] = files.pwritev
         """Writes durably, unless `fsync` is off."""
 
+        self.on_damage: Callable[[StorageCorrupt], None] = lambda _error: None
+        """Called by `read` before it raises this error."""
+
         self._lock: DirectoryLock | None = None
         self._unusable: str | None = None
         """The reason why the log refuses all further writes."""
@@ -145,6 +149,9 @@ class Wal(LogStore):
 
         self._live = Segment(0, directory, 0, 0, 0)
         """The newest segment, which gets the next batch. This first one is full, so the first append replaces it."""
+
+        self._sealed = 0
+        """The number of a segment that takes no more batches, although it is not full."""
 
         self._newest_recorded = 0
         """The newest segment that IDENTITY names. A segment gets its first batch only when it is named there."""
@@ -281,7 +288,7 @@ class Wal(LogStore):
             writes, bounds = self._with_hard_state(writes, snapshot_position)
         buffers, size, written = encode_batch(writes, self._sequence, live.seed, live.end, bounds)
         try:
-            if live.end + size > live.size:
+            if live.end + size > live.size or live.number == self._sealed:
                 self._begin_segment(SEGMENT_HEADER_BYTES + size)
                 live = self._live
                 buffers, size, written = encode_batch(writes, self._sequence, live.seed, live.end, bounds)
@@ -342,6 +349,11 @@ class Wal(LogStore):
         return failure
 
     # ---- begin segments
+
+    def seal(self) -> int:
+        """Let the next append begin a new segment. Returns the number of the present one. Any thread may call this."""
+        self._sealed = self._live.number
+        return self._sealed
 
     def _begin_segment(self, size_min: int) -> None:
         """Turn a spare file of at least `size_min` bytes into the new live segment. Raises OSError."""
@@ -443,17 +455,23 @@ class Wal(LogStore):
                 stop = _end_of_group(locations, start)
                 self._read_group(locations[start:stop], entries, first + start)
                 start = stop
+        except StorageCorrupt as error:
+            self.on_damage(error)
+            raise
+        else:
             return entries
         finally:
             with self._index_guard:
                 self._readers -= 1
                 self._no_readers.notify_all()
 
-    def full_segments(self) -> list[Segment]:
-        """The segments that are not written any more, for `scrub.check_log`. Any thread may call this."""
+    def segments(self) -> list[Segment]:
+        """All segments as far as they are durable now, oldest first. Any thread may call this."""
         with self._index_guard:
-            live, segments = self._live, list(self._segments.values())
-        return [segment for segment in segments if segment.number < live.number]
+            return [copy(segment) for segment in list(self._segments.values())]
+
+    def has_segment(self, number: int) -> bool:
+        return number in self._segments
 
     def _read_group(self, group: list[EntryLocation], entries: list[Entry], index: int) -> None:
         """Read a group of entries with one call, and append them to `entries`. The first one has this `index`."""

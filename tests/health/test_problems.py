@@ -53,6 +53,9 @@ CASES = {
     "outvoted": with_info(**DIVERGENCE, raft_divergence_outvoted="1", raft_divergence_replayable="1"),
     "needs_rebuild": with_info(**DIVERGENCE, raft_divergence_outvoted="1"),
     "diverged": with_info(raft_state_differs="5,6"),
+    "log_damaged": with_info(log_is_damaged="1", disk_damage_found="1", log_repair_obstacle="{braces}"),
+    "disk_damaged": with_info(log_is_damaged="0", disk_damage_found="1"),
+    "archive_gap": with_info(backup_gap_age_seconds="0"),
     "memory_full": with_info(shard_memory_is_full="1"),
     "disk_full": with_info(disk_is_full="1", disk_reserve_bytes="5"),
     "archive_missing": with_info(backup_enabled="0"),
@@ -85,6 +88,7 @@ CASES = {
 HARMLESS = {
     "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
     "an effect that has just failed": with_info(effect_stuck_seconds="1", effect_stuck_name="mail"),
+    "an old gap in the archive": with_info(backup_gap_age_seconds="3600"),
     "a full cache": with_info(used_memory="101", maxmemory_policy="allkeys-lru"),
     "no archive anywhere": everybody(info=INFO | {"backup_enabled": "0"}),
     "a follower sees no progress": everybody(report(5, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),

@@ -42,7 +42,7 @@ class Bench:
         store = open_store(directory)
         self.snapshots = [store.path((take(store, index).meta.index, 1)) for index in (3, 5)]
         self.log, self.replaced = Log(), 0
-        self.scrub = Scrub(self._replace)
+        self.scrub = Scrub(self._replace, self.log)
 
     def _replace(self) -> None:
         self.replaced += 1
@@ -50,7 +50,7 @@ class Bench:
     async def read_all(self) -> list[dict[str, Any]]:
         """Scrub the whole log. Returns the fields of each `scrub_found_damage` line."""
         self.log.lines.clear()
-        await self.scrub.read_all(SETTINGS.scrub_bytes_per_s, str(self.directory), self.wal, self.log)
+        await self.scrub.read_all(SETTINGS.scrub_bytes_per_s, str(self.directory), self.wal)
         return [fields for event, fields in self.log.lines if event == "scrub_found_damage"]
 
 
@@ -70,7 +70,7 @@ def flip(path: str, at: int) -> None:
 async def test_a_pass_reads_all_at_the_rate_that_is_set(bench: Bench, autojump_clock: MockClock) -> None:
     began = trio.current_time()
     assert await bench.read_all() == []
-    cold = sum(segment.end for segment in bench.wal.full_segments())
+    cold = sum(segment.end for segment in bench.wal.segments())
     assert bench.scrub.read_bytes > cold + 200
     assert trio.current_time() - began == pytest.approx(bench.scrub.read_bytes / 1000)
     assert (bench.scrub.damage, bench.replaced) == ([], 0)
@@ -84,7 +84,8 @@ async def test_damage_of_the_log_is_told_and_the_snapshots_are_read_all_the_same
     flip(bench.snapshots[0], -30)
     in_log, in_snapshot = await bench.read_all()
     assert f"{damaged} at byte" in in_log["error"]
-    assert "--rebuild" in in_log["action"]
+    assert "--rebuild" not in str(in_log), "its memory may have the only sound copy"
+    assert bench.scrub.log_is_damaged.is_set()
     assert bench.snapshots[0] in in_snapshot["error"]
     assert len(bench.scrub.damage) == 2
 
@@ -99,7 +100,7 @@ async def test_the_first_pass_comes_after_the_interval_and_none_when_it_is_off(
     bench: Bench, autojump_clock: MockClock
 ) -> None:
     off: StorageSettings = SimpleNamespace(scrub_bytes_per_s=0)  # type: ignore[assignment]
-    await bench.scrub.run(off, str(bench.directory), bench.wal, bench.log)
+    await bench.scrub.run(off, str(bench.directory), bench.wal)
     with trio.move_on_after(3599):
-        await bench.scrub.run(SETTINGS, str(bench.directory), bench.wal, bench.log)
+        await bench.scrub.run(SETTINGS, str(bench.directory), bench.wal)
     assert bench.scrub.ended_ms is None

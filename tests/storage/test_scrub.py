@@ -26,12 +26,12 @@ def wal(tmp_path: Path) -> Iterator[Wal]:
 
 
 def used(wal: Wal) -> dict[str, int]:
-    return {segment.path: segment.end for segment in wal.full_segments()}
+    return {segment.path: segment.end for segment in wal.segments()}
 
 
 def test_an_undamaged_log_is_read_once(wal: Wal, tmp_path: Path) -> None:
-    assert list(used(wal)) == segments(tmp_path)[:-1], "the segment that is being written is not checked"
-    assert sum(scrub.check_log(Files(), wal.full_segments())) == sum(used(wal).values())
+    assert list(used(wal)) == segments(tmp_path)
+    assert sum(scrub.check_log(Files(), wal.segments())) == sum(used(wal).values())
 
 
 @pytest.mark.slow
@@ -42,7 +42,7 @@ def test_every_flipped_byte_is_found_except_in_the_padding(wal: Wal) -> None:
     for at in range(end):
         Path(path).write_bytes(data[:at] + bytes([data[at] ^ 0x04]) + data[at + 1 :])
         try:
-            list(scrub.check_log(Files(), wal.full_segments()))
+            list(scrub.check_log(Files(), wal.segments()))
         except StorageCorrupt as error:
             assert f"{path} at byte" in str(error)  # noqa: PT017
         else:
@@ -58,22 +58,37 @@ def test_a_file_cut_at_any_byte_is_found(wal: Wal) -> None:
     for cut in range(end):
         Path(path).write_bytes(data[:cut])
         with pytest.raises(StorageCorrupt, match=f"{path} at byte"):
-            list(scrub.check_log(Files(), wal.full_segments()))
+            list(scrub.check_log(Files(), wal.segments()))
 
 
 def test_steps_are_small_but_a_batch_is_never_divided(wal: Wal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scrub, "STEP_BYTES", 512)
-    steps = list(scrub.check_log(Files(), wal.full_segments()))
+    steps = list(scrub.check_log(Files(), wal.segments()))
     assert sum(steps) == sum(used(wal).values())
     assert sorted(steps)[-1] > 5000 > 1024 > sorted(steps)[-2]
 
 
 def test_segments_that_are_deleted_during_the_check_are_skipped(wal: Wal) -> None:
-    steps = scrub.check_log(Files(), wal.full_segments())
+    steps = scrub.check_log(Files(), wal.segments(), wal.has_segment)
     next(steps)
     wal.append([Write(None, [], (13, 1))])
-    assert wal.full_segments() == []
+    assert len(wal.segments()) == 1
     list(steps)
+
+
+def test_a_lost_segment_is_damage(wal: Wal) -> None:
+    Path(wal.segments()[1].path).unlink()
+    with pytest.raises(StorageCorrupt, match="missing"):
+        list(scrub.check_log(Files(), wal.segments(), wal.has_segment))
+
+
+def test_a_read_reports_damage_without_a_scrub(wal: Wal) -> None:
+    found: list[StorageCorrupt] = []
+    wal.on_damage = found.append
+    Path(wal.segments()[0].path).write_bytes(bytes(1024))
+    with pytest.raises(StorageCorrupt) as raised:
+        wal.read(1, 1, 1)
+    assert found == [raised.value]
 
 
 def test_the_check_reads_the_disk_and_not_the_page_cache(wal: Wal) -> None:
@@ -90,7 +105,7 @@ def test_the_check_reads_the_disk_and_not_the_page_cache(wal: Wal) -> None:
             self.calls.append("read")
             return super().pread(fd, length, offset)
 
-    list(scrub.check_log(Watching(), wal.full_segments()[:1]))
+    list(scrub.check_log(Watching(), wal.segments()[:1]))
     assert Watching.calls[0] == "drop"
     assert Watching.calls[-1] == "drop", (
         "the check leaves nothing in the page cache, where it would replace more useful data"

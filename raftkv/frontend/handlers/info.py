@@ -258,6 +258,17 @@ def _persistence(frontend: Frontend) -> Fields:
         "scrub_last_time": (frontend.scrub.ended_ms or 0) // 1000,
         "scrub_last_bytes": frontend.scrub.read_bytes,
         "scrub_last_status": "err" if frontend.scrub.damage else "ok",
+        **_damage(frontend),
+    }
+
+
+def _damage(frontend: Frontend) -> Fields:
+    scrub, gap_ms = frontend.scrub, frontend.archive_gap_ms
+    return {
+        "disk_damage_found": scrub.damage_count,
+        "log_is_damaged": int(scrub.log_is_damaged.is_set()),
+        **({"log_repair_obstacle": visible(scrub.repair_obstacle)} if scrub.repair_obstacle else {}),
+        **({} if gap_ms is None else {"backup_gap_age_seconds": (frontend.now_ms() - gap_ms) // 1000}),
     }
 
 
@@ -564,6 +575,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_disk(frontend),
         **_backups(frontend, status),
         **_histories(frontend),
+        **_damage(frontend),
         **_verified(status),
         **_settings(frontend),
         **frontend.user_code.fields(frontend.now_ms()),

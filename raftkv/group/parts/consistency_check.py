@@ -319,6 +319,9 @@ class MajorityCheck:
         self._tell = tell
         self._own_id = own_id
         self._is_quorum = is_quorum
+        self.is_disputed = False
+        """Whether another member had another hash at the last check, and no majority has confirmed this member's."""
+
         self._newest: dict[int, StateDigest] = {}
         """Member -> its last message. Each member has its own place, so that a wrong message spoils no other."""
 
@@ -333,5 +336,6 @@ class MajorityCheck:
             if (each.term, each.index, each.version, each.chain) == (own.term, own.index, own.version, own.chain)
         }
         majority = majority_digest(comparable, self._is_quorum)
+        self.is_disputed = majority != own.digest and bool({*comparable.values()} - {b"", own.digest})
         if majority is not None and majority != own.digest:
             self._tell(StateDifference(own.index, own.digest, majority))

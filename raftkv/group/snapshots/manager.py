@@ -51,6 +51,9 @@ class Snapshots(Part):
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
 
+        self.keeps_log = False
+        """Whether all entries stay, because the disk has damaged a file (`runtime/log_repair.py`)."""
+
         self.room_bytes = sys.maxsize
         """How much more the disk can take before it is filling up (`runtime/disk_watch.py`)."""
 
@@ -336,7 +339,7 @@ class Snapshots(Part):
         node = self.group.node
         self.sender.follow(node.progress, node.log.memory_first, node.now_ms)
         may_stay = self._kept.first_within(self.limits.for_members, self.group.state.extent)
-        if self.newest is not None:
+        if self.newest is not None and not self.keeps_log:
             lacked = max(may_stay, self._lowest_match() + 1)
             needed = (node.log.memory_first, lacked, self.sender.log_needed_from, self.kept_from)
             index = min(self.newest.meta.index, *(first - 1 for first in needed if first is not None))
