@@ -287,6 +287,8 @@ class Machine(StateMachine):
             return Error(f"ERR '{handler.signature.name}' writes and must go through the log")
         if handler.condition is not None:
             return _attempt(self, handler, argv)[1]
+        if not (reading or handler.writes):
+            return _read_in_entry(self, handler, argv)
         return self._execute(handler, argv)
 
     def _execute(self, handler: _Handler, argv: list[bytes]) -> Reply:
@@ -442,6 +444,19 @@ def _fix_decimal_context(cls: type[Machine]) -> None:
     if needs_default_context(cls.__name__, [*stored, *taken]):
         for name in ("init", "_execute", "deadline_ms", "restore"):
             setattr(cls, name, in_default_context(getattr(cls, name)))
+
+
+def _read_in_entry(machine: Machine, handler: _Handler, argv: list[bytes]) -> Reply:
+    """A read behind a write in a pipeline changes nothing, so only the member that replies runs it."""
+    if not machine.context.wants_replies:
+        return None
+    if machine._member_meter is None:
+        return machine._execute(handler, argv)
+    try:
+        reply: Reply = machine._member_meter.run_client_read(machine._execute, handler, argv)
+    except Refused as timed_out:
+        return timed_out.reply
+    return reply
 
 
 def _begin_entry(machine: Machine, context: Context) -> None:
