@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from functools import partial, wraps
 from typing import Any, TypeVar, cast
 
@@ -31,7 +31,7 @@ def on_any_loop(
     try:
         trio.lowlevel.current_task()
     except RuntimeError:
-        return _running(TrioThread(resource, name, closed))
+        return _Running(TrioThread(resource, name, closed))
     return resource
 
 
@@ -51,25 +51,38 @@ def bridged(method: Method) -> Method:
     return cast(Method, call)
 
 
-@asynccontextmanager
-async def _running(thread: TrioThread[T]) -> AsyncIterator[T]:
-    loop = asyncio.get_running_loop()
-    thread.start()
-    try:
-        await _wait(loop, thread.entered, thread.cancel)
-        if thread.entered.result():
-            # A timeout is asyncio's cancel scope. The resource's failure replaces its TimeoutError below.
-            async with asyncio.timeout(None) as body:
-                _when_done(loop, thread.ended, partial(_expire, body))
-                yield thread.value
-    except asyncio.CancelledError:
-        thread.cancel()
-        raise
-    finally:
+class _Running(AbstractAsyncContextManager[T]):
+    """This is no generator, because its caller is one. When a program ends, asyncio closes all generators concurrently,
+    and would close a nested one twice."""
+
+    def __init__(self, thread: TrioThread[T]) -> None:
+        self._thread = thread
+        self._loop = asyncio.get_running_loop()
+
+    async def __aenter__(self) -> T:
+        thread = self._thread
+        thread.start()
+        async with AsyncExitStack() as stack:
+            stack.push_async_exit(self._end_thread)
+            await _wait(self._loop, thread.entered, thread.cancel)
+            if thread.entered.result():
+                # A timeout is asyncio's cancel scope. The resource's failure replaces its TimeoutError.
+                body = await stack.enter_async_context(asyncio.timeout(None))
+                _when_done(self._loop, thread.ended, partial(_expire, body))
+                self._exits = stack.pop_all()
+        return thread.value
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self._exits.__aexit__(*exception)
+
+    async def _end_thread(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        thread = self._thread
+        if isinstance(error, asyncio.CancelledError):
+            thread.cancel()
         thread.leave()
         if thread.can_run:
             try:
-                await _wait(loop, thread.ended, thread.cancel)
+                await _wait(self._loop, thread.ended, thread.cancel)
             finally:
                 thread.join()
             thread.ended.result()

@@ -40,6 +40,26 @@ stack = contextlib.ExitStack()
 stack.enter_context(raftkv.testing.EmbeddedCluster(size=1))
 """
 
+ASYNCIO_ENDS_WITH_OPEN_CLIENTS = """
+stack = contextlib.AsyncExitStack()
+
+async def call_for_ever():
+    async with raftkv.connect(addresses) as client:
+        await client.call("BLPOP", "empty", 0)
+
+async def main():
+    global waiting
+    waiting = asyncio.create_task(call_for_ever())
+    await stack.enter_async_context(raftkv.open_server(data="data", settings={"storage.segment_bytes": 65536}))
+    dropped = contextlib.AsyncExitStack()
+    for owner in [stack, dropped] * 10:
+        client = await owner.enter_async_context(raftkv.connect(addresses))
+        await client.call("PING")
+
+asyncio.run(main())
+asyncio.run(main())  # the member has released its directory
+"""
+
 CHILD_RECONNECTS = """
 with raftkv.connect_sync(addresses, exactly_once=True) as client:
     assert client.call("INCR", "n") == 1
@@ -85,6 +105,7 @@ with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
 PROGRAMS = {
     "exit with an open client": EXIT_WITH_OPEN_CLIENT,
     "exit with an open cluster": EXIT_WITH_OPEN_CLUSTER,
+    "asyncio ends with open clients": ASYNCIO_ENDS_WITH_OPEN_CLIENTS,
     "a child reconnects": CHILD_RECONNECTS,
     "an async child is refused": ASYNC_CHILD_IS_REFUSED,
     "a child keeps nothing of a member": CHILD_KEEPS_NOTHING_OF_A_MEMBER,
