@@ -68,6 +68,7 @@ AGAINST ?= redis-server
 INPUTS ?= 20000
 IMAGE ?= raftkv
 DOCKER ?= docker
+PLATFORMS ?= linux/amd64,linux/arm64
 
 .PHONY: help env compiler programs programs-long run quick test test-standalone smoke test-long test-timed test-pure \
 	test-deep test-monitoring test-full-disks test-kubernetes faults fuzz coverage applications differential hostile \
@@ -248,8 +249,8 @@ check-tag:
 
 push: ## build and publish the image and the chart: make push REGISTRY=registry.example.com/team
 	@[ -n "$(REGISTRY)" ] || { echo "error: nothing was published. Run: make push REGISTRY=HOST/NAMESPACE" >&2; exit 1; }
-	@$(MAKE) --no-print-directory image chart IMAGE="$(REGISTRY)/raftkv"
-	$(DOCKER) push "$(REGISTRY)/raftkv:$(VERSION)"
+	@$(MAKE) --no-print-directory chart
+	$(DOCKER) buildx build --platform "$(PLATFORMS)" --tag "$(REGISTRY)/raftkv:$(VERSION)" --file deploy/Dockerfile --push .
 	helm push "$(DIST)/chart/raftkv-$(VERSION).tgz" "oci://$(REGISTRY)/charts"
 
 bench: env ## measure raftkv beside redis-server and etcd; to publish the result: make bench ARGS=--update-docs

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.plugin.interface import MetadataHookInterface
 from packaging.tags import platform_tags
 
 LIMITED_API = "0x030B0000"
@@ -47,6 +49,23 @@ HEADER = """
 """
 """Comes before the C code of each module. The headers of Python 3.12 and early 3.13 return these objects without a new
 reference, even in the limited API (CPython gh-134989). Python 3.11 counts their references, and aborts at zero."""
+
+
+class Description(MetadataHookInterface):
+    """The README for a package index, where relative links lead nowhere."""
+
+    def update(self, metadata: dict[str, Any]) -> None:
+        text = Path(self.root, "README.md").read_text("utf-8")
+        if repository := metadata.get("urls", {}).get("Repository"):
+            text = with_absolute_links(text, repository.rstrip("/").removesuffix(".git"), f"v{metadata['version']}")
+        metadata["readme"] = {"content-type": "text/markdown", "text": text}
+
+
+def with_absolute_links(text: str, repository: str, tag: str) -> str:
+    def absolute(link: re.Match[str]) -> str:
+        return f"{link[0]}{repository}/{'raw' if link[0].startswith('!') else 'blob'}/{tag}/"
+
+    return re.sub(r"!?\[[^][]*\]\((?!\w+:|#)", absolute, text)
 
 
 class CompiledModules(BuildHookInterface[Any]):

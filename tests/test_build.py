@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from hatch_build import Description
 from raftkv import compiled
 
 ROOT = Path(__file__).parents[1]
@@ -78,3 +79,15 @@ def test_no_c_code_needs_integers_of_128_bits() -> None:
     without = ["cc", "-E", "-U__SIZEOF_INT128__", "-"]
     assert "__int128" in code
     assert "__int128" not in subprocess.run(without, input=code, capture_output=True, text=True, check=True).stdout
+
+
+def test_the_description_links_to_the_configured_repository() -> None:
+    metadata = {"version": "1.2.3", "urls": {"Repository": "https://example.com/team/raftkv.git"}}
+    Description(str(Path(__file__).parents[1]), {}).update(metadata)
+    links = re.findall(r"\]\(([^)]*)\)", metadata["readme"]["text"])
+    assert all(link.startswith(("https://", "#")) for link in links)
+    assert {
+        "https://example.com/team/raftkv/blob/v1.2.3/CHANGELOG.md",
+        "https://example.com/team/raftkv/raw/v1.2.3/docs/pictures/dashboard-under-load.png",
+        "https://raft.github.io/raft.pdf",
+    } <= set(links)

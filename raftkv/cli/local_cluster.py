@@ -260,15 +260,16 @@ class LocalCluster:
         with trio.move_on_after(START_SECONDS) as patience:
             while not await trio.to_thread.run_sync(self._takes_writes, abandon_on_cancel=True):  # noqa: ASYNC110
                 await trio.sleep(POLL_SECONDS / 10)
+        is_ready = not patience.cancelled_caught
         if not self._stopping:
-            heading = "[yellow]raftkv is not ready yet" if patience.cancelled_caught else "[green]raftkv is ready"
-            self._write(Text.from_markup(f"\n[bold]{heading}[/][/]\n{self._greeting}"))
-            self._greeting = ""
+            self._greet(is_ready=is_ready)
         news = {member.group: ClusterNews() for member in self._members}
         while True:
             answers = await trio.to_thread.run_sync(self._ask, abandon_on_cancel=True)
             if self._stopping:
                 return
+            if not is_ready and (is_ready := await trio.to_thread.run_sync(self._takes_writes, abandon_on_cancel=True)):
+                self._greet(is_ready=True)
             groups = {
                 group: {each.name: answers[each.name] for each in self._members if each.group == group}
                 for group in news
@@ -280,6 +281,11 @@ class LocalCluster:
             self._show_live(line, is_well=is_well)
             are_led = all(leader_of(own.values()) for own in groups.values())
             await trio.sleep(POLL_SECONDS if are_led else POLL_SECONDS / 4)
+
+    def _greet(self, *, is_ready: bool) -> None:
+        heading = "[green]raftkv is ready" if is_ready else "[yellow]raftkv is not ready yet"
+        self._write(Text.from_markup(f"\n[bold]{heading}[/][/]\n{self._greeting}"))
+        self._greeting = ""
 
     def _ask(self) -> Answers:
         addresses = [f"{HOST}:{member.port}" for member in self._members]
