@@ -285,6 +285,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def free_memory(self) -> bool:
         last_change.forget_old(self.keyspace)
+        self.keyspace.merge_frozen()
         with self._meter.contained("use of keys"):
             self.evictor.on_tick()
         return free_some()

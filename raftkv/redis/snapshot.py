@@ -333,15 +333,14 @@ def _free_old_contents(source: _SourceDatabase) -> Iterator[None]:
 def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
     """Yield the slices of one database. This is hot: the loop runs once for each key, between two turns of the
     server."""
-    number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
+    number, old_values = source.number, source.old_contents.values
     strings, records = ShortStrings(number, [], [], {}), list[Record]()
     members = size = 0
     take: Callable[[bytes], Stored] = source.values.__getitem__
     take_deadline: Callable[[bytes, None], int | None] = source.expires.get
     for name in source.take_names():
         if name in old_values:
-            value, deadline_ms = old_values[name], old_deadlines.get(name)
-            old_values[name] = None
+            value, deadline_ms = source.old_contents.take(name)
         else:
             value, deadline_ms = take(name), take_deadline(name, None)
         if type(value) is bytes and len(value) < ROPE_BYTES_MIN:
@@ -371,14 +370,13 @@ def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
 def _digests_of(source: _SourceDatabase) -> Iterator[int]:
     """Yield numbers whose sum stands for one database. Each value is hashed in the form of its snapshot records, which
     are small and equal on all members."""
-    number, old_values, old_deadlines = source.number, source.old_contents.values, source.old_contents.deadlines
+    number, old_values = source.number, source.old_contents.values
     total = members = size = 0
     take: Callable[[bytes], Stored] = source.values.__getitem__
     take_deadline: Callable[[bytes, None], int | None] = source.expires.get
     for name in source.take_names():
         if name in old_values:
-            value, deadline_ms = old_values[name], old_deadlines.get(name)
-            old_values[name] = None
+            value, deadline_ms = source.old_contents.take(name)
         else:
             value, deadline_ms = take(name), take_deadline(name, None)
         if type(value) is bytes and len(value) < ROPE_BYTES_MIN:

@@ -56,16 +56,17 @@ from raftkv.redis.engine.deliveries import Deliveries
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
-from raftkv.redis.engine.lazy_free import free_later, free_some, free_values_later
+from raftkv.redis.engine.lazy_free import free_some, free_values_later, not_shared
 from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, admitted_budgets, unlimited
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
+from raftkv.redis.engine.old_contents import OldContents
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import packed, unpacked
 from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.engine.sizes import block_bytes, slot_bytes
-from raftkv.redis.engine.tables import HashTable, new_table
+from raftkv.redis.engine.tables import HashTable, free_mapping_later
 from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
 from raftkv.redis.engine.versions import (
@@ -147,6 +148,7 @@ class Keyspace:
     __slots__ = (
         "_capped_thresholds",
         "_frozen",
+        "_frozen_max",
         "_reading_random",
         "asked_ms",
         "bounded_budgets",
@@ -222,6 +224,9 @@ class Keyspace:
         self.on_stream_setting: Callable[[], None] = lambda: None
         self._frozen: dict[int, Collection] = {}
         """Collections that have a frozen copy, by their ids. They may keep changes aside."""
+
+        self._frozen_max = 0
+        """With more of them, the discarded ones are dropped. A script could pile them up before the next entry."""
 
         self.thresholds = self.configured_thresholds = self._capped_thresholds = Thresholds()
         """Commands use `thresholds`. They follow from the configured ones, which are part of the state."""
@@ -324,7 +329,7 @@ class Keyspace:
         if self.is_merging:
             self.merge()
         if self._frozen:
-            self._merge_frozen()
+            self.merge_frozen()
         if self.watches.count:
             self.watches.end(now_ms)
         budget = SWEEP_KEYS_MAX
@@ -383,6 +388,10 @@ class Keyspace:
     def merge_later(self, collection: Collection) -> None:
         """Let the next entries merge the changes that a collection keeps aside."""
         self._frozen[id(collection)] = collection
+        if len(self._frozen) > self._frozen_max:
+            for discarded in not_shared(self._frozen.values()):
+                del self._frozen[id(discarded)]
+            self._frozen_max = len(self._frozen) * 5 // 4
 
     def lazy_items(self, collection: C, take: Callable[[C], Iterable[Any]], *, is_read: bool = True) -> LazyItems:
         """Return a lazy reply with one item for each member of `collection` as it is now. `take` gets a frozen copy and
@@ -412,11 +421,12 @@ class Keyspace:
             self.budget.spend(units)
         self.spend_on_reply(units)
 
-    def _merge_frozen(self) -> None:
-        """Merge some of the changes that were kept aside for frozen copies."""
+    def merge_frozen(self) -> None:
+        """Merge some of the changes that were kept aside for frozen copies. Call this only between two entries."""
         for number, collection in list(self._frozen.items()):
             if collection.merge_changes(MERGE_KEYS_MAX):
                 del self._frozen[number]
+        self._frozen_max = len(self._frozen)
 
     def next_deadline_ms(self) -> int | None:
         """Return the earliest deadline of any key or field. It is in the past if overdue ones are left."""
@@ -435,24 +445,6 @@ class Keyspace:
         """Return the random generator for commands that only read. It is kept, because creating a generator takes ten
         times as long as drawing a member. A script may store what it has read, so it needs the entry's generator."""
         return self.entry_random if self.is_scripting and self.entry is not None else self._reading_random
-
-
-class OldContents:
-    """The old contents of all keys that have changed since the snapshot began.
-
-    values: key -> its old value. None means that the snapshot has already written the key.
-    deadlines: key -> its old deadline, if it had one.
-    held_bytes: about how much memory was kept for the snapshot alone: strings that were replaced or deleted.
-
-    These are two mappings, because the garbage collector would walk through pairs again and again.
-    """
-
-    __slots__ = ("deadlines", "held_bytes", "values")
-
-    def __init__(self) -> None:
-        self.values: MutableMapping[bytes, Stored | None] = new_table()
-        self.deadlines: MutableMapping[bytes, int] = new_table()
-        self.held_bytes = 0
 
 
 class Database:
@@ -509,9 +501,8 @@ class Database:
         self._reset()
 
     def _free_contents(self) -> None:
-        if isinstance(self.values, dict):
-            free_later(self.values)
-            free_later(cast(dict[bytes, int], self.expires))
+        free_mapping_later(self.values)
+        free_mapping_later(self.expires)
 
     def _reset(self) -> None:
         """Begin with empty contents."""
@@ -1043,15 +1034,14 @@ class Database:
         old_contents = self.old_contents
         if old_contents is None or key in old_contents.values or (value := self.values.get(key)) is None:
             return
-        if type(value) is bytes:
-            old_contents.held_bytes += block_bytes(value)
-        elif isinstance(value, Packed):
-            value = value.copy()
-        elif isinstance(value, Collection):
-            value = self.keyspace.frozen_copy(value)
-        old_contents.values[key] = value.copy() if isinstance(value, Rope) else value
-        if (deadline_ms := self.expires.get(key)) is not None:
-            old_contents.deadlines[key] = deadline_ms
+        if type(value) is not bytes:
+            value = self._unchanging(value)
+        old_contents.keep(key, value, self.expires.get(key))
+
+    def _unchanging(self, value: Stored) -> Stored:
+        if isinstance(value, Packed | Rope):
+            return value.copy()
+        return self.keyspace.frozen_copy(value) if isinstance(value, Collection) else value
 
     def update_has_observers(self) -> None:
         """Set `has_observers` again after one of its reasons has come or gone."""

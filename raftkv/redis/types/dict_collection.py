@@ -21,10 +21,9 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
-from raftkv.redis.engine.lazy_free import free_later
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.tables import HashTable, copy_of, grown
+from raftkv.redis.engine.tables import HashTable, copy_of, free_mapping_later, grown
 from raftkv.redis.engine.values import LISTED_MAX, Splittable
 
 V = TypeVar("V")
@@ -65,10 +64,9 @@ class DictCollection(Splittable, Generic[V]):
         for name, value in chunk.members.items():
             self.put(name, value)
 
-    def __del__(self, free_later: Callable[[dict[Any, Any]], None] = free_later) -> None:
+    def __del__(self, free_later: Callable[[MutableMapping[bytes, Any]], None] = free_mapping_later) -> None:
         # The function is bound as a default, because the module's names may be gone when the process ends.
-        if type(self.members) is dict:
-            free_later(self.members)
+        free_later(self.members)
 
     def put(self, name: bytes, value: V) -> None:
         """Add a member, or give it another value."""
@@ -101,8 +99,8 @@ class DictCollection(Splittable, Generic[V]):
     def replace_members(self, members: MutableMapping[bytes, V]) -> None:
         """Keep only these members. They must be in their present order."""
         before, self.members, self._index = self.members, grown(members), None
-        if type(before) is dict and before is not self.members:
-            free_later(before)
+        if before is not self.members:
+            free_mapping_later(before)
 
     def changes_aside(self) -> int:
         return self.members.changes_aside() if isinstance(self.members, Overlay) else 0
