@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -34,9 +34,7 @@ async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], N
     """Call `on_saved` with the name of a Python file whenever some have changed. Raises YourFault."""
     # `watchfiles.awatch` uses anyio, which does not work with all versions of trio that raftkv supports.
     python_files = watchfiles.PythonFilter()  # as `watch_filter`, it would keep the thread while other files change
-    saves = watchfiles.watch(
-        *directories, watch_filter=None, rust_timeout=WAIT_MS, yield_on_timeout=True, ignore_permission_denied=True
-    )
+    saves = _changes_in(directories)
     try:
         while True:
             changes = await trio.to_thread.run_sync(saves.__next__)
@@ -47,6 +45,22 @@ async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], N
                 on_saved(Path(paths[0]).name)
     except OSError as error:
         raise YourFault(f"--reload cannot watch the files: {error}. Start it in a smaller directory") from error
+
+
+def _changes_in(directories: Sequence[Path]) -> Iterator[set[tuple[watchfiles.Change, str]]]:
+    while True:
+        try:
+            yield from watchfiles.watch(
+                *directories,
+                watch_filter=None,
+                rust_timeout=WAIT_MS,
+                yield_on_timeout=True,
+                ignore_permission_denied=True,
+            )
+        except RuntimeError as error:
+            if "decode path" not in str(error):  # a file name that is not UTF-8 ends the watcher
+                raise OSError(str(error)) from error
+            yield set()
 
 
 def _drop_bytecode(source: str) -> None:

@@ -22,6 +22,7 @@ from rich.console import Console
 
 from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_ports, plan
 from raftkv.cli.dev_news import ClusterNews, is_common, plain_line, summary_of, summary_of_groups
+from raftkv.cli.dev_reload import watch_sources
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
 from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
@@ -299,6 +300,31 @@ async def test_when_nobody_reads_the_output_all_members_stop() -> None:
     with trio.fail_after(60):
         await watched.run()
     assert watched.code == 0
+
+
+@pytest.mark.slow
+async def test_a_slow_start_is_announced_when_it_ends(monkeypatch) -> None:
+    watched = Watched(POLITE)
+    monkeypatch.setattr("raftkv.cli.local_cluster.START_SECONDS", 0)
+    monkeypatch.setattr(LocalCluster, "_takes_writes", lambda _: "not ready yet" in watched.log)
+    await watched.run_until("raftkv is not ready yet", "raftkv is ready")
+    assert watched.log.count("raftkv is ready") == 1
+
+
+@pytest.mark.long
+async def test_reload_survives_a_file_name_that_is_not_utf_8(tmp_path, nursery) -> None:
+    saved: list[str] = []
+
+    async def save_until_noticed(name: str) -> None:
+        while name not in saved:
+            (tmp_path / name).write_text("")
+            await trio.sleep(0.2)  # the watcher reports changes only after a pause
+
+    nursery.start_soon(watch_sources, [tmp_path], saved.append)
+    with trio.fail_after(60):
+        await save_until_noticed("first.py")
+        (tmp_path / os.fsdecode(b"caf\xe9.txt")).touch()
+        await save_until_noticed("second.py")
 
 
 async def test_a_second_signal_kills() -> None:
