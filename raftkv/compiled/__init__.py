@@ -25,7 +25,7 @@ from typing import Any, Final, TypeVar
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-NAMES: Final = ("allocations", "functions", "order", "packed", "scripts", "table", "vectors")
+NAMES: Final = ("allocations", "functions", "order", "packed", "scripts", "streams", "table", "vectors")
 """The NAME of each file `compiled/NAME.pyx`. A new file must be added here."""
 
 

@@ -32,7 +32,8 @@ from raftkv.redis.engine.limits import ENTRY_COST_MAX, NEW_BYTES_PER_UNIT
 from raftkv.redis.engine.notifier import Notifier, StreamSetting
 from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.keys import place
-from raftkv.redis.types.stream.value import ID_MAX, SEQUENCE_BITS, Stream
+from raftkv.redis.types.stream.node import ID_MAX, SEQUENCE_BITS
+from raftkv.redis.types.stream.value import Stream
 
 TEXT: Final = b"notify_stream"
 LENGTH_MAX: Final = b"notify_stream_max_len"

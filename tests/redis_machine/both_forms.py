@@ -23,7 +23,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS
-from raftkv.wire.resp_encode import encode_together
+from raftkv.wire.resp_encode import encode
 from tests.redis_machine.casework import START_MS, context
 
 # H, S, Z, L: a key that is mostly a hash, a set, a sorted set or a list. K: any key. N: a name. V: a value. I: an
@@ -51,9 +51,17 @@ ltrim L R -2; lrem L R V; linsert L after V V; lpos L V rank R count C; lmpop 2 
 zremrangebyscore Z F F; zremrangebyrank Z R R; zremrangebylex Z [1 (3; zmpop 2 Z Z max count C; zrangestore Z Z R R
 sdiffstore S S S; sinterstore S S S; hsetex H fields 1 N V; sscan S 2000000000 count C; blpop L L 0; bzpopmax Z 0
 """
+# X: mostly a stream. T: an ID. B: a larger count. "^" stands for the ID "*".
+STREAMS = """
+xadd X ^ a V; xadd X ^ a V; xadd X ^ a V; xadd X ^ a V; xadd X ^ a I; xadd X ^ * N V; xadd X maxlen B ^ a V
+xadd X maxlen ~ B ^ a V; xadd X minid ~ T ^ a V; xadd X minid T ^ a V; xdel X * T; xrange X T +; xrange X T T count C
+xrevrange X + - count C; xrevrange X T - count B; xread count C streams X T; xread streams X +; xinfo stream X; dump X
+xgroup create X g 0; xreadgroup group g N count C streams X >; xreadgroup group g N streams X 0; xack X g * T
+xclaim X g N 0 * T; xautoclaim X g N 0 T count C; xtrim X maxlen B acked; xtrim X maxlen ~ B limit B; copy X X replace
+"""
 WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo"
 
-KEYS = {letter: [b"%b%d" % (letter.lower().encode(), number) for number in range(1, 4)] for letter in "HSZL"}
+KEYS = {letter: [b"%b%d" % (letter.lower().encode(), number) for number in range(1, 4)] for letter in "HSZLX"}
 ALL_KEYS = [key for keys in KEYS.values() for key in keys]
 INTEGERS = b"0 1 2 3 -1 -0 01 +1 - 1a 9223372036854775807 9223372036854775808 -9223372036854775808".split()
 INTEGERS += [b"-9223372036854775809", b"18446744073709551617"]
@@ -72,11 +80,15 @@ def word(chance: Random, template: str, odd_share: float = 0.06) -> bytes:
         return chance.choice(ODD + INTEGERS)
     if template in ("I", "R") and chance.random() < 0.2:
         return chance.choice(INTEGERS)
+    if template == "T":
+        return b"%d-%d" % (START_MS + chance.randrange(chance.choice((5, 40))), chance.randrange(8))
+    if template == "B":
+        return b"%d" % chance.randrange(chance.choice((20, 300, 300)))
     if template == "R":
         return b"%d" % chance.randint(-4, 4)
     if template in ("N", "V", "I", "C"):
         return b"%d" % chance.randrange(chance.choice((4, 4, 100, 10_000)))
-    return chance.choice(SCORES) if template == "F" else template.encode()
+    return chance.choice(SCORES) if template == "F" else template.replace("^", "*").encode()
 
 
 def command(chance: Random, templates: str) -> list[bytes]:
@@ -88,11 +100,11 @@ def command(chance: Random, templates: str) -> list[bytes]:
 
 
 def digest(replies) -> str:
-    encoded = encode_together(list(replies), resp3=True)
+    encoded = b"".join(encode(reply, resp3=True) for reply in replies)
     return f"{crc32(encoded):08x} {encoded[:60]!r}"
 
 
-def run(chance: Random, entries: int) -> Iterator[str]:
+def run(chance: Random, entries: int, *, has_streams: bool) -> Iterator[str]:
     """Yield a line for each thing that can be seen of a new machine."""
     keys_max = chance.choice((0, 5, 32_768))
     tables.DICT_KEYS_MAX = keys_max if compiled.module("table") else sys.maxsize
@@ -106,7 +118,9 @@ def run(chance: Random, entries: int) -> Iterator[str]:
         machine.handle_write(context(0), [configure_command({"notify_stream": b"changes *"})])
     for index in range(1, entries + 1):
         commands = [command(chance, DIRECT if chance.random() < 0.75 else OTHERS) for _ in range(chance.randint(1, 4))]
-        time_ms += chance.choice((0, 1, 20))
+        if has_streams:  # repeated XADDs are executed together. Time passes slowly, so that random IDs exist.
+            commands = [argv for _ in commands for argv in [command(chance, STREAMS)] * chance.choice((1, 1, 1, 9))]
+        time_ms += chance.random() < 0.1 if has_streams else chance.choice((0, 1, 20))
         entry, what = context(index, time_ms), chance.random()
         if what < 0.1:
             commands = [[b"eval", STORING, b"0", *argv] for argv in commands]
@@ -115,9 +129,8 @@ def run(chance: Random, entries: int) -> Iterator[str]:
         elif what < 0.17:
             commands = [watch_command([chance.choice(ALL_KEYS)])]
         elif what < 0.18:
-            commands = [
-                configure_command({chance.choice(Thresholds.__struct_fields__[:5]): chance.choice((0, 3, 600))})
-            ]
+            names = Thresholds.__struct_fields__[6:] if has_streams else Thresholds.__struct_fields__[:5]
+            commands = [configure_command({chance.choice(names): chance.choice((0, 3, 600))})]
         elif what < 0.25:
             entry.waiters = [Waiter(ticket, 0, command(chance, WAITING)) for ticket in range(3)]
         if all((spec := COMMANDS.get(argv[0])) and spec.kind is Kind.READ for argv in commands):
@@ -142,9 +155,9 @@ def run(chance: Random, entries: int) -> Iterator[str]:
 
 def main(seed: int) -> None:
     chance = Random(seed)
-    for _ in range(30):
+    for number in range(36):
         database.SWEEP_KEYS_MAX = database.SWEEP_FIELDS_MAX = chance.choice((0, 1000, 1000))  # 0: they stay overdue
-        print("\n".join(run(chance, 400)))
+        print("\n".join(run(chance, 400, has_streams=number >= 30)))
 
 
 if __name__ == "__main__":

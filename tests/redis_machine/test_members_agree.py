@@ -30,7 +30,8 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.stream.groups import ConsumerGroup
-from raftkv.redis.types.stream.value import ID_MAX, Stream
+from raftkv.redis.types.stream.node import ID_MAX
+from raftkv.redis.types.stream.value import Stream
 from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.differential import LINES, sequences
 from tests.redis_machine.words import KEYS, Argv, key, line

@@ -28,8 +28,8 @@ from raftkv.redis.types.stream import groups as stream_groups_type
 from raftkv.redis.types.stream import rdb as rdb_streams
 from raftkv.redis.types.stream.groups import Pending, PendingTable
 from raftkv.redis.types.stream.ids import parse_id
+from raftkv.redis.types.stream.node import ID_MAX
 from raftkv.redis.types.stream.rdb import _listpack_of, _put_id
-from raftkv.redis.types.stream.value import ID_MAX
 from tests.redis_machine.casework import START_MS, Case, MachineClient, cases, context, error, run_on_machine
 
 FIRST: Reply = [b"1-1", [b"f", b"a"]]

@@ -18,8 +18,9 @@ import msgspec
 from raftkv.redis.engine.values import Collection, Stored
 from raftkv.redis.types.codec import PIECE_OVERHEAD_BYTES, ChunkSize, CollectionCodec, ValueChunk
 from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending
+from raftkv.redis.types.stream.node import node_from, node_pieces
 from raftkv.redis.types.stream.producers import Producers
-from raftkv.redis.types.stream.value import Stream, node_from, node_pieces
+from raftkv.redis.types.stream.value import Stream
 
 _MARKER: Final = b"records"
 """The first piece of each chunk. The first piece of a snapshot is a MessagePack array."""

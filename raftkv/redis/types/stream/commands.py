@@ -25,8 +25,9 @@ from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINC
 from raftkv.redis.handlers.arguments import integer, option_pairs
 from raftkv.redis.types.stream.deleting import NEEDED_IN_XADD_MAX, TrimOptions, spend_on_groups, trim
 from raftkv.redis.types.stream.ids import parse_id
+from raftkv.redis.types.stream.node import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from raftkv.redis.types.stream.producers import DURATION_S_MAX, SIZE_MAX, Producers
-from raftkv.redis.types.stream.value import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, Stream, Trimming
+from raftkv.redis.types.stream.value import Stream, Trimming
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 
@@ -105,7 +106,7 @@ def xadd_together(db: Database, commands: list[list[bytes]], start: int) -> list
     first = _new_id(stream.last_id, keyspace.entry.date_ms, wanted)
     if first is None or wanted or sender or (trimming and trimming.references) or not _are_fields(argv[at + 1 :]):
         return []
-    ids = range(first, min(first + stream.room(trimming, thresholds), ID_MAX))
+    ids = range(first, min(first + stream.room(trimming), ID_MAX))
     entries = entries_alike(commands, start, at + 1, ids)
     if entries:
         stream.add_all(entries, thresholds)

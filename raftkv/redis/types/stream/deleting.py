@@ -28,7 +28,8 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.types.stream.ids import counted_ids, parse_id
-from raftkv.redis.types.stream.value import ID_MAX, Stream, Trimming, has_id
+from raftkv.redis.types.stream.node import ID_MAX
+from raftkv.redis.types.stream.value import Stream, Trimming, has_id
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 

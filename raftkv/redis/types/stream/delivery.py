@@ -29,8 +29,9 @@ from raftkv.redis.types.stream.group_commands import (
 )
 from raftkv.redis.types.stream.groups import ConsumerGroup
 from raftkv.redis.types.stream.ids import parse_id
+from raftkv.redis.types.stream.node import ID_MAX, Entry
 from raftkv.redis.types.stream.reading import ReadOptions, Room, has_new_read_option, read_options
-from raftkv.redis.types.stream.value import ID_MAX, Entry, Stream
+from raftkv.redis.types.stream.value import Stream
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 
@@ -102,7 +103,7 @@ def _deliver(
     """Deliver entries that the group has not seen yet."""
     if not stream.has_news_for(group):
         return []
-    news = islice(stream.entries(group.last_id + 1, ID_MAX), count)
+    news = stream.entries(group.last_id + 1, ID_MAX, count)
     entries = list(news if room is None else room.take(news))
     if not entries:
         return []

@@ -36,8 +36,9 @@ from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending, PendingTable
 from raftkv.redis.types.stream.ids import counted_ids, parse_id, parse_interval
+from raftkv.redis.types.stream.node import ID_MAX, as_int64
 from raftkv.redis.types.stream.reading import range_reply
-from raftkv.redis.types.stream.value import ID_MAX, Stream, as_int64
+from raftkv.redis.types.stream.value import Stream
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 
@@ -451,8 +452,8 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         }
     if len(argv) == 3:
         told[b"groups"] = len(stream.groups)
-        told[b"first-entry"] = next(stream.entries(0, ID_MAX), None)
-        told[b"last-entry"] = next(stream.entries(0, ID_MAX, backwards=True), None)
+        told[b"first-entry"] = next(stream.entries(0, ID_MAX, 1), None)
+        told[b"last-entry"] = next(stream.entries(0, ID_MAX, 1, backwards=True), None)
     else:
         told[b"entries"] = range_reply(stream, 0, ID_MAX, shown or None)
         version = db.keyspace.version

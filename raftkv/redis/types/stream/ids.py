@@ -11,7 +11,7 @@ from raftkv.commands.replies import (
     Error,
 )
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.types.stream.value import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
+from raftkv.redis.types.stream.node import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
 _ID_LENGTH_MAX: Final = 127

@@ -46,16 +46,9 @@ from raftkv.redis.rdb.forms import RdbCodec, RdbForm
 from raftkv.redis.rdb.walk import DATE_BYTES, ValueWalk
 from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending
 from raftkv.redis.types.stream.importing import commands_for_stream
+from raftkv.redis.types.stream.node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, StreamNode, packed_node, relative_id
 from raftkv.redis.types.stream.producers import DURATION_S_MAX, SIZE_MAX, Producers
-from raftkv.redis.types.stream.value import (
-    SEQUENCE_BITS,
-    SEQUENCE_MAX,
-    Entry,
-    Stream,
-    StreamNode,
-    packed_node,
-    relative_id,
-)
+from raftkv.redis.types.stream.value import Stream
 
 _DELETED, _SAME_FIELDS = 1, 2
 _ID_BYTES: Final = 16

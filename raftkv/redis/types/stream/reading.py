@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
 from raftkv.commands.numbers import INT64_MAX
@@ -25,7 +24,8 @@ from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINC
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, option_pairs, remembering
 from raftkv.redis.types.stream.ids import parse_id, parse_interval
-from raftkv.redis.types.stream.value import ID_MAX, Stream
+from raftkv.redis.types.stream.node import ID_MAX
+from raftkv.redis.types.stream.value import Stream
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
 
@@ -51,13 +51,13 @@ def range_reply(
 ) -> list[Reply] | LazyItems:
     """Return the entries from `low` to `high`, at most `count`."""
     listed = LISTED_MAX + 1 if count is None else min(count, LISTED_MAX + 1)
-    found: list[Reply] = list(islice(stream.entries(low, high, backwards=backwards), listed))
+    found: list[Reply] = list(stream.entries(low, high, listed, backwards=backwards))
     if len(found) <= LISTED_MAX:
         return found
     total = stream.count(low, high)  # a long reply is made while it is being sent
     frozen = stream.copy_of_entries()
     total = total if count is None else min(count, total)
-    return LazyItems(total, lambda: islice(frozen.entries(low, high, backwards=backwards), total))
+    return LazyItems(total, lambda: frozen.entries(low, high, total, backwards=backwards))
 
 
 @command("xlen", 2, "readonly fast", keys="RO")
@@ -282,7 +282,7 @@ def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
             count = options.count_max
             if room is not None:
                 room.begin(name)
-                count = sum(1 for _ in room.take(islice(stream.entries(after + 1, ID_MAX), count)))
+                count = sum(1 for _ in room.take(stream.entries(after + 1, ID_MAX, count or INT64_MAX)))
                 room.end(count)
             if count != 0:
                 found.append((name, range_reply(stream, after + 1, ID_MAX, count)))
