@@ -124,10 +124,13 @@ class Run:
                 prepare = partial(self._begin_again, filling.commands[:number], able)
                 print_rounds(peers, command, f"for new {filling.name}, one member", fill, prepare)
 
+    def warm_rss_bytes(self, peer: Peer) -> int:
+        """Return the memory of a new server once the cache of its log is full, and grows no more."""
+        self._fill(peer.main_port, "SET warm " + "x" * 1000, 24_000)
+        return peer.processes[0].rss_bytes()
+
     def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int:
-        port = peer.main_port
-        self._fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
-        before = peer.processes[0].rss_bytes()
+        port, before = peer.main_port, self.warm_rss_bytes(peer)
         for command in commands:
             self._fill(port, command, count)
         return peer.processes[0].rss_bytes() - before
