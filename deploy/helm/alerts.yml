@@ -234,6 +234,13 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
           description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
+      - alert: RaftkvPartialWrite
+        expr: max by (job, group) (raftkv_problem{kind="partial_write"})
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has executed only a part of a script or transaction"
+          description: "Find partial_write in the log, and check the data. CONFIG RESETSTAT on each member ends this alert."
+
       - alert: RaftkvIndexTooLarge
         expr: max by (job, group) (raftkv_problem{kind="index_too_large"})
         for: 1m

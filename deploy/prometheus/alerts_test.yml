@@ -405,6 +405,20 @@ tests:
               summary: "Group 2 has been building indexes for 30 minutes"
               description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
+  - name: a partial write
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="partial_write", severity="warning"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvPartialWrite}
+      - eval_time: 1m
+        alertname: RaftkvPartialWrite
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has executed only a part of a script or transaction"
+              description: "Find partial_write in the log, and check the data. CONFIG RESETSTAT on each member ends this alert."
+
   - name: problems of user code
     interval: 1m
     input_series:

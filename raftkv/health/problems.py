@@ -23,6 +23,7 @@ STALLED_MOVE_S: Final = 300
 ARCHIVE_GAP_S: Final = 3600
 OLD_LOCK_MS: Final = 5000
 STUCK_CODE_S: Final = 3
+RECENT_PARTIAL_WRITE_S: Final = 24 * 3600
 WRONG_CLOCK_MS: Final = 1000
 LAG_ENTRIES_MAX: Final = 10_000
 NEARLY_FULL: Final = 0.9
@@ -84,6 +85,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         f"Correct on_time or deadline_ms, and {HOW_TO_DEPLOY}: see {_TROUBLESHOOTING}#bugs-in-your-code",
     ),
     "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "partial_write": (
+        WARNING,
+        f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
+    ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
@@ -406,6 +411,14 @@ def _unresolved_errors(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield from _at_members(kind, group, text, members)
 
 
+def _partial_writes(group: Group, _groups: Groups) -> Iterator[Problem]:
+    known = [each for each in group.member_resources.values() if each.partial_write]
+    newest = min(known, key=lambda each: each.partial_write_age_s, default=None)
+    if newest is not None and newest.partial_write_age_s < RECENT_PARTIAL_WRITE_S:
+        age = as_duration(1000 * newest.partial_write_age_s)
+        yield _problem("partial_write", group, f"has a partial write: a limit stopped {newest.partial_write} {age} ago")
+
+
 def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
     skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
     yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
@@ -438,6 +451,7 @@ _RULES: Final = (
     _sources,
     _migrations,
     _timers_and_effects,
+    _partial_writes,
     _unresolved_errors,
     _hosts,
 )

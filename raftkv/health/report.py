@@ -83,6 +83,8 @@ class Resources(msgspec.Struct, frozen=True):
     index_builds_running: int = 0
     index_builds_percent: int = 0
     index_builds_stopped: int = 0
+    partial_write: str = ""
+    partial_write_age_s: int = 0
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -211,6 +213,8 @@ def _resources(info: Info) -> Resources:
         timer_stuck_s=_number(info, "timer_stuck_seconds") or 0,
         stuck_effect=info.get("effect_stuck_name", ""),
         effect_stuck_s=_number(info, "effect_stuck_seconds") or 0,
+        partial_write=info.get("partial_write_last", ""),
+        partial_write_age_s=_number(info, "partial_write_age_seconds") or 0,
         index_builds_running=_number(info, "index_builds_running") or 0,
         index_builds_percent=_number(info, "index_builds_percent") or 0,
         index_builds_stopped=_number(info, "index_builds_stopped") or 0,

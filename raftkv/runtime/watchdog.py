@@ -37,7 +37,7 @@ _UNINTERRUPTIBLE: Final = ("raftkv", "sortedcontainers", "logging", "threading",
 
 class Watchdog:
     def __init__(self, member: Member, turned_ms: Callable[[], int]) -> None:
-        """Call this in the event loop's thread. `turned_ms`: when the event loop last ran."""
+        """Call this in the event loop's thread. `turned_ms`: when it last ran, or made progress in a script."""
         self._member = member
         self._turned_ms = turned_ms
         self._thread_id = threading.get_ident()
@@ -135,7 +135,8 @@ def stuck_entry(frame: FrameType, data_dir: str, state: ReplicatedState | None =
         "index": entry.index,
         "commands": describe_entry(entry, applying.f_locals["self"].machine),
         "to_do": f"If it never ends, stop all members. Start them with corrected code, or first skip the entry with"
-        f" `{command}`, and likewise in the data directory of each other member of this shard",
+        f" `{command}`, and likewise in the data directory of each other member of this shard. Never skip an entry"
+        " that any member has finished",
     }
 
 

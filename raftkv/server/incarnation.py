@@ -66,12 +66,14 @@ from raftkv.runtime.job_thread import JobThread
 from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_settings, check_same_cluster
 from raftkv.runtime.log_repair import LogRepair
 from raftkv.runtime.options_log import OptionsLog
+from raftkv.runtime.partial_writes import PartialWriteLog
 from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.watchdog import Watchdog
+from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage import disk_space
@@ -337,8 +339,13 @@ class Incarnation:
         """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
         `decided`."""
         with contextlib.ExitStack() as stack:
+            scripts = LongScripts(self.frontend, ports, self._liveness.note_progress)
+            stack.callback(scripts.close)
+            self.replica.meter.on_script_progress = scripts.on_progress
+            self.replica.meter.on_partial_write = PartialWriteLog(self.frontend).add
             if self.frontend.user_code.code is not None:
-                stack.enter_context(Watchdog(self.frontend, lambda: self._driver.turned_ms).watching())
+                watchdog = Watchdog(self.frontend, lambda: max(self._driver.turned_ms, scripts.progress_ms))
+                stack.enter_context(watchdog.watching())
             await self._serve(ports)
 
     async def _serve(self, ports: Listeners) -> None:

@@ -8,8 +8,8 @@ meanwhile. Connections that it has not accepted wait in the kernel's queue for t
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 import trio
@@ -19,16 +19,25 @@ from raftkv.web.http_port import GRACE_MS, Answer, HttpRequest, HttpServer, Plac
 CLOSE: Final = (("Connection", "close"),)
 
 
-@contextmanager
-def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) -> Iterator[None]:
+def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) -> AbstractContextManager[None]:
     """Answer on `listeners` while the body runs, and then close them. `problem`: why the member is not ready."""
+    return _in_thread(_Loading(problem, log), listeners)
+
+
+def liveness_checks(
+    listeners: list[trio.SocketListener], is_alive: Callable[[], bool], log: Any
+) -> AbstractContextManager[None]:
+    """Like `health_checks`, for a member that is busy with a script."""
+    return _in_thread(_Busy(is_alive, log), listeners)
+
+
+@contextmanager
+def _in_thread(server: _Loading, listeners: list[trio.SocketListener]) -> Iterator[None]:
     if not listeners:
         yield
         return
     is_over = threading.Event()
-    thread = threading.Thread(
-        target=trio.run, args=(_Loading(problem, log).run, listeners, is_over), name="raftkv-http"
-    )
+    thread = threading.Thread(target=trio.run, args=(server.run, listeners, is_over), name="raftkv-http")
     thread.start()
     try:
         yield
@@ -41,6 +50,7 @@ class _Loading(HttpServer):
     def __init__(self, problem: str, log: Any) -> None:
         super().__init__(log)
         self._problem = problem
+        self._has_ended = trio.Event()
 
     async def run(self, listeners: list[trio.SocketListener], is_over: threading.Event) -> None:
         async with trio.open_nursery() as connections:
@@ -49,9 +59,24 @@ class _Loading(HttpServer):
                     accepting.start_soon(self._accept, listener, connections)
                 await trio.to_thread.run_sync(is_over.wait)
                 accepting.cancel_scope.cancel()
+            self._has_ended.set()
             connections.cancel_scope.relative_deadline = GRACE_MS / 1000  # for checks that are in flight
 
     async def _answer(self, request: HttpRequest, _place: Place, _address: str) -> Answer:
         if request.path.partition("?")[0] == "/livez":
             return Answer(200, b"ok\n", headers=CLOSE)
         return Answer(503, f"{self._problem}\n".encode(), headers=CLOSE)
+
+
+class _Busy(_Loading):
+    """Other requests than /livez wait, as they do behind any long command. All members run the same script, so a quick
+    503 would make a load balancer drop all of them within seconds."""
+
+    def __init__(self, is_alive: Callable[[], bool], log: Any) -> None:
+        super().__init__("this member was busy with a script", log)
+        self._is_alive = is_alive
+
+    async def _answer(self, request: HttpRequest, place: Place, address: str) -> Answer:
+        if request.path.partition("?")[0] != "/livez" or not self._is_alive():
+            await self._has_ended.wait()
+        return await super()._answer(request, place, address)

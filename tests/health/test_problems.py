@@ -76,6 +76,7 @@ CASES = {
     "timer_stuck": with_info(timer_stuck_seconds="3"),
     "index_too_large": with_info(index_builds_stopped="1"),
     "index_building": with_info(index_builds_running="1", index_builds_percent="40"),
+    "partial_write": with_info(partial_write_last="script {name}", partial_write_age_seconds="5"),
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
@@ -87,6 +88,7 @@ CASES = {
 }
 HARMLESS = {
     "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
+    "an old partial write": with_info(partial_write_last="script name", partial_write_age_seconds="86400"),
     "an effect that has just failed": with_info(effect_stuck_seconds="1", effect_stuck_name="mail"),
     "an old gap in the archive": with_info(backup_gap_age_seconds="3600"),
     "a full cache": with_info(used_memory="101", maxmemory_policy="allkeys-lru"),

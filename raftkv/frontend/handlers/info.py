@@ -42,6 +42,7 @@ from raftkv.portable.polling import MULTIPLEXING_API
 from raftkv.portable.resources import available_bytes, peak_resident_bytes, resident_bytes
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM
+from raftkv.runtime.partial_writes import partial_write_fields
 from raftkv.wire.visible import visible
 
 command: Final = LocalSpecs("server")
@@ -465,6 +466,7 @@ def _raft(frontend: Frontend) -> Fields:
         **_verified(status),
         **_divergence(status),
         **frontend.user_code.fields(frontend.now_ms()),
+        **partial_write_fields(frontend),
         "raft_read_rounds": status.read_rounds,
         **_index_builds(frontend),
         "raft_follower_reads": status.follower_reads,
@@ -579,6 +581,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_verified(status),
         **_settings(frontend),
         **frontend.user_code.fields(frontend.now_ms()),
+        **partial_write_fields(frontend),
         **_index_builds(frontend),
         **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
     }

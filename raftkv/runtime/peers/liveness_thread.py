@@ -13,6 +13,7 @@ after `KEEPALIVE_S`. Then the event loop closes the link to that member, too. Th
 does not distinguish a dead machine from a busy member that reads nothing.
 
 The thread stops sending when the event loop has not run for `raft.stall_ms_max`: a member that hangs must be replaced.
+One that makes progress in a script does not hang.
 """
 
 from __future__ import annotations
@@ -108,6 +109,7 @@ class LivenessThread:
         self._turned_ms = turned_ms
         self._due_ms = 0
         self._is_excused = False
+        self._progress_ms = 0
         self._connections: dict[int, _Connection] = {}
         self._unreachable: list[tuple[int, int]] = []
         self._guard = threading.Lock()
@@ -152,13 +154,16 @@ class LivenessThread:
         finally:
             self._is_excused = False
 
+    def note_progress(self, now_ms: int) -> None:
+        self._progress_ms = now_ms
+
     def beat(self, now_ms: int) -> None:
         """If a heartbeat interval has passed, send a liveness heartbeat to each member and note which ones have sent
         theirs."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + self._interval_ms
-        is_stalled = now_ms - self._turned_ms() > self._stall_ms_max and not self._is_excused
+        is_stalled = now_ms - max(self._turned_ms(), self._progress_ms) > self._stall_ms_max and not self._is_excused
         frame = b"" if is_stalled else encode_frame(self._make_liveness())
         with self._guard:
             for connection in list(self._connections.values()):

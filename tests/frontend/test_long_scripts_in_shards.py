@@ -1,0 +1,64 @@
+"""Scripts have their allowance wherever they run. The client and {b} are in shard 1, and {a} is in shard 2."""
+
+import pytest
+
+from raftkv.commands.replies import OK
+from raftkv.redis.copies import scratch
+from tests.frontend.test_groups import ask, connect, says, wait
+from tests.redis_machine.backlogs import BASE, COUNT, use_small_base
+from tests.support.moving import SPREAD
+
+pytestmark = pytest.mark.slow
+
+MOVE_ALL = b"while redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) do for _ = 1, 50 do end end return 1"
+MOVE_ONE = b"for _ = 1, 1000 do end return redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) and 1"
+ENDLESS = b"redis.call('RPUSH', KEYS[2], 1) while true do end"
+PLACES = pytest.mark.parametrize("target", [b"{a}to", b"{b}to"], ids=["other shard", "on copies"])
+
+
+@pytest.fixture
+def cluster(make_cluster, monkeypatch):
+    use_small_base(monkeypatch)
+    monkeypatch.setattr(scratch, "TRANSACTION_COST_MAX", BASE // 2)
+    cluster = make_cluster(newest=True)
+    cluster.add_group(2, [4])
+    assert ask(cluster.connect(), SPREAD) == OK
+    return cluster
+
+
+def execute(client, *commands):
+    client.post([b"MULTI"], *commands, [b"EXEC"])
+    return [wait(client) for _ in range(len(commands) + 2)][-1]
+
+
+@PLACES
+def test_a_backlog_is_moved(cluster, target):
+    client = connect(cluster, 1, 0)
+    ask(client, "RPUSH a" + " job" * COUNT)
+    client.post([b"EVAL", MOVE_ALL, b"2", b"a", target])
+    assert wait(client) == 1
+    assert execute(client, [b"EVAL", MOVE_ALL, b"2", target, b"a"], [b"INCR", b"b"], [b"LLEN", b"a"]) == [1, 1, COUNT]
+
+
+@PLACES
+def test_a_cross_shard_transaction_of_many_scripts_finishes(cluster, target):
+    client = connect(cluster, 1, 0)
+    ask(client, "RPUSH a" + " job" * 100)
+    assert execute(client, [b"INCR", b"b"], *[[b"EVAL", MOVE_ONE, b"2", b"a", target]] * 100) == [1] * 101
+
+
+def partial_writes(cluster):
+    return sum(replica.meter.partial_writes for replica in cluster.replicas.values())
+
+
+@PLACES
+def test_an_abort_is_reported(cluster, target):
+    count, error = execute(connect(cluster, 1, 0), [b"INCR", b"b"], [b"EVAL", ENDLESS, b"2", b"a", target])
+    assert says(error, f"after {BASE} steps")
+    assert count == partial_writes(cluster) == 1
+
+
+def test_a_refused_transaction_on_copies_is_no_partial_write(cluster):
+    client = connect(cluster, 1, 0)
+    assert says(execute(client, *[[b"EVAL", ENDLESS, b"2", b"a", b"b"]] * 2), "too much work")
+    assert ask(client, "DBSIZE") == partial_writes(cluster) == 0
