@@ -54,7 +54,7 @@ class Admission:
         self.disks_are_full = False
         """Whether to refuse commands that may add data. Commands that free room are let in."""
         self.look_at_memory: Callable[[], None] | None = None
-        """Sets `memory_is_full`. Called before each entry while a limit may be near."""
+        """Sets `memory_is_full`. Called before each entry while there is a limit."""
 
         self.spare_bytes: Callable[[], int] | None = None
         """Measures how much more memory may be used without any eviction or -OOM. None: there is no limit."""

@@ -31,7 +31,7 @@ SPARE_MARGIN: Final = 16
 members may use a little more than this one."""
 
 NEAR_BYTES: Final = 256 * 1024 * 1024
-"""Further below an automatic limit, only ticks measure memory, which saves each entry three system calls."""
+"""Further below an automatic limit, memory is measured only at intervals, which saves each entry three system calls."""
 
 
 class Member:
@@ -180,4 +180,9 @@ class Member:
         admission.has_automatic_limit = is_automatic and limit_bytes > 0
         admission.spare_bytes = self._spare_bytes if limit_bytes else None
         is_far_below = is_automatic and excess_bytes < -NEAR_BYTES
-        admission.look_at_memory = self.look_at_memory if limit_bytes and not is_far_below else None
+        before_entry = self._look_at_memory_if_due if is_far_below else self.look_at_memory
+        admission.look_at_memory = before_entry if limit_bytes else None
+
+    def _look_at_memory_if_due(self) -> None:
+        if self.memory.is_due(self.now_ms()):
+            self.look_at_memory()

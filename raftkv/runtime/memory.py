@@ -193,9 +193,12 @@ class MemoryGauge:
             return self._estimate.used_bytes()
         return min(resident_bytes(), PROGRAM.size_bytes + max(0, _live_bytes() - PROGRAM.live_bytes))
 
+    def is_due(self, now_ms: int) -> bool:
+        return now_ms - self._looked_ms >= LOOK_INTERVAL_MS
+
     def look(self, limit_bytes: int, now_ms: int) -> bool:
         """Measure if it is time to. Return whether this was the case. `limit_bytes` of 0: there is no limit."""
-        is_due = limit_bytes != self._limit_bytes or now_ms - self._looked_ms >= LOOK_INTERVAL_MS
+        is_due = limit_bytes != self._limit_bytes or self.is_due(now_ms)
         if not is_due and not (limit_bytes and resident_bytes() > self._resident_bytes + GROWTH_BYTES):
             return False
         if limit_bytes != self._limit_bytes:
