@@ -430,6 +430,10 @@ class WaitingForKeys(Waiting):
         wait = wait_of(command)
         return wait is not None and wait.may_be_answered(self._machine.keyspace.databases[database])
 
+    def side_effects(self, command: list[bytes], database: int, now_ms: int) -> list[list[bytes]]:
+        wait = wait_of(command)
+        return [] if wait is None else wait.side_effects(self._machine.keyspace.databases[database], now_ms)
+
     def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
         wait = wait_of(command)
         return None if wait is None or isinstance(reply, Error) else wait.give_back(reply)

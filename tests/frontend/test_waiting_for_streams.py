@@ -247,3 +247,19 @@ def test_a_claim_at_a_follower_outlasts_the_leader(make_cluster: Callable[..., C
     assert claimed(client) == [b"1-0"]
     [(_, consumer, _, deliveries)] = producer.ask("XPENDING s g - + 9")
     assert (consumer, deliveries) == (b"bob", 2)
+
+
+@pytest.mark.parametrize("is_numbered", [False, True])
+def test_a_consumer_that_finds_nothing_is_listed_and_not_idle(cluster: Cluster, is_numbered: bool) -> None:
+    admin = cluster.connect()
+    admin.pipeline("SELECT 3", "XGROUP CREATE s g $ MKSTREAM", "XGROUP CREATE t g $ MKSTREAM")
+    session, applied = admin.ask("RAFT.SESSION OPEN"), cluster.replicas[1].applied
+    for number in range(1, 21):
+        once = f"RAFT.ONCE {session} {number} " if is_numbered else ""
+        consumer = wait_for(cluster, f"{once}XREADGROUP GROUP g ann BLOCK 200 STREAMS s t > >", 3)
+        for [listed] in admin.pipeline("XINFO CONSUMERS s g", "XINFO CONSUMERS t g"):
+            assert listed[:4] + listed[6:] == [b"name", b"ann", b"pending", 0, b"inactive", -1]
+            assert listed[5] < 2500
+        cluster.advance(300, 100)
+        assert consumer.receive() == NULL_ARRAY
+    assert cluster.replicas[1].applied - applied <= 8, "most polls write nothing"
