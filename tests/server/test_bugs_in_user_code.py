@@ -60,6 +60,25 @@ async def test_an_endless_read_of_an_extension_is_interrupted(tmp_path, command)
         assert await server.read("GET", "key") == b"value"
 
 
+@pytest.mark.parametrize(
+    ("code", "pipeline"),
+    [
+        ({"machine": Buggy}, b"CHOOSE kept;ENDLESS_READ;CHOSEN"),
+        ({"extensions": [buggy]}, b"SET key kept;BUGGY.ENDLESS key;GET key"),
+        ({"extensions": [buggy]}, b"MULTI;SET key kept;BUGGY.ENDLESS key;GET key;EXEC"),
+    ],
+)
+async def test_an_endless_read_behind_a_write_is_interrupted_also_after_a_restart(tmp_path, code, pipeline, caplog):
+    for _ in range(2):
+        async with raftkv.open_server(**code, data=tmp_path, settings=IMPATIENT) as server:
+            await server.await_leader()
+            async with await trio.open_tcp_stream("127.0.0.1", server.port) as stream:
+                await stream.send_all((pipeline + b";QUIT;").replace(b";", b"\r\n"))
+                replies = b"".join([chunk async for chunk in stream])
+        assert re.search(rb"OK\r\n-ERR .*machine.read_timeout_ms.*\r\n\$4\r\nkept\r\n", replies)
+    assert caplog.text.count("read_interrupted") == 2
+
+
 async def test_a_read_inside_a_log_entry_is_reported_but_never_interrupted(tmp_path, monkeypatch, caplog):
     def release_when_reported(record):
         if "entry_stuck" in record.getMessage() and "in endless" in record.getMessage():

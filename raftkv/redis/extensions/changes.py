@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
 
 from raftkv.machine.interface import Context
+from raftkv.redis.engine.versions import NEWEST as UNORDERED_CHANGES_SINCE
 from raftkv.redis.types.module.value import ModuleValue
 
 Change = list[Any]
@@ -14,6 +17,17 @@ Change = list[Any]
 _UNORDERED_FROM: Final = {b"del": 1, b"unlink": 1, b"hdel": 2, b"sadd": 2, b"srem": 2, b"zrem": 2}
 """Command -> the position from which its arguments may come from a Python set, whose order differs between members."""
 
+_ITEM_SHAPES: Final = {
+    **dict.fromkeys((b"hdel", b"sadd", b"srem", b"zrem", b"pfadd", b"xdel"), (2, 1, 0)),
+    **dict.fromkeys((b"hset", b"hmset", b"hsetnx", b"hincrby", b"hincrbyfloat"), (2, 2, 0)),
+    **dict.fromkeys((b"zadd", b"zincrby"), (2, 2, 1)),
+    b"xack": (3, 1, 0),
+    b"geoadd": (2, 3, 2),
+}
+"""The same from `UNORDERED_CHANGES_SINCE` on. Command -> the position of its first item, the number of arguments of an
+item, and which of them is its name. Items with different names commute."""
+
+_ADD_OPTIONS: Final = frozenset(b"nx xx gt lt ch incr".split())
 _KEY: Final = itemgetter(1)
 
 
@@ -35,8 +49,41 @@ def change_of_put(type_name: str, key: bytes, before: object, chunks: tuple[byte
     return [type_name, key, changed, chunks[len(old) :]]
 
 
-def record_changes(entry: Context, command: str, changes: list[Change]) -> None:
+def record_changes(entry: Context, command: str, changes: list[Change], version: int) -> None:
     """The order of changes to different keys does not count."""
-    if len(changes) > 1:
+    if version < UNORDERED_CHANGES_SINCE:
         changes.sort(key=_KEY)
+    else:
+        changes = _with_sorted_items(sorted(_by_key(changes), key=_KEY))
     entry.record_change(command, changes)
+
+
+def _by_key(changes: list[Change]) -> Iterator[Change]:
+    for change in changes:
+        if change[0] in (b"mset", b"msetnx"):
+            yield from ([change[0], *change[at : at + 2]] for at in range(1, len(change), 2))
+        else:
+            yield change
+
+
+def _with_sorted_items(changes: list[Change]) -> list[Change]:
+    """Merge consecutive calls that differ only in their items, such as those of a loop over a set."""
+    merged: list[Change] = []
+    for head, calls in groupby(changes, _head):
+        if head is None:
+            merged += calls
+            continue
+        _, width, name_at = _ITEM_SHAPES[head[0]]
+        items = [call[at : at + width] for call in calls for at in range(len(head), len(call), width)]
+        merged.append([*head, sorted(items, key=itemgetter(name_at))])
+    return merged
+
+
+def _head(change: Change) -> Change | None:
+    """Return the arguments before the first item. None: the command has no items."""
+    if change[0] not in _ITEM_SHAPES:
+        return None
+    first = _ITEM_SHAPES[change[0]][0]
+    while change[0] in (b"zadd", b"geoadd") and change[first].lower() in _ADD_OPTIONS:
+        first += 1
+    return change[:first]

@@ -17,7 +17,7 @@ from raftkv.machine.declared.decimals import in_default_context, needs_default_c
 from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.user_code import is_user_module
-from raftkv.redis.engine.database import Database, Handler
+from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE
 from raftkv.redis.extensions.changes import Change, record_changes
@@ -116,7 +116,7 @@ class DeclaredCommand:
                 return wrong_arity(signature.name)
             arguments, options = signature.convert(argv)
             keyspace = db.keyspace
-            call = partial(keyspace.meter.run_read, function) if has_time_limit else function
+            call = _with_time_limit(keyspace, function) if has_time_limit else function
             outer_budget, in_script = keyspace.budget, keyspace.is_scripting
             outer_budget.spend(_COMMAND_COST.units)
             budget = keyspace.budget = Budget(inf)  # a command that has begun is not cut short
@@ -136,7 +136,7 @@ class DeclaredCommand:
                 keyspace.budget, keyspace.is_scripting = outer_budget, in_script
                 outer_budget.add(budget.units)
                 if changes and entry is not None:
-                    record_changes(entry, signature.name, changes)
+                    record_changes(entry, signature.name, changes, keyspace.version)
                 if not in_script:
                     keyspace.script_keys.clear()
 
@@ -187,3 +187,9 @@ def _key_positions(function: Callable[..., Any]) -> tuple[int, int]:
         if parameter.kind is parameter.KEYWORD_ONLY or parameter.default is not parameter.empty:
             raise DeclarationError(f"{where}: the key {parameter.name!r} must be positional, and have no default")
     return first, -1 if parameters[last].kind is inspect.Parameter.VAR_POSITIONAL else last
+
+
+def _with_time_limit(keyspace: Keyspace, read: Callable[..., Any]) -> Callable[..., Any]:
+    """All members must get the same result if a script or a write uses it, or a cross-shard transaction stores it."""
+    is_replicated = keyspace.is_scripting or keyspace.is_committing
+    return partial(keyspace.meter.run_read if is_replicated else keyspace.meter.run_client_read, read)
