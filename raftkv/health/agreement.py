@@ -10,11 +10,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from raftkv.settings import NO_ENCRYPTION, SETTINGS, Setting, Settings, milliseconds
+from raftkv.settings import DEFAULTS, NO_ENCRYPTION, SETTINGS, Setting, Settings, milliseconds
 from raftkv.wire.visible import visible
 
 ENCRYPT_TO: Final = "backup.encrypt_to"
 _COMPARED: Final = {setting.name: setting for setting in SETTINGS if setting.same_in}
+_OLD_DEFAULTS: Final = {"client.transaction_commands_max": "100000"}
+"""During a rolling upgrade, members differ in these settings although nobody has set them."""
 
 Values = Mapping[str, str]
 """The name of a setting -> its value at one member."""
@@ -64,7 +66,7 @@ def differences(shard: Mapping[int, Values], first_shard: Mapping[int, Values]) 
             expected = _holders(name, first_shard)
             if expected.keys().isdisjoint(holders):
                 holders |= expected
-        if len(holders) > 1:
+        if len(holders) > 1 and holders.keys() != {setting.text(setting.get(DEFAULTS)), _OLD_DEFAULTS.get(name)}:
             yield name, holders
 
 
