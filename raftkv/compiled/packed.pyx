@@ -365,9 +365,12 @@ cdef class Elements(Packed):
     def remove(self, element, most, *, bint from_right):
         cdef list indexes = _indexes_of(self, element)
         cdef Py_ssize_t count = min(most, len(indexes))
+        cdef Py_ssize_t searched = self.count
+        if count and count == most:
+            searched = self.count - indexes[len(indexes) - count] if from_right else indexes[count - 1] + 1
         for index in reversed(indexes[len(indexes) - count :] if from_right else indexes[:count]):
             _splice(self, index, 1, None)
-        return count
+        return count, searched
 
     def places_of(self, element, most, *, bint from_right=False):
         cdef list places = _indexes_of(self, element)

@@ -268,7 +268,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if spec is None or spec.cost is None or not fits(spec.arity, len(argv)):
             return 0
         db = self.keyspace.databases[database]
-        units = spec.cost(db, argv).units
+        units = spec.cost(db, argv).estimate
         name = spec.name
         if name == "keys" and db.lists_keys_at_once:
             units += len(db.values) // _LISTED_PER_UNIT
@@ -703,7 +703,7 @@ def _with_put_back(handlers: _Handlers) -> _Handlers:
 
 
 def work_of(keyspace: Keyspace, argv: list[bytes], units_max: int) -> int | None:
-    """Return the cost units of an internal EXEC, or None if they exceed this limit. All members find the same."""
+    """Estimate the cost units of an internal EXEC. None: they may exceed this limit. All members find the same."""
     transaction = decode_envelope(argv).transaction() or WatchedTransaction([argv], {}, [])
     budget = Budget(units_max)
     try:
@@ -729,7 +729,7 @@ def _spend_ahead(
         if fits(spec.arity, len(argv)) and 0 <= number < len(all_databases):
             budget = budget or all_databases[0].keyspace.budget.of_transaction()
             needed = spec.cost(all_databases[number], argv)
-            budget.spend(needed.units, needed.repeated)
+            budget.spend(needed.estimate, needed.repeated)
 
 
 _LISTED_PER_UNIT: Final = 10

@@ -18,17 +18,22 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, unknown_command
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
 from raftkv.redis import partial_writes
-from raftkv.redis.admission.check import admits, is_bounded, is_light, needs_admission
+from raftkv.redis.admission.check import admits, granted_units, is_bounded, is_light, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
-from raftkv.redis.engine.versions import KEPT_WATCHES_SINCE, PROVISIONAL_WATCHES_SINCE, WHOLE_TRANSACTIONS_SINCE
+from raftkv.redis.engine.versions import (
+    COUNTED_WORK_SINCE,
+    KEPT_WATCHES_SINCE,
+    PROVISIONAL_WATCHES_SINCE,
+    WHOLE_TRANSACTIONS_SINCE,
+)
 from raftkv.redis.engine.watches import REUSE_MS
 
 Run = Callable[[Keyspace, list[list[bytes]], Mapping[int, int]], list[Reply]]
 """(keyspace, commands, their databases) -> their replies"""
 
 CheckWork = Callable[[Sequence[Database], list[list[bytes]], Mapping[int, int]], None]
-"""(databases, commands, their databases). Raises Refused if they are too much work for one transaction."""
+"""(databases, commands, their databases). Raises Refused if their estimate is too high. Only older entries ask."""
 
 
 def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
@@ -83,15 +88,18 @@ def _admit(
     runs_whole = not is_read and not keyspace.is_before(WHOLE_TRANSACTIONS_SINCE)
     if runs_whole and is_light(keyspace, commands):
         return keyspace.bounded_budgets
-    if not keyspace.is_committing:  # otherwise this group has checked it, and other groups execute their parts
+    may_refuse = not keyspace.is_committing  # otherwise this group has voted, and other groups execute their parts
+    if may_refuse and keyspace.is_before(COUNTED_WORK_SINCE):
         check_work(keyspace.databases, commands, databases)
     if not runs_whole:
         return keyspace.budget.of_transaction(), keyspace.reading_budget.of_transaction()
     if not needs_admission(keyspace.registry.commands, commands) or is_bounded(keyspace, commands, databases):
         return keyspace.bounded_budgets
-    if not keyspace.is_committing and not admits(keyspace, commands, databases):
+    if may_refuse and not admits(keyspace, commands, databases):
         raise Refused(TRANSACTION_TOO_LONG)
-    return admitted_budgets(is_bounded=False)
+    writes, reads = admitted_budgets(is_bounded=False)
+    writes.units_max += granted_units(keyspace, commands, databases)
+    return writes, reads
 
 
 def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:

@@ -12,6 +12,7 @@ import pytest
 from raftkv.errors import CommandError
 from raftkv.machine.interface import DEFERRED
 from raftkv.testing import Harness
+from tests.support.limits import lower_transaction_limits
 
 MB = 1 << 20
 
@@ -66,7 +67,8 @@ def test_an_entry_defers_edits_by_the_size_of_the_document():
     assert 90 < replies.count(DEFERRED) < 100
 
 
-def test_a_transaction_of_too_many_large_edits_is_refused_whole(make_cluster):
+def test_a_transaction_of_too_many_large_edits_is_refused_whole(make_cluster, monkeypatch):
+    lower_transaction_limits(monkeypatch)
     client = make_cluster(newest=True).connect()
     client.ask("""EVAL redis.call('JSON.SET','k','$','[0,"'..('x'):rep(1e6)..'"]') 0""")
     assert "too much work" in client.pipeline("MULTI", *["JSON.NUMINCRBY k [0] 1"] * 100, "EXEC")[-1].text

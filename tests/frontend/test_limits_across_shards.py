@@ -75,6 +75,15 @@ def test_transactions_on_copies_that_are_too_much_work_together_take_turns(clust
     assert [wait(each) for each in clients] == [[1, *[1000] * 60]] * 3
 
 
+@pytest.mark.parametrize("counter", ["b", "a"], ids=["across shards", "in another shard"])
+@pytest.mark.parametrize("line", ["SUNIONSTORE {{a}}copy {{a}}{}", "LREM {{a}}list 1 {}"])
+def test_linear_work_is_admitted(client, monkeypatch, counter, line):
+    lower_transaction_limits(monkeypatch)
+    pipeline(client, f"SADD {{a}}set {NUMBERS}", *[f"RPUSH {{a}}list {NUMBERS}"] * 10)
+    pipeline(client, *[f"COPY {{a}}set {{a}}{number}" for number in range(150)])
+    assert set(execute(client, f"INCR {counter}", *map(line.format, range(150)))) <= {1, 1000}
+
+
 # ---- undeclared keys
 
 

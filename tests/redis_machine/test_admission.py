@@ -75,11 +75,9 @@ HIDDEN_COSTS = {
     "range": ([f"ZADD k {SCORED}"], [], "ZRANGESTORE d k 0 -1"),
     "extended string": ([], ["SETRANGE k 100000 x"], "BITOP NOT d k"),
     "option": (["SETRANGE k 1000000 x"], [], "DELEX k IFDEQ 0123456789abcdef"),
-    "read": ([], [f"SADD k {NUMBERS}"], "SINTERCARD 1 k"),
     "new scripts": ([], [], "EVAL return(N)--" + "x" * 50 + " 0"),
     "growing document": (["JSON.SET k $ []"], [], f'JSON.ARRAPPEND k $ "{"x" * 300}"'),
     "path": ([f"JSON.SET k $ {ARRAY}"], [], "JSON.TOGGLE k $[:400]"),
-    "path of a read": ([f"JSON.SET k $ {ARRAY}"], [], "JSON.TYPE k $[*]"),
     "extension": ([], [], f"COSTLY.APPEND k {'x' * 600}"),
 }
 """What precedes the transaction, how it begins, and the command that it repeats."""
@@ -137,7 +135,7 @@ def test_work_on_the_data_of_a_script_has_a_limit():
 
 @pytest.mark.usefixtures("low_limits")
 def test_refused_transactions_count_as_work_of_their_entry():
-    argv = transaction(f"SADD k {NUMBERS}", *["SINTERCARD 1 k"] * 150)
+    argv = transaction(f"SADD k {NUMBERS}", *["SINTERSTORE d k"] * 150)
     assert Harness()._write([argv] * 10)[-1] is DEFERRED
 
 

@@ -1,15 +1,17 @@
 """The bound and the dry run, compared with what commands really cost."""
 
+from contextlib import closing
 from itertools import product
 from math import inf
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 
+from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import exec_command
-from raftkv.redis.admission import dry_run
 from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
 from raftkv.redis.admission.calls import calls_in
+from raftkv.redis.admission.view import KeyspaceView
 from raftkv.redis.engine import tables
 from raftkv.redis.machine import work_of
 from raftkv.testing import Harness
@@ -33,12 +35,13 @@ def run(client, database, argv):
 def check_dry_run(client, calls):
     """Run all calls, not only the relevant ones, and let no exception pass."""
     state = client.machine.state_hash()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(dry_run, "_relevant", list)
-        patch.setattr(dry_run.Context, "contain", lambda _, argv, error: pytest.fail(f"{argv}: {error!r}"))
-        units = dry_run.measure(client.machine.keyspace, calls, inf)
+    with pytest.MonkeyPatch.context() as patch, closing(KeyspaceView(client.machine.keyspace)) as view:
+        patch.setattr(Context, "contain", lambda _, argv, error: pytest.fail(f"{argv}: {error!r}"))
+        for call in calls:
+            if call.writes or (call.keys and call.spec.cost_use == "upper limit"):  # version 14 runs such reads
+                view.execute(call)
     assert client.machine.state_hash() == state
-    return units
+    return view.budget.units
 
 
 @pytest.mark.long

@@ -64,13 +64,15 @@ class BesideModel(RuleBasedStateMachine):
             self.ours.trim(start, stop)
             self.plain = self.plain[start:stop]
 
-    @rule(element=ELEMENT, most=st.integers(1, 4), from_right=st.booleans())
+    @rule(element=ELEMENT, most=st.integers(1, 8), from_right=st.booleans())
     def remove(self, element: bytes, most: int, from_right: bool) -> None:
         rest, removed = self.plain[::-1] if from_right else self.plain[:], 0
         while element in rest and removed < most:
+            place = rest.index(element)
             rest.remove(element)
             removed += 1
-        assert self.ours.remove(element, most, from_right=from_right) == removed
+        searched = place + removed if removed == most else len(self.plain)
+        assert self.ours.remove(element, most, from_right=from_right) == (removed, searched)
         self.plain = rest[::-1] if from_right else rest
 
     @rule(keep_copy=st.booleans())

@@ -202,10 +202,11 @@ def test_a_small_payload_that_holds_millions_of_members_is_refused(monkeypatch: 
 
 
 @pytest.mark.usefixtures("low_limits")
-def test_a_transaction_of_many_long_commands_is_refused_as_a_whole() -> None:
+def test_a_transaction_of_many_long_commands_is_refused_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    lower_transaction_limits(monkeypatch)
     client = prepared()
     long = [b"SUNIONSTORE", b"d", b"{k}set"]
-    assert client.call(*exec_command([[b"SET", b"a", b"1"], *[long] * 50], {}, [])) == TRANSACTION_TOO_LONG
+    assert client.call(*exec_command([[b"SET", b"a", b"1"], *[long] * 150], {}, [])) == TRANSACTION_TOO_LONG
     assert client.call(b"EXISTS", b"a") == 0
     assert client.call(*exec_command([[b"SET", b"a", b"1"], *[long] * 10], {}, [])) == [OK, *[MEMBERS] * 10]
     assert client.call(*exec_command([long], {}, [(0, b"{k}set", 0)])) == NULL_ARRAY
@@ -230,7 +231,8 @@ def test_reads_do_not_use_the_work_limit_of_writes() -> None:
 def test_reads_beside_writes_in_a_transaction_have_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     lower_transaction_limits(monkeypatch)
     search = b"GEOSEARCH {k}geo FROMLONLAT 1 1 BYRADIUS 30000 km COUNT 1".split()
-    assert prepared().call(*exec_command([[b"SET", b"a", b"1"], *[search] * 50], {}, [])) == TRANSACTION_TOO_LONG
+    replies = prepared().call(*exec_command([*[search] * 100, [b"SET", b"a", b"1"]], {}, []))
+    assert replies[-2:] == [limits.REPLY_DROPPED, OK]
 
 
 @pytest.mark.usefixtures("low_limits")

@@ -75,12 +75,23 @@ def _no_match(path: Path, alternative: str = "") -> Refused:
 
 # Whole values
 
+_UNREAD: Final = {b"none": None, b"ReJSON-RL": Document(b"")}
+"""The reply of TYPE -> a placeholder for the document."""
+
+
+def _old_document(db: DatabaseHandle, key: bytes, path: bytes) -> Document | None:
+    """Return the document in which `path` is replaced or deleted. For the root, only its existence matters."""
+    needs_content = path not in (b".", b"$") or db.machine_version < limits.ROOT_IS_NOT_READ_SINCE
+    if not needs_content and (kind := db.call("TYPE", key)) in _UNREAD:
+        return _UNREAD[kind]
+    return db.get(key, Document)
+
 
 @json.write(name="json.set")
 def set_value(db: DatabaseHandle, key: bytes, path: bytes, value: bytes, *condition: bytes) -> object:
     """Sets the JSON values at a path. The condition is NX or XX."""
     must_exist = _must_exist(condition) if condition else None
-    document = _with_value(db.get(key, Document), path, value, _allowance(db), must_exist)
+    document = _with_value(_old_document(db, key, path), path, value, _allowance(db), must_exist)
     if document is None:
         return None
     db.put(key, document)
@@ -125,7 +136,7 @@ def mset(db: DatabaseHandle, key: bytes, path: bytes, value: bytes, *more: bytes
     changed: dict[bytes, Document] = {}
     for start in range(0, len(words), 3):
         key, path, value = words[start : start + 3]
-        document = _with_value(changed.get(key) or db.get(key, Document), path, value, allowance)
+        document = _with_value(changed.get(key) or _old_document(db, key, path), path, value, allowance)
         if document is None:
             compiled = compile_path(path, allowance.is_revised)
             raise _no_match(compiled, ", and has no parent object. No key was changed")
@@ -151,7 +162,7 @@ def merge(db: DatabaseHandle, key: bytes, path: bytes, value: bytes) -> object:
 def delete(db: DatabaseHandle, key: bytes, path: bytes = b".") -> int:
     """Deletes the JSON values at a path. Deleting the root deletes the key."""
     if path in (b".", b"$"):
-        return 0 if db.get(key, Document) is None else int(db.call("DEL", key))
+        return 0 if _old_document(db, key, path) is None else int(db.call("DEL", key))
     draft = _draft_if_exists(db, key, path, shrinks=True)
     if draft is None or not (count := draft.delete()):
         return 0

@@ -27,6 +27,9 @@ REVISED_SINCE: Final = 14
 """Another one, for `Path.is_revised`. It also changes JSON.MERGE with null, JSON.ARRTRIM before the start, and an
 error of JSON.GET."""
 
+ROOT_IS_NOT_READ_SINCE: Final = 15
+"""Another one. A command that replaces or deletes a whole document is not charged for reading it."""
+
 BYTES_PER_UNIT: Final = 64
 CONTAINERS_PER_UNIT: Final = 4
 

@@ -22,7 +22,7 @@ _COST_DEPENDS_ON_CONTENT: Final = frozenset(
 _NEVER_GROWING: Final = frozenset({"del", "expire", "lrem", "ltrim", "pexpire", "unlink"})
 
 
-_EMPTY: Final = Database(Keyspace(0, BUILT_IN), 0)
+EMPTY: Final = Database(Keyspace(0, BUILT_IN), 0)
 """Only cost functions see this database, so it stays empty."""
 
 
@@ -54,7 +54,7 @@ def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | Non
             if spec.name in FIRST_OPTION and has_metered_option(spec, argv):
                 return None
         elif spec.cost_use == "spent by handler" and fits(spec.arity, len(argv)):
-            units += _edit_bound(spec.cost(_EMPTY, argv).units, argv)
+            units += _edit_bound(spec.cost(EMPTY, argv).units, argv)
         else:
             return None
     return units
@@ -108,7 +108,7 @@ class Forecast:
         if spec.cost is None:
             return None
         if spec.cost_use == "spent by handler":
-            return _edit_bound(spec.cost(_EMPTY, call.argv).units, call.argv)
+            return _edit_bound(spec.cost(EMPTY, call.argv).units, call.argv)
         if call.keys is None or self._are_all_unknown or not self._unknown.isdisjoint(call.keys):
             return None
         added_bytes = 0
@@ -118,7 +118,7 @@ class Forecast:
             return _declared_bound(spec.cost_bound, call.argv, processed_bytes(db.values, call.keys) + added_bytes)
         if added_bytes or spec.cost_use == "upper limit" or spec.name in _COST_DEPENDS_ON_CONTENT:
             return None
-        return int(spec.cost(db, call.argv).units)
+        return int(spec.cost(db, call.argv).estimate)
 
     def _note_write(self, call: QueuedCall, *, is_bounded: bool) -> None:
         if call.spec is None or call.keys is None:

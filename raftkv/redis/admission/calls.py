@@ -12,8 +12,12 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import WRITE, Command, fits
+from raftkv.commands.specs import Spec
 from raftkv.machine.envelope import decode_envelope, name_in_effects, unwrap
 from raftkv.redis.engine.database import Keyspace
+
+UNBOUNDED_COMMANDS_MAX: Final = 8
+"""Like a single command, this many commands of a transaction may do as much work as their data needs."""
 
 FIRST_OPTION: Final = {"set": 3, "delex": 2, "xadd": 2, "xtrim": 2, "xdelex": 2, "xackdel": 2}
 """The commands that an option can make metered -> where their options begin."""
@@ -37,6 +41,11 @@ class QueuedCall(msgspec.Struct, gc=False):
     keys: list[bytes] | None
     writes: bool
     is_metered: bool
+
+    @property
+    def edits_in_place(self) -> bool:
+        """False: it only reads, replaces or deletes whole values, as SUNIONSTORE does."""
+        return not (isinstance(self.spec, Spec) and self.spec.replaces)
 
 
 def has_more_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]], count_max: int) -> bool:
@@ -95,6 +104,20 @@ def calls_in(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping
             yield QueuedCall(argv, database, spec, _keys_of(keyspace, spec, argv), spec.kind is WRITE, is_metered)
         elif name_in_effects(argv) is not None:
             yield QueuedCall(argv, database, spec=None, keys=None, writes=True, is_metered=False)
+
+
+def relevant_calls(calls: list[QueuedCall]) -> list[QueuedCall]:
+    """Return the metered commands, and the writes on which they depend. Other keys need not be copied."""
+    relevant: list[QueuedCall] = []
+    needed: set[bytes] = set()
+    needs_all = False
+    for call in reversed(calls):
+        is_needed = needs_all or call.keys is None or not needed.isdisjoint(call.keys)
+        if call.is_metered or (call.writes and is_needed):
+            relevant.append(call)
+            needed.update(call.keys or ())
+            needs_all = needs_all or call.keys is None
+    return relevant[::-1]
 
 
 def _keys_of(keyspace: Keyspace, spec: Command, argv: list[bytes]) -> list[bytes] | None:

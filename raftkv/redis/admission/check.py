@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
 
 from raftkv.commands.command import Command
-from raftkv.redis.admission import dry_run
+from raftkv.redis.admission import dry_run, version_14
+from raftkv.redis.admission.allowance import WriteAllowance
 from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
-from raftkv.redis.admission.calls import QueuedCall, calls_in, has_more_metered, scripts_in
+from raftkv.redis.admission.calls import UNBOUNDED_COMMANDS_MAX, QueuedCall, calls_in, has_more_metered, scripts_in
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ADMITTED_COST_MAX, TRANSACTION_COST_MAX
+from raftkv.redis.engine.versions import COUNTED_WORK_SINCE
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.scripting.runner import translation_steps
-
-UNBOUNDED_COMMANDS_MAX: Final = 8
-"""Like a single command, this many commands of a transaction may do as much work as their data needs."""
 
 
 def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
@@ -38,7 +36,7 @@ def is_bounded(keyspace: Keyspace, commands: list[list[bytes]], databases: Mappi
         return True
     if any(scripts_in(keyspace, commands)):
         return False
-    return _is_within_bound(keyspace, list(calls_in(keyspace, commands, databases)), ADMITTED_COST_MAX)
+    return _is_within_bound(keyspace, _judged_calls(keyspace, commands, databases), ADMITTED_COST_MAX)
 
 
 def admits(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> bool:
@@ -47,18 +45,43 @@ def admits(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[i
     if units_max < 0:
         return False
     keyspace.budget.add(len(commands))
-    calls = list(calls_in(keyspace, commands, databases))
-    if _is_within_bound(keyspace, calls, units_max):
+    calls = _judged_calls(keyspace, commands, databases)
+    fits = version_14.fits if keyspace.is_before(COUNTED_WORK_SINCE) else dry_run.fits
+    return _is_within_bound(keyspace, calls, units_max) or fits(keyspace, calls, units_max)
+
+
+def granted_units(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> int:
+    """Return what the keys and arguments of a transaction add to its limit."""
+    if keyspace.is_before(COUNTED_WORK_SINCE):
+        return 0
+    allowance = WriteAllowance(keyspace, 0)
+    for call in _judged_calls(keyspace, commands, databases):
+        allowance.begin(call)
+    return allowance.granted
+
+
+def _judged_calls(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[QueuedCall]:
+    """Reads are left out, because only the member that replies executes them."""
+    has_reads = keyspace.is_before(COUNTED_WORK_SINCE)
+    return [call for call in calls_in(keyspace, commands, databases) if call.writes or has_reads]
+
+
+def _is_within_bound(keyspace: Keyspace, calls: list[QueuedCall], base: int) -> bool:
+    if keyspace.is_before(COUNTED_WORK_SINCE):
+        return version_14.is_within_bound(keyspace, calls, base)
+    if sum(call.is_metered for call in calls) <= UNBOUNDED_COMMANDS_MAX:
         return True
-    units = dry_run.measure(keyspace, calls, units_max)
-    keyspace.budget.add(units_max if units is None else units)
-    return units is not None
-
-
-def _is_within_bound(keyspace: Keyspace, calls: list[QueuedCall], units_max: int) -> bool:
-    forecast = Forecast(keyspace)
-    bounds = [forecast.add(call) for call in calls]
-    return bounds.count(None) <= UNBOUNDED_COMMANDS_MAX and sum(filter(None, bounds)) <= units_max
+    bounds = list(map(Forecast(keyspace).add, calls))
+    if bounds.count(None) > UNBOUNDED_COMMANDS_MAX:
+        return False
+    if sum(filter(None, bounds)) <= base:
+        return True
+    allowance = WriteAllowance(keyspace, base)
+    for call, bound in zip(calls, bounds, strict=True):
+        allowance.begin(call)
+        if not allowance.spend(bound or 0):
+            return False
+    return True
 
 
 def _translation_cost(keyspace: Keyspace, commands: list[list[bytes]]) -> int:

@@ -9,8 +9,8 @@ A single command may do as much work as its data needs. A SUNIONSTORE of ten mil
 Redis. The limits are for work that a client can multiply:
 
 - by arguments: SORT with 40,000 GETs, ZUNIONSTORE with the same key 10,000 times (`REPEATED_COST_MAX`);
-- by commands: a transaction of 100,000 SUNIONSTOREs (`TRANSACTION_COST_MAX`, `ADMITTED_COST_MAX`). It is refused
-  before its first write (`redis/admission/`).
+- by commands: a transaction of 100,000 SUNIONSTOREs of one large set (`ADMITTED_COST_MAX`). It is refused before its
+  first write (`redis/admission/`).
 
 A pipeline of long commands needs no limit. Members cut it into several entries, with the commands of other clients in
 between (`frontend/dispatcher.py`). If an entry is much more work than they have expected, the machine defers its
@@ -34,13 +34,13 @@ from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, GROWTH_PER_BYTE, ROPE
 REPEATED_COST_MAX: Final = 2_000_000
 """The most cost units that one command may do only because its arguments repeat work."""
 TRANSACTION_COST_MAX: Final = 2_000_000
-"""The most cost units of one transaction without its scripts, judged by the sizes of its keys before it begins. It also
-limits the replies of a transaction, and the work of a read-only one."""
+"""The most cost units of a read-only transaction, and of the replies of any other. Before COUNTED_WORK_SINCE, it also
+limits the estimate of a transaction."""
 ADMITTED_COST_MAX: Final = 5_000_000
-"""The most cost units of one transaction, including the work on data that it creates itself."""
+"""The most cost units of the writes of one transaction, beyond what `admission/allowance.py` grants."""
 UNFORESEEN_COST_MAX: Final = 16_000_000
 """The last resort against a transaction that would stall all members for hours although it was admitted. A dry run
-executes no scripts and few reads, and has other random numbers."""
+executes no scripts, and has other random numbers."""
 SCRIPT_COST_MAX: Final = 1_000_000
 """The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
 script (`scripting/limits.py`)."""

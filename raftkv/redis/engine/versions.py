@@ -129,5 +129,8 @@ MEDIUM_COLLECTIONS_SINCE: Final = 15
 ALLOWANCE_SINCE: Final = 15
 """The limits of a script grow with its arguments and with the stored data that it reads (`scripting/allowance.py`)."""
 
+COUNTED_WORK_SINCE: Final = 15
+"""A command is charged for the part of a key that it uses, and only counted work refuses a transaction."""
+
 NEWEST: Final = 15
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

@@ -12,7 +12,8 @@ The rules for a cost function:
 
 - It looks only at the arguments and at the sizes of values. So it is quick, and all members count the same.
 - It does not complain about wrong arguments. The command itself refuses them, which is no work.
-- It must never change: members of different versions would refuse different commands, and their states would differ.
+- It charges only work that is certain. If a command can end early, its handler counts the rest (`add_work`).
+- It changes only with the machine's version. Otherwise members would refuse different commands, and diverge.
 """
 
 from __future__ import annotations
@@ -29,12 +30,13 @@ from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, edit_cost
 from raftkv.redis.engine.values import LISTED_MAX, Stored, type_name
 from raftkv.redis.engine.versions import (
+    COUNTED_WORK_SINCE,
     DATABASES_COUNT_SINCE,
     MEDIUM_COLLECTIONS_SINCE,
     REDIS_8_REPLIES_SINCE,
     SMALL_COLLECTIONS_SINCE,
 )
-from raftkv.redis.handlers.arguments import asks_for_names, remembering
+from raftkv.redis.handlers.arguments import asks_for_names, index_range, remembering
 from raftkv.redis.rdb import type_numbers
 from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.list.chunked_list import CHUNK_MAX
@@ -46,13 +48,20 @@ from raftkv.redis.types.string.rope import EDIT_BYTES_MAX, STRING_BYTES_MAX, Rop
 class Cost(msgspec.Struct, frozen=True, gc=False):
     """The work of one command.
 
-    units: all cost units.
+    units: the cost units that are charged before it begins.
     repeated: how many of these cost units come from the arguments alone, beyond one walk over the data. For instance,
         ZUNION of one key, given ten times, walks over the data ten times: nine of the ten walks are repeated.
+    further: the most that its handler adds with `add_work`.
     """
 
     units: int = 0
     repeated: int = 0
+    further: int = 0
+
+    @property
+    def estimate(self) -> int:
+        """The worst case. It may admit a transaction or split a pipeline, but must not refuse anything."""
+        return self.units + self.further
 
 
 CostFunction = Callable[[Database, list[bytes]], Cost]
@@ -72,6 +81,9 @@ _COMPRESSED: Final = b"\xc3"
 _DIGITS_PER_UNIT: Final = 64
 """How many digits of a floating-point number are computed in one cost unit."""
 
+_SEEK_COST: Final = 8
+"""The cost units to find the first element in a large value."""
+
 _PATTERN_BYTE_COST: Final = 16
 """The cost units to translate one byte of a pattern such as ``user:*``."""
 
@@ -88,6 +100,24 @@ def spending(spec: Command, handler: Handler) -> Handler:
         return handler(db, argv)
 
     return spend
+
+
+def add_work(db: Database, units: int) -> None:
+    """Count the work of a command that can end early. Older entries have paid for its worst case."""
+    if units and not db.keyspace.is_before(COUNTED_WORK_SINCE):
+        db.keyspace.budget.add(units)
+
+
+def ending_early(worst_case: CostFunction) -> CostFunction:
+    """The cost of a command whose handler calls `add_work`."""
+
+    def cost(db: Database, argv: list[bytes]) -> Cost:
+        worst = worst_case(db, argv)
+        if not worst.units or db.keyspace.is_before(COUNTED_WORK_SINCE):
+            return worst
+        return Cost(min(worst.units, _SEEK_COST), worst.repeated, further=worst.units)
+
+    return cost
 
 
 def add_bytes(db: Database, elements: Iterable[bytes], times: int = 1, copies: int = 0) -> None:
@@ -220,6 +250,17 @@ def walk(members_per_unit: int, key_position: int = 1) -> CostFunction:
     return cost
 
 
+def walked_in_script(db: Database, argv: list[bytes], value: Stored) -> int:
+    """Return how many elements or bytes count for `Spec.script_walk`. A list is walked from its nearer end."""
+    length, name = length_of(value), argv[0].lower()
+    if name == b"copy" or db.keyspace.is_before(COUNTED_WORK_SINCE):
+        return length
+    if name == b"bitcount":
+        return _bytes_in_range(argv, length)
+    index = abs(_number_at(argv, 2))
+    return 2 * max(0, min(index, length - index))
+
+
 def random_members(db: Database, argv: list[bytes]) -> Cost:
     """The cost of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER. With a negative count they may return a member several
     times, so a small collection can have a very long reply."""
@@ -250,8 +291,8 @@ scan_keys: Final = _scan(cursor_position=1)
 scan_members: Final = _scan(cursor_position=2)
 
 
-def sort(db: Database, argv: list[bytes]) -> Cost:
-    members = _members(db, argv[1])
+def sort(db: Database, argv: list[bytes], members_max: int = INT64_MAX) -> Cost:
+    members = min(_members(db, argv[1]), members_max)
     patterns = [argv[at + 1] for at in range(2, len(argv) - 1) if argv[at].upper() in (b"GET", b"BY")]
     # For each member and each pattern, SORT builds a key as long as the pattern, and looks it up.
     lookup_bytes = len(patterns) * STRING_BYTES_PER_UNIT // 3 + sum(map(len, patterns))
@@ -303,19 +344,39 @@ _SHARED_PER_UNIT: Final = 5000
 # Several collections
 
 
-def _each_set_once(db: Database, names: list[bytes]) -> Cost:
-    return Cost(sum(_members(db, name) for name in set(names)) // 2)
+LeadingSize = Callable[[list[int]], int]
+"""The sizes of the operands -> how many members of each a command looks at, at most."""
 
 
-def sets(first_key: int) -> CostFunction:
+def _each_set_once(db: Database, names: list[bytes], leading: LeadingSize) -> Cost:
+    sizes = {name: _members(db, name) for name in names}
+    if not sizes or db.keyspace.is_before(COUNTED_WORK_SINCE):
+        return Cost(sum(sizes.values()) // 2)
+    most = leading([*sizes.values()])
+    unpacking = sum([_unpacking_cost(db, name) for name, size in sizes.items() if size > most])
+    return Cost(sum([min(size, most) for size in sizes.values()]) // 2 + unpacking)
+
+
+def sets(first_key: int, leading: LeadingSize) -> CostFunction:
     """The cost of a command that looks at each set once, however often the client names it. All arguments from position
     `first_key` on are keys."""
-    return lambda db, argv: _each_set_once(db, argv[first_key:])
+    return lambda db, argv: _each_set_once(db, argv[first_key:], leading)
 
 
-def counted_sets(count_position: int) -> CostFunction:
+def counted_sets(count_position: int, leading: LeadingSize) -> CostFunction:
     """Like `sets`, for a command that has the number of keys before the keys."""
-    return lambda db, argv: _each_set_once(db, _counted_keys(argv, count_position))
+    return lambda db, argv: _each_set_once(db, _counted_keys(argv, count_position), leading)
+
+
+def first_size(sizes: list[int]) -> int:
+    """The `LeadingSize` of a difference. That of a union is `max`, and that of an intersection `min`."""
+    return sizes[0]
+
+
+def add_lookups(db: Database, names: list[bytes], members: int) -> None:
+    """Count the work to look for so many members in each of these keys."""
+    distinct = set(names)
+    add_work(db, max(members * len(distinct) // 2, sum([_unpacking_cost(db, name) for name in distinct])))
 
 
 def _each_name(
@@ -410,6 +471,28 @@ def read_string(db: Database, argv: list[bytes]) -> Cost:
     return Cost(_string_bytes(db, argv[1]) // STRING_BYTES_PER_UNIT)
 
 
+def read_range(db: Database, argv: list[bytes]) -> Cost:
+    """The cost of GETRANGE and BITCOUNT."""
+    length = _string_bytes(db, argv[1])
+    if length < STRING_BYTES_PER_UNIT or db.keyspace.is_before(COUNTED_WORK_SINCE):
+        return Cost(length // STRING_BYTES_PER_UNIT)
+    units = _bytes_in_range(argv, length) // STRING_BYTES_PER_UNIT
+    return Cost(max(units, length // _FROZEN_BYTES_PER_UNIT) if units else 0)
+
+
+_FROZEN_BYTES_PER_UNIT: Final = 1024 * 1024
+"""A long reply refers to a frozen copy of the whole string, which takes one cost unit for this many bytes."""
+
+
+def _bytes_in_range(argv: list[bytes], length: int) -> int:
+    """How many bytes of a string ``key [start end [BYTE|BIT]]`` selects."""
+    if len(argv) < 4:
+        return length
+    per_byte = 8 if argv[-1].upper() == b"BIT" else 1
+    first, end = index_range(_number_at(argv, 2), _number_at(argv, 3), length * per_byte)
+    return (end - first) // per_byte
+
+
 def lcs(db: Database, argv: list[bytes]) -> Cost:
     return Cost((_string_bytes(db, argv[1]) + _string_bytes(db, argv[2])) // 2)
 
@@ -481,18 +564,20 @@ def _stream_length(db: Database, name: bytes) -> int:
     return value.length if isinstance(value, Stream) else 0
 
 
+@ending_early
 def stream_range(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XRANGE. A long reply is made later, a piece at a time, but its entries are counted before."""
-    return Cost(_stream_length(db, argv[1]) // _COUNTED_PER_UNIT)
+    return Cost(_stream_length(db, argv[1]) // COUNTED_PER_UNIT)
 
 
 def listing_cost(db: Database, argv: list[bytes]) -> int:
     """Return the cost units to read the entries that XRANGE lists at once. A pipeline ends when it has too many."""
     if argv[2] == argv[3]:
-        return _ENTRY_COST
-    return _ENTRY_COST * min(_count_option(argv, 4, LISTED_MAX), LISTED_MAX, _stream_length(db, argv[1]))
+        return ENTRY_COST
+    return ENTRY_COST * min(_count_option(argv, 4, LISTED_MAX), LISTED_MAX, _stream_length(db, argv[1]))
 
 
+@ending_early
 def stream_read(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XREAD and XREADGROUP."""
     at, count, group_name, claims = 1, INT64_MAX, b"", False
@@ -514,9 +599,9 @@ def stream_read(db: Database, argv: list[bytes]) -> Cost:
         sizes = {name: size + _pending(db, name, group_name) for name, size in sizes.items()}
     sizes = {name: min(count, size) + 1 for name, size in sizes.items()}
     if claims:
-        sizes = {name: size + _claiming(db, name, group_name, count) // _ENTRY_COST for name, size in sizes.items()}
+        sizes = {name: size + _claiming(db, name, group_name, count) // ENTRY_COST for name, size in sizes.items()}
     units = sum([sizes[name] for name in names])
-    return Cost(_ENTRY_COST * units, _ENTRY_COST * (units - sum(sizes.values())))
+    return Cost(ENTRY_COST * units, ENTRY_COST * (units - sum(sizes.values())))
 
 
 def stream_info(db: Database, argv: list[bytes]) -> Cost:
@@ -528,9 +613,20 @@ def stream_info(db: Database, argv: list[bytes]) -> Cost:
         return Cost(_consumers(stream, argv))
     if len(argv) <= 3:
         return Cost(0 if stream is None or stream.producers is None else len(stream.producers))
-    return Cost(_members(db, argv[2]) if stream is None else len(stream))
+    if stream is None:
+        return Cost(_members(db, argv[2]))
+    shown = _number_at(argv, 5) if len(argv) > 5 else SHOWN_DEFAULT
+    if shown <= 0 or db.keyspace.is_before(COUNTED_WORK_SINCE):
+        return Cost(len(stream))
+    listed = (1 + shown) * (1 + _groups_and_consumers(stream))
+    return Cost(min(len(stream), listed + (0 if stream.producers is None else len(stream.producers))))
 
 
+SHOWN_DEFAULT: Final = 10
+"""How many entries each list of XINFO STREAM FULL has without COUNT."""
+
+
+@ending_early
 def stream_pending(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XPENDING."""
     if len(argv) > 3:
@@ -539,10 +635,11 @@ def stream_pending(db: Database, argv: list[bytes]) -> Cost:
     return Cost(0 if stream is None else _consumers(stream, argv))
 
 
+@ending_early
 def stream_autoclaim(db: Database, argv: list[bytes]) -> Cost:
     """The cost of XAUTOCLAIM. It looks at ten entries for each one that it may return."""
     count = _count_option(argv, 6, 100)
-    return Cost(_ENTRY_COST * min(10 * max(0, count), _pending(db, argv[1], argv[2])))
+    return Cost(ENTRY_COST * min(10 * max(0, count), _pending(db, argv[1], argv[2])))
 
 
 CLAIMED_IDS_MAX: Final = 50_000
@@ -559,14 +656,12 @@ def stream_claim(db: Database, argv: list[bytes]) -> Cost:
 def _claiming(db: Database, name: bytes, group_name: bytes, count: int) -> int:
     """The cost units of CLAIM to find the oldest pending entries, and to read them."""
     stream, pending = _stream(db, [name], 0), _pending(db, name, group_name)
-    return (
-        0 if stream is None else pending // _ORDERED_PER_UNIT + finding_cost(stream, min(pending, count + PASSED_MAX))
-    )
+    return 0 if stream is None else pending // ORDERED_PER_UNIT + finding_cost(stream, min(pending, count + PASSED_MAX))
 
 
 def finding_cost(stream: Stream, count: int) -> int:
     """Return the cost units to find this many entries, which may be anywhere in a stream."""
-    return _ENTRY_COST * count + _NODE_COST * min(count, stream.node_count)
+    return ENTRY_COST * count + _NODE_COST * min(count, stream.node_count)
 
 
 def _pending(db: Database, name: bytes, group_name: bytes) -> int:
@@ -588,10 +683,10 @@ def _consumers(stream: Stream, argv: list[bytes]) -> int:
 _OPTION_ARGS: Final = {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2}
 """The options of XREAD and XREADGROUP that have values, and how many arguments each takes, with its name."""
 
-_ENTRY_COST: Final = 2
+ENTRY_COST: Final = 2
 """The cost units to deliver an entry to a consumer."""
 
-_ORDERED_PER_UNIT: Final = 500
+ORDERED_PER_UNIT: Final = 500
 """Among how many pending entries the oldest one is found in one cost unit."""
 
 PASSED_MAX: Final = 100
@@ -601,5 +696,5 @@ does. Otherwise each call would have to look at all of them again."""
 _NODE_COST: Final = 40
 """The cost units to read a node of a stream."""
 
-_COUNTED_PER_UNIT: Final = 1000
+COUNTED_PER_UNIT: Final = 1000
 """How many entries of a range are counted in one cost unit."""

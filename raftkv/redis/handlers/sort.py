@@ -21,7 +21,8 @@ from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import packed
 from raftkv.redis.engine.reach import Reach
-from raftkv.redis.engine.values import Packed, Value
+from raftkv.redis.engine.values import Packed, Value, type_name
+from raftkv.redis.engine.versions import COUNTED_WORK_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.math.double import SHORT, c_text, parse_double
@@ -32,7 +33,23 @@ from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN, String
 from raftkv.redis.types.zset.value import SortedSet
 
-command: Final = Specs("generic", acl="set sortedset list dangerous", cost=costs.sort, script_steps=10)
+_SKIPPED_PER_UNIT: Final = 5000
+"""How many elements before the offset of LIMIT are skipped in one cost unit."""
+
+
+def _cost(db: Database, argv: list[bytes]) -> costs.Cost:
+    """A page of a list or sorted set in its stored order costs only its own elements (`_stored_part`)."""
+    found = db.peek_stored(argv[1])
+    if found is not None and type_name(found) in ("list", "zset") and not db.keyspace.is_before(COUNTED_WORK_SINCE):
+        with suppress(Refused):
+            options = _options(argv[2:], may_store=True)
+            if options.is_unsorted:
+                page = len(_limit(range(len(found)), options))
+                return costs.sort(db, argv, page + min(max(0, options.start), len(found)) // _SKIPPED_PER_UNIT)
+    return costs.sort(db, argv)
+
+
+command: Final = Specs("generic", acl="set sortedset list dangerous", cost=_cost, script_steps=10)
 
 S = TypeVar("S", list[bytes], range)
 

@@ -141,7 +141,8 @@ def _walking(handler: Handler, elements: int) -> Handler:
     def walk(db: Database, argv: list[bytes]) -> Reply:
         value = db.peek_stored(argv[1])
         if value is not None:
-            db.keyspace.budget.spend(costs.length_of(value) // elements)
+            is_long = costs.length_of(value) >= elements
+            db.keyspace.budget.spend(costs.walked_in_script(db, argv, value) // elements if is_long else 0)
         return handler(db, argv)
 
     return walk

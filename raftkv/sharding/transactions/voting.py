@@ -29,7 +29,7 @@ from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_COST_MAX, TRANSACTION_TOO_LONG
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks, union
-from raftkv.redis.engine.versions import EFFECTS_CHECK_MEMORY_SINCE, WHOLE_TRANSACTIONS_SINCE
+from raftkv.redis.engine.versions import COUNTED_WORK_SINCE, EFFECTS_CHECK_MEMORY_SINCE, WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.machine import work_of
 from raftkv.sharding.entries import change_in, groups_command, is_change
 from raftkv.sharding.table import GroupTable, share_digest
@@ -199,9 +199,12 @@ class _Voter:
         return self._written.overlap(watched, self._keyspace.spread)
 
     def _work_of(self, commands: list[list[bytes]]) -> int | None:
-        """A pipeline has a lower limit, because its commands can go one by one instead."""
+        """Estimate the work of a branch. None: it is refused, and the commands of a pipeline go one by one."""
         if decode_envelope(commands[0]).is_transaction:
-            return work_of(self._keyspace, commands[0], TRANSACTION_COST_MAX)
+            units = work_of(self._keyspace, commands[0], TRANSACTION_COST_MAX)
+            if units is None and not self._keyspace.is_before(COUNTED_WORK_SINCE):
+                return TRANSACTION_COST_MAX  # it fills the round, and admission decides
+            return units
         databases = dict.fromkeys(range(len(commands)), self._database)
         return work_of(self._keyspace, exec_command(commands, databases, []), ENTRY_COST_MAX)
 

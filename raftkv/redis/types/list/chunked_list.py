@@ -170,26 +170,31 @@ class ChunkedList:
             self._shared.difference_update(map(id, gone))
         free_parts_later(gone)
 
-    def remove(self, element: bytes, most: int, *, from_right: bool) -> int:
-        """Remove elements that equal `element`, at most `most` of them. Return how many were removed."""
-        removed = 0
-        numbers = range(len(self._chunks))
+    def remove(self, element: bytes, most: int, *, from_right: bool) -> tuple[int, int]:
+        """Remove elements that equal `element`, at most `most` of them. Return how many were removed, and how many
+        were searched. Neither depends on the sizes of the chunks, which differ between members."""
+        chunks = self._chunks
+        removed = kept = distance = number = 0
+        numbers = range(len(chunks))
         for number in reversed(numbers) if from_right else numbers:
-            found = self._chunks[number].count(element) if most - removed > _FEW else 0
-            if _FEW < found <= most - removed:
-                self._chunks[number] = [each for each in self._own(number) if each != element]
+            found = chunks[number].count(element) if most - removed > _FEW else 0
+            if _FEW < found < most - removed:
+                chunks[number] = [each for each in self._own(number) if each != element]
                 removed += found
-            while removed < most and element in self._chunks[number]:
+            while removed < most and element in chunks[number]:
                 chunk = self._own(number)
-                place = len(chunk) - 1 - chunk[::-1].index(element) if from_right else chunk.index(element)
-                del chunk[place]
+                distance = (chunk[::-1] if from_right else chunk).index(element)
+                del chunk[-1 - distance if from_right else distance]
                 removed += 1
             if removed == most:
+                kept += distance
                 break
+            kept += len(chunks[number])
         if removed:
-            self._chunks = [chunk for chunk in self._chunks if chunk]
+            searched = slice(number, None) if from_right else slice(number + 1)
+            chunks[searched] = filter(None, chunks[searched])
             self._length -= removed
-        return removed
+        return removed, removed + kept
 
     def places_of(self, element: bytes, most: int, *, from_right: bool = False) -> Iterator[int]:
         """Yield the places of all elements that equal `element`, among the first `most` elements from one end. Places

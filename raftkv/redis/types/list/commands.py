@@ -297,7 +297,11 @@ def ltrim(db: Database, argv: list[bytes]) -> Reply:
     return OK
 
 
-@command("linsert", 5, "write denyoom", keys="RW insert", cost=costs.walk(members_per_unit=25))
+_SEARCHED_PER_UNIT: Final = 25
+_search_cost: Final = costs.ending_early(costs.walk(_SEARCHED_PER_UNIT))
+
+
+@command("linsert", 5, "write denyoom", keys="RW insert", cost=_search_cost)
 def linsert(db: Database, argv: list[bytes]) -> Reply:
     _, name, where, pivot, element = argv
     where = where.upper()
@@ -307,6 +311,7 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
     if not target:
         return 0
     index = next(target.elements.places_of(pivot, len(target)), None)
+    costs.add_work(db, (len(target) if index is None else index) // _SEARCHED_PER_UNIT)
     if index is None:
         return -1
     target.elements.insert(index + (where == b"AFTER"), element)
@@ -314,19 +319,20 @@ def linsert(db: Database, argv: list[bytes]) -> Reply:
     return len(target)
 
 
-@command("lrem", 4, "write", keys="RW delete", cost=costs.walk(members_per_unit=25))
+@command("lrem", 4, "write", keys="RW delete", cost=_search_cost)
 def lrem(db: Database, argv: list[bytes]) -> Reply:
     count = _from_either_end(db, argv[2])
     target = db.fetch_to_remove(argv[1], List)
     if target is None:
         return 0
-    removed = target.elements.remove(argv[3], abs(count) or len(target), from_right=count < 0)
+    removed, searched = target.elements.remove(argv[3], abs(count) or len(target), from_right=count < 0)
+    costs.add_work(db, searched // _SEARCHED_PER_UNIT)
     if removed:
         db.touch_or_remove(argv[1], target)
     return removed
 
 
-@command("lpos", -3, "readonly", keys="RO access", cost=costs.walk(members_per_unit=25), script_steps=5)
+@command("lpos", -3, "readonly", keys="RO access", cost=_search_cost, script_steps=5)
 def lpos(db: Database, argv: list[bytes]) -> Reply:
     """``LPOS key element [RANK rank] [COUNT count] [MAXLEN length]``. A rank of 2 skips the first match; a negative
     rank searches from the right. Without COUNT the reply is one position instead of an array."""
@@ -337,7 +343,9 @@ def lpos(db: Database, argv: list[bytes]) -> Reply:
     length = len(found)
     first, count_max = min(abs(rank) - 1, length), 1 if count is None else min(count, length) or length
     places = found.elements.places_of(argv[2], length_max or length, from_right=rank < 0)
-    chosen = islice(places, first, first + count_max)
+    chosen = list(islice(places, first, first + count_max))
+    searched = chosen[-1] if len(chosen) == count_max else min(length_max or length, length)
+    costs.add_work(db, searched // _SEARCHED_PER_UNIT)
     positions: list[Reply] = [length - 1 - place if rank < 0 else place for place in chosen]
     if count is None:
         return positions[0] if positions else None

@@ -7,9 +7,10 @@ members of the cluster.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from typing import Any, Final
 
 from raftkv.commands.refusals import NEGATIVE_LIMIT, NO_KEYS, SYNTAX, TOO_MANY_KEYS
@@ -115,15 +116,17 @@ def _redis_removes(sets: Sets) -> bool:
     return len(first) * len(present) // 2 > sum(map(len, present))
 
 
-_listing: Final = partial(command, arity=-2, flags="readonly", keys="RO access at 1 to -1", cost=costs.sets(1))
-_listing("sinter")(partial(_list, _intersection))
-_listing("sunion")(partial(_list, _union))
-_listing("sdiff")(partial(_list, _difference))
+_listing: Final = partial(command, arity=-2, flags="readonly", keys="RO access at 1 to -1")
+_listing("sinter", cost=costs.sets(1, min))(partial(_list, _intersection))
+_listing("sunion", cost=costs.sets(1, max))(partial(_list, _union))
+_listing("sdiff", cost=costs.sets(1, costs.first_size))(partial(_list, _difference))
 
-_storing: Final = partial(command, arity=-3, flags="write denyoom", cost=costs.sets(2), replaces=True)
-_storing("sinterstore", keys="RW update; RO access at 2 to -1")(partial(_store, _intersection))
-_storing("sunionstore", keys="OW update; RO access at 2 to -1")(partial(_store, _union))
-_storing("sdiffstore", keys="OW update; RO access at 2 to -1")(partial(_store, _difference))
+_storing: Final = partial(command, arity=-3, flags="write denyoom", replaces=True)
+_storing("sinterstore", keys="RW update; RO access at 2 to -1", cost=costs.sets(2, min))(partial(_store, _intersection))
+_storing("sunionstore", keys="OW update; RO access at 2 to -1", cost=costs.sets(2, max))(partial(_store, _union))
+_storing("sdiffstore", keys="OW update; RO access at 2 to -1", cost=costs.sets(2, costs.first_size))(
+    partial(_store, _difference)
+)
 
 
 def _count(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
@@ -138,12 +141,30 @@ def _count(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[
             limit = at_least(0, text, NEGATIVE_LIMIT)
         elif arg != b"APPROX" or combine is not _union:
             return SYNTAX
-    return len([*islice(combine([db.peek_as(name, Set) for name in names]), limit or None)])
+    sets = [db.peek_as(name, Set) for name in names]
+    if combine is not _intersection:
+        return len([*islice(combine(sets), limit or None)])
+    present = [each for each in sets if each is not None]
+    if len(present) < len(sets):
+        return 0
+    smallest, *others = sorted(present, key=len)
+    return count_within(db, names, smallest.members, (each.members for each in others), limit)
 
 
-_counting: Final = partial(
-    command, arity=-3, flags="readonly", keys="RO access counted at 1", cost=costs.counted_sets(1)
+def count_within(
+    db: Database, keys: list[bytes], names: Iterable[bytes], others: Iterable[Mapping[bytes, Any]], limit: int
+) -> int:
+    """Count the names that all the others have, up to `limit` unless it is 0. With a limit, the cost depends on the
+    order of `names`, so that order has to be the same on all members."""
+    numbers = itertools.count(1)  # advances with each name that is taken
+    found = len([*islice(within(compress(names, numbers), others), limit or None)])
+    costs.add_lookups(db, keys, next(numbers) - 1)
+    return found
+
+
+_counting: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
+_counting("sintercard", cost=costs.ending_early(costs.counted_sets(1, min)))(partial(_count, _intersection))
+_counting("sunioncard", cost=costs.counted_sets(1, max), version=11, in_redis=False)(partial(_count, _union))
+_counting("sdiffcard", cost=costs.counted_sets(1, costs.first_size), version=11, in_redis=False)(
+    partial(_count, _difference)
 )
-_counting("sintercard")(partial(_count, _intersection))
-_counting("sunioncard", version=11, in_redis=False)(partial(_count, _union))
-_counting("sdiffcard", version=11, in_redis=False)(partial(_count, _difference))

@@ -109,6 +109,7 @@ def _deliver(
         return []
     note_consumer(db, key, group, options.consumer, is_active=not options.no_ack)
     ids = [entry[0] for entry in entries]
+    costs.add_work(db, costs.ENTRY_COST * len(ids))
     if not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):
         _count_read(stream, group, ids)
     elif group.entries_read is not None and not stream.may_lack_entries_after(ids[0]):
@@ -146,6 +147,7 @@ def _deliver_again(
     now_ms, entries = db.keyspace.log_time_ms, list[Reply]()
     delivered = list(islice(group.consumers[consumer].pending.items(after + 1), count))
     ids = [entry_id for entry_id, _ in delivered]
+    costs.add_work(db, costs.ENTRY_COST * len(ids))
     found = zip(ids, stream.find_each(ids), strict=True)
     for (entry_id, fields), (_, pending) in zip(found if room is None else room.take(found), delivered, strict=False):
         if fields is not None:
@@ -166,12 +168,15 @@ def _claim(
     old = (at for at, _ in takewhile(lambda item: is_idle(db, item[1], claim_ms), group.pending.oldest()))
     entries: list[Entry] = []
     deleted: list[int] = []
+    costs.add_work(db, len(group.pending) // costs.ORDERED_PER_UNIT)
     while len(entries) < count and len(deleted) < DELIVERED_MAX:
         ids = list(islice(old, max(count - len(entries), len(deleted))))  # more and more, while they are deleted ones
         if not ids:
             break
-        if len(deleted) >= costs.PASSED_MAX:  # the cost of the command has the others
+        if len(deleted) >= costs.PASSED_MAX:  # beyond the worst case of the cost function
             db.keyspace.budget.add(costs.finding_cost(stream, len(ids)))
+        else:
+            costs.add_work(db, costs.finding_cost(stream, len(ids)))
         for entry_id, fields in zip(ids, stream.find_all(ids), strict=True):
             if fields is None:
                 deleted.append(entry_id)

@@ -56,8 +56,6 @@ DELIVERED_MAX: Final = 100_000
 """How many entries of a stream one XREADGROUP delivers at most, and one XAUTOCLAIM looks at: a third of a second of
 work on each member. To deliver a million entries would take as long as an election."""
 
-_SHOWN_DEFAULT: Final = 10
-"""How many entries XINFO STREAM FULL shows."""
 
 _first: Final = itemgetter(0)
 
@@ -275,7 +273,9 @@ def _check_count(ids: int) -> None:
 def xpending(db: Database, argv: list[bytes]) -> Reply:
     args, idle_ms_min = argv[3:], 0
     if not args:
-        return _summary(found_group(db, argv[1], argv[2], only_reads=True)[1])
+        _, group = found_group(db, argv[1], argv[2], only_reads=True)
+        costs.add_work(db, len(group.consumers))
+        return _summary(group)
     if not 3 <= len(args) <= 6:
         return SYNTAX
     if args[0].upper() == b"IDLE":
@@ -293,13 +293,16 @@ def xpending(db: Database, argv: list[bytes]) -> Reply:
             return []
         table = consumer.pending
     now_ms, found = db.keyspace.clock_ms, list[Reply]()
+    looked_at = 0
     for entry_id, pending in table.items(low):
         if len(found) >= count or entry_id > high:
             break
+        looked_at += 1
         idle_ms = now_ms - pending.delivered_ms
         if idle_ms >= idle_ms_min or not idle_ms_min:
             shown_ms = -1 if pending.consumer is None else max(0, idle_ms)
             found.append([stream_id_text(entry_id), pending.consumer or b"", shown_ms, pending.deliveries])
+    costs.add_work(db, looked_at)
     return found
 
 
@@ -399,6 +402,7 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
     attempts = min(count * _ATTEMPTS_FOR_EACH, DELIVERED_MAX)
     looked_at = list(islice(group.pending.items(start), attempts + 1))
     next_id = looked_at.pop()[0] if len(looked_at) > attempts else 0
+    costs.add_work(db, costs.ENTRY_COST * len(looked_at))
     found = stream.find_each(map(_first, looked_at))
     for number, ((entry_id, pending), fields) in enumerate(zip(looked_at, found, strict=True), 1):
         if fields is None:
@@ -423,14 +427,14 @@ def xautoclaim(db: Database, argv: list[bytes]) -> Reply:
 
 @command("xinfo|stream", -3, "readonly", keys="RO access at 2")
 def info_stream(db: Database, argv: list[bytes]) -> Reply:
-    stream, shown, ahead_ms = _stream_to_show(db, argv), _SHOWN_DEFAULT, db.keyspace.date_ahead_ms
+    stream, shown, ahead_ms = _stream_to_show(db, argv), costs.SHOWN_DEFAULT, db.keyspace.date_ahead_ms
     if len(argv) > 3:
         args = [arg.upper() for arg in argv[3:5]]
         if args[0] != b"FULL" or len(argv) == 5 or len(argv) > 6 or (len(argv) == 6 and args[1] != b"COUNT"):
             return wrong_words("XINFO", argv[1])
         if len(argv) == 6:
             shown = integer(argv[5])
-            shown = _SHOWN_DEFAULT if shown < 0 else shown
+            shown = costs.SHOWN_DEFAULT if shown < 0 else shown
     told: dict[bytes, Reply] = {
         b"length": stream.length,
         b"radix-tree-keys": stream.node_count,

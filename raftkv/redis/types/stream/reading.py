@@ -87,8 +87,15 @@ def _range(db: Database, argv: list[bytes], start: bytes, end: bytes, *, backwar
     if count == 0:
         return NULL_ARRAY
     reply = range_reply(stream, low, high, count, backwards=backwards)
+    _add_long_reply(db, stream, len(reply))
     db.keyspace.spend_on_reply(min(len(reply), LISTED_MAX))  # that many entries have been read
     return reply
+
+
+def _add_long_reply(db: Database, stream: Stream, entries: int) -> None:
+    """For a long reply, `range_reply` goes through all nodes of the stream."""
+    if entries > LISTED_MAX:
+        costs.add_work(db, stream.length // costs.COUNTED_PER_UNIT)
 
 
 class ReadOptions(NamedTuple):
@@ -285,7 +292,10 @@ def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
                 count = sum(1 for _ in room.take(stream.entries(after + 1, ID_MAX, count or INT64_MAX)))
                 room.end(count)
             if count != 0:
-                found.append((name, range_reply(stream, after + 1, ID_MAX, count)))
+                entries = range_reply(stream, after + 1, ID_MAX, count)
+                costs.add_work(db, costs.ENTRY_COST * len(entries))
+                _add_long_reply(db, stream, len(entries))
+                found.append((name, entries))
     return KeyedReplies(found) if found else NULL_ARRAY
 
 

@@ -147,7 +147,7 @@ def _with_outside(block: bytes, at: int, mask: int, outside: int) -> bytes:
     return b"".join((block[:at], bytes((byte,)), block[at + 1 :]))
 
 
-@command("bitcount", -2, "readonly", keys="RO access", cost=costs.read_string, script_walk=500)
+@command("bitcount", -2, "readonly", keys="RO access", cost=costs.read_range, script_walk=500)
 def bitcount(db: Database, argv: list[bytes]) -> Reply:
     found = _string_for_range(db, argv[1], argv[2:], (2, 3))
     if found is None:
@@ -186,7 +186,7 @@ def _is_reversed(start: bytes, end: bytes) -> bool:
     return 0 > int(start) > int(end)
 
 
-@command("bitpos", -3, "readonly", keys="RO access", cost=costs.read_string)
+@command("bitpos", -3, "readonly", keys="RO access", cost=costs.ending_early(costs.read_string))
 def bitpos(db: Database, argv: list[bytes]) -> Reply:
     bit = integer(argv[2])
     if bit not in (0, 1):
@@ -203,6 +203,7 @@ def bitpos(db: Database, argv: list[bytes]) -> Reply:
         return -1
     without_bit = _ZEROS if bit else _ONES
     for at, block in _blocks(found, bits, 1 - bit):
+        costs.add_work(db, len(block) // costs.STRING_BYTES_PER_UNIT)
         if block == without_bit:
             continue
         left = int.from_bytes(block if bit else block.translate(_INVERTED), "big").bit_length()

@@ -95,8 +95,8 @@ def strlen(db: Database, argv: list[bytes]) -> Reply:
     return len(string_at(db, argv[1]) or b"")
 
 
-@command("getrange", 4, "readonly", keys="RO access", cost=costs.read_string)
-@command("substr", 4, "readonly", keys="RO access", cost=costs.read_string)
+@command("getrange", 4, "readonly", keys="RO access", cost=costs.read_range)
+@command("substr", 4, "readonly", keys="RO access", cost=costs.read_range)
 def getrange(db: Database, argv: list[bytes]) -> Reply:
     """``GETRANGE key start end``. Negative positions count from the end of the string. The byte at `end` is part of the
     reply."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import islice
 from math import isnan
 from typing import Final, NamedTuple
 
@@ -19,7 +18,7 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, integer
-from raftkv.redis.types.set.algebra import within, without
+from raftkv.redis.types.set.algebra import count_within, without
 from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.zset.ranges import pairs_reply, store_sorted_set
 from raftkv.redis.types.zset.value import SortedSet
@@ -175,7 +174,7 @@ def _count_option(at: int) -> tuple[int, Callable[[list[bytes]], bool]]:
 _reading: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
 _reading("zunion", cost=costs.sorted_set_union(1), new_options=_count_option(1))(partial(_list, _union))
 _reading("zinter", cost=costs.sorted_set_intersection(1), new_options=_count_option(1))(partial(_list, _intersection))
-_reading("zdiff", cost=costs.counted_sets(count_position=1))(partial(_list, _difference))
+_reading("zdiff", cost=costs.counted_sets(1, costs.first_size))(partial(_list, _difference))
 
 _storing: Final = partial(
     command, arity=-4, flags="write denyoom", keys="OW update; RO access counted at 2", replaces=True
@@ -184,11 +183,11 @@ _storing("zunionstore", cost=costs.sorted_set_union(2), new_options=_count_optio
 _storing("zinterstore", cost=costs.sorted_set_intersection(2), new_options=_count_option(2))(
     partial(_store, _intersection)
 )
-_storing("zdiffstore", cost=costs.counted_sets(count_position=2))(partial(_store, _difference))
+_storing("zdiffstore", cost=costs.counted_sets(2, costs.first_size))(partial(_store, _difference))
 
 
-@_reading("zintercard", cost=costs.sorted_set_intersection(count_position=1))
+@_reading("zintercard", cost=costs.ending_early(costs.sorted_set_intersection(count_position=1)))
 def zintercard(db: Database, argv: list[bytes]) -> Reply:
     request = _read_request(db, argv, 1, frozenset({b"LIMIT"}))
     smallest, *others = sorted([each.scores for each in request.inputs], key=len)
-    return len([*islice(within(smallest, others), request.limit or None)])
+    return count_within(db, argv[2 : 2 + len(request.inputs)], smallest, others, request.limit)

@@ -24,11 +24,12 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REPEATED_COST_MAX
-from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
+from raftkv.redis.engine.versions import COUNTED_WORK_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import double, integer, integer32
 from raftkv.redis.math import geohash
 from raftkv.redis.math.partial_sort import LIKE_REDIS_MAX, first_in_order
+from raftkv.redis.types.order import Pair
 from raftkv.redis.types.zset.geo import coordinates, distance_text, place_of, unit_of
 from raftkv.redis.types.zset.ranges import store_sorted_set
 from raftkv.redis.types.zset.value import ScoreRange, SortedSet
@@ -324,11 +325,18 @@ def _find(db: Database, search: Search) -> list[_Found]:
     cells = _cells(source, shape)
     units = _SAME_DISTANCE_COST if shape.unsure == geohash.ALWAYS else _DISTANCE_COST
     places = sum(stop - first for first, stop in cells)
-    if corners:
-        budget.add(places * (units + corners // _EDGES_PER_UNIT), places * (corners // _EDGES_PER_UNIT))
+    edge_units = corners // _EDGES_PER_UNIT
+    slices = _slices(source, cells)
+    if search.any and not db.keyspace.is_before(COUNTED_WORK_SINCE):
+        budget.spend(0, places * edge_units)
+        slices = _counted(db, slices, units + edge_units)
+    elif corners:
+        budget.add(places * (units + edge_units), places * edge_units)
     else:
         budget.spend(places * units)
-    return list(islice(_places_within(source, shape, cells), search.count if search.any else None))
+    within = shape.places_within if isinstance(shape, geohash.Polygon) else partial(geohash.places_within, shape)
+    found = (place for pairs in slices for place in within(pairs))
+    return list(islice(found, search.count if search.any else None))
 
 
 def _cells(source: SortedSet, shape: geohash.Shape) -> list[tuple[int, int]]:
@@ -352,12 +360,17 @@ def _check_polygon(source: SortedSet, corners: Sequence[tuple[float, float]]) ->
         )
 
 
-def _places_within(source: SortedSet, shape: geohash.Shape, cells: list[tuple[int, int]]) -> Iterator[_Found]:
-    """Yield the places in the cells that are within the shape."""
-    within = shape.places_within if isinstance(shape, geohash.Polygon) else partial(geohash.places_within, shape)
+def _slices(source: SortedSet, cells: list[tuple[int, int]]) -> Iterator[list[Pair]]:
+    """Yield the places in the cells, a few at a time, because a search with ANY ends early."""
     for first, stop in cells:
         for start in range(first, stop, _SLICE_MEMBERS):
-            yield from within(source.pairs(start, min(start + _SLICE_MEMBERS, stop)))
+            yield source.pairs(start, min(start + _SLICE_MEMBERS, stop))
+
+
+def _counted(db: Database, slices: Iterator[list[Pair]], units_per_place: int) -> Iterator[list[Pair]]:
+    for pairs in slices:
+        costs.add_work(db, len(pairs) * units_per_place)
+        yield pairs
 
 
 def _select(search: Search, found: list[_Found], like_redis_max: float) -> list[_Found]:

@@ -1,0 +1,121 @@
+"""A copy-on-write view of the keyspace, for dry runs.
+
+It has no watches, listeners or statistics, so a dry run leaves no trace. It copies a collection when a write first
+fetches it, which is also when a snapshot preserves it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final, cast
+
+from raftkv.commands.replies import Reply
+from raftkv.machine.interface import Context
+from raftkv.redis.admission.calls import QueuedCall
+from raftkv.redis.copies.effects import apply_effects
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.values import Collection, Stored, type_name
+from raftkv.redis.handlers.costs import spending
+
+COPIED_MEMBERS_MAX: Final = 1024
+
+
+def is_slow_to_copy(value: Stored | None) -> bool:
+    """The copies of other types share most of their memory with the original."""
+    return value is not None and type_name(value) in ("hash", "set", "zset") and len(value) > COPIED_MEMBERS_MAX
+
+
+def _run(db: Database, argv: list[bytes]) -> Reply:
+    spec = db.keyspace.registry.commands[argv[0].lower()]
+    return spending(spec, spec.handler)(db, argv)
+
+
+class KeyspaceView(Keyspace):
+    """edits_in_place: whether the running command may change a collection, instead of reading or replacing it."""
+
+    __slots__ = ("_original", "edits_in_place")
+
+    def __init__(self, original: Keyspace) -> None:
+        super().__init__(0, original.registry)
+        self._original = original
+        self.edits_in_place = True
+        self.entry = Context(index=0, term=0, time_ms=original.log_time_ms, seed=0, version=original.version)
+        self.is_scripting = True  # as in a script, reads must cost the same on all members
+        self.log_time_ms = self.clock_ms = original.log_time_ms
+        self.date_ahead_ms = original.date_ahead_ms
+        self.stopped_clocks = original.stopped_clocks
+        self.thresholds = original.thresholds
+        self.extension_settings = original.extension_settings
+        self.group = original.group
+        self.elsewhere = original.elsewhere
+        self.spread = original.spread
+        self.host = original.host
+        self.databases = [_DatabaseView(self, each) for each in original.databases]
+        self.with_hidden = [*self.databases, self.hidden]
+
+    def execute(self, call: QueuedCall) -> None:
+        """Execute a command, whose cost is added to `budget`."""
+        db = self.databases[call.database]
+        self.edits_in_place = call.edits_in_place
+        try:
+            if call.spec is None:
+                apply_effects(db, call.argv[1], partial(_run, db))
+            else:
+                _run(db, call.argv)
+        except Exception as error:
+            self.contain(call.argv, error)
+
+    def close(self) -> None:
+        self.databases = self.with_hidden = []  # a reference cycle
+
+    def merge_later(self, collection: Collection) -> None:
+        """A read may freeze a collection that the view shares with the original."""
+        self._original.merge_later(collection)
+
+
+class _Layer(Overlay[Any]):
+    """An overlay that is never merged.
+
+    fetched: the keys that a write has used. owned: those whose values are not shared with `base`.
+    """
+
+    __slots__ = ("fetched", "owned")
+
+    def __init__(self, base: Mapping[bytes, Any]) -> None:
+        super().__init__(cast(dict[bytes, Any], base))
+        self.readers = 1
+        self.fetched: set[bytes] = set()
+        self.owned: set[bytes] = set()
+
+
+class _DatabaseView(Database):
+    __slots__ = ()
+
+    def __init__(self, keyspace: Keyspace, original: Database) -> None:
+        super().__init__(keyspace, original.number)
+        self.values = _Layer(original.values)
+        self.expires = _Layer(original.expires)
+        self.overdue = original.overdue
+
+    def update_has_observers(self) -> None:
+        """Every write has to call `_preserve`."""
+        self.has_observers = True
+
+    def use_tables(self) -> None:
+        """The layers have to stay."""
+
+    def _preserve(self, key: bytes, *, is_change: bool = True) -> None:  # noqa: ARG002
+        values = self.values
+        if not isinstance(values, _Layer) or key in values.owned:  # a flush removes the layer
+            return
+        if key not in values.fetched and key in self.expires:
+            self.deadlines.put(self.expires[key], key)
+        values.fetched.add(key)
+        value = values.get(key)
+        if is_slow_to_copy(value) and not cast(KeyspaceView, self.keyspace).edits_in_place:
+            return
+        values.owned.add(key)
+        if value is not None and not isinstance(value, bytes):
+            values[key] = value.copy()
