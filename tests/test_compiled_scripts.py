@@ -18,6 +18,8 @@ from raftkv.lua.values import RULES, RULES_OF_VERSION_10, LuaError, OutOfSteps, 
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
+from tests.redis_machine.backlogs import use_small_base
+from tests.redis_machine.test_allowance import LINEAR, holding, script
 
 pytestmark = pytest.mark.slow
 
@@ -50,7 +52,20 @@ def transcript() -> str:
             if isinstance(reply, list):
                 break
         assert isinstance(reply, list)
-    return "\n".join(lines)
+    return "\n".join(lines + long_transcript())
+
+
+def long_transcript() -> list[str]:
+    """Run scripts that need more than the base of their allowance."""
+    lines = []
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        use_small_base(monkeypatch)
+        for data, text in LINEAR.values():
+            client = holding(data)
+            client.call(*script(text))
+            runtime = client.machine.keyspace.host.runner.runtime
+            lines.append(repr((text, runtime.steps_used(), runtime.steps_max, runtime.bytes_left)))
+    return lines
 
 
 @pytest.mark.long

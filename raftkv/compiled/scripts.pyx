@@ -174,8 +174,8 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
     earnings = caller.earnings
     if earnings is None:
         caller.last_command = argv
-    else:
-        earnings.before_command(caller.database, argv)
+    elif not earnings.before_command(caller.database, argv):
+        earnings = None
     try:
         reply = _call(handler, caller.database, argv)
     except Exception as error:
@@ -183,7 +183,7 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
     if writes and type(reply) is not Error:
         caller.has_written = True
     if earnings is not None:
-        earnings.after_command(argv, reply, writes=writes)
+        earnings.after_command(reply)
     if (type(reply) is bytes and PyBytes_Size(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
         return reply
     if type(reply) is int:

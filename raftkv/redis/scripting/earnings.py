@@ -10,12 +10,13 @@ Any change needs a new version of the machine.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
-from raftkv.commands.command import WRITE, Command
+from raftkv.commands.command import WRITE
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Excerpt, Reply
 from raftkv.lua.values import ELEMENT_STEPS, FIELD_BYTES
@@ -46,7 +47,9 @@ _POLLED_STEPS_MIN: Final = 100_000
 """Smaller accounts do not remember their last read, because there can be millions of them."""
 _KEY_BYTES: Final = 200
 _LISTING_KEYS: Final = frozenset({"keys", "randomkey", "scan"})
-_SINGLE_ELEMENTS: Final = (bytes, Excerpt, str, float)
+_SINGLE_ELEMENTS: Final = frozenset({bytes, Excerpt, str, float})
+_PUBLISHING: Final = frozenset({"publish", "spublish"})
+"""Their log entry keeps each message until it ends."""
 _DELETING: Final = frozenset({"del", "unlink"})
 
 _Key = tuple[Database, bytes]
@@ -87,71 +90,87 @@ class _Account(msgspec.Struct, gc=False):
         return account
 
 
+class _Traits(msgspec.Struct, frozen=True, gc=False):
+    """What matters about a command. stores: it may add data. amplifies: that may be much more than its arguments."""
+
+    name: str
+    has_one_key: bool = False
+    writes: bool = False
+    stores: bool = False
+    amplifies: bool = False
+
+
 class Earnings:
     """The accounts of a script, or of all scripts of a transaction."""
 
     def __init__(self, databases: list[Database], keys: CommandKeys, allowance: ScriptAllowance) -> None:
         self.allowance = allowance
         self._command_keys = keys
-        self._accounts: dict[int, dict[bytes, _Account]] = {}
+        self._traits: dict[bytes, _Traits] = {}
+        self._accounts = defaultdict[int, dict[bytes, _Account]](dict)
         self._listings = {db.number: _account_for(len(db.values)) for db in databases if db.values}
         """For the commands that return the names of keys."""
 
         # The rest describes the present command.
-        self._spec: Command | None = None
-        self._keys: list[_Key] = []
+        self._command = _Traits("")
+        self._db = databases[0]
+        self._argv: list[bytes] = []
         self._account: _Account | None = None
-        self._is_repeated = False
+        self._earns = False
         self._returned = 0
         self._measured: int | None = None
         self._stored_bytes = 0
-        self._size_before: int | None = None
+        self._size_before = 0
 
-    def before_command(self, db: Database, argv: list[bytes]) -> None:
-        """Find the account of a command. Hot in long scripts."""
-        spec = self._spec = self._command_keys.spec_of(argv)
-        self._account = self._measured = self._size_before = None
-        self._returned = self._stored_bytes = 0
-        self._is_repeated = False
-        if spec is None:
-            return
-        if spec.name in _LISTING_KEYS:
-            self._account = self._listings.get(db.number)
-        elif spec.name in _DELETING:
-            for name in argv[1:]:
-                if name in db.values:
-                    self._account_of(db, name)
+    def before_command(self, db: Database, argv: list[bytes]) -> bool:
+        """Find the account of a command, and return whether it needs `after_command`. Hot in long scripts."""
+        command = self._command = self._traits.get(argv[0]) or self._traits_of(argv[0])
+        self._db, self._argv = db, argv
+        self._stored_bytes = 0
+        if command.has_one_key:
+            account = self._accounts[db.number].get(argv[1])
+            if account is None or account.successor is not None:
+                account = self._account_of(db, argv[1], command.writes)
         else:
-            self._keys = self._keys_of(db, spec, argv)
-            self._account = self._shared_account(may_create=spec.kind is WRITE)
-            if self._account is not None:
-                self._note_use(self._account, spec, argv)
+            account = self._shared_account()
+        self._account = account
+        if command.stores:
+            count = len(argv) - 2
+            size_bytes = len(argv[2]) if count == 1 else sum(map(len, argv[2:]))
+            if account is not None:
+                account.written += count * _ASSUMED_STEPS + size_bytes
+            if self.allowance.runtime.counts_stored:
+                self._stored_bytes += count * FIELD_BYTES + size_bytes
+                self._size_before = self._size_of_keys() if command.amplifies else 0
+        self._earns = account is not None and (account.may_measure or account.earned < account.limit)
+        if account is not None and self._earns:
+            self._returned, self._measured = 0, None
+            if account.limit >= _POLLED_STEPS_MIN and command.name not in _LISTING_KEYS:
+                self._earns = argv != account.last_read
+                account.last_read = None if command.writes else argv
+        return self._earns or self._stored_bytes > 0 or command.name == "swapdb"
 
     def join_command(self, db: Database, argv: list[bytes]) -> None:
         """Like `before_command`, for one that may have run already. A pop may have removed its whole key."""
         self.before_command(db, argv)
-        if self._account is not None and self._spec is not None and self._spec.kind is WRITE:
-            self._account.may_measure = True
+        if self._account is not None and self._command.writes:
+            self._account.may_measure = self._earns = True
 
-    def after_command(self, argv: list[bytes], reply: Reply, *, writes: bool) -> None:
+    def after_command(self, reply: Reply) -> None:
         """Call this before the reply is converted. Raises OutOfMemory."""
-        if isinstance(reply, _SINGLE_ELEMENTS):
+        if type(reply) in _SINGLE_ELEMENTS:
             self.earn(ELEMENT_STEPS, 0)  # the conversion reports the elements of arrays, and the bytes of strings
-        if not writes:
-            return
-        if self._spec is None:  # PUBLISH: the entry keeps the message
-            self._stored_bytes = _KEY_BYTES + sum(map(len, argv))
-        elif self._spec.name == "swapdb" and reply is OK:
-            one, other, accounts = int(argv[1]), int(argv[2]), self._accounts
-            accounts[one], accounts[other] = accounts.get(other, {}), accounts.get(one, {})
-        if self._size_before is not None:
-            self._stored_bytes += max(0, self._size_of_keys() - self._size_before)
-        self.allowance.runtime.allocate_stored(self._stored_bytes)
+        elif reply is OK and self._command.name == "swapdb":
+            one, other, accounts = int(self._argv[1]), int(self._argv[2]), self._accounts
+            accounts[one], accounts[other] = accounts[other], accounts[one]
+        if self._stored_bytes:
+            growth = max(0, self._size_of_keys() - self._size_before) if self._command.amplifies else 0
+            self.allowance.runtime.allocate(self._stored_bytes + growth)
 
     def earn(self, steps: int, size_bytes: int) -> None:
         """Earn steps for a part of the present reply, as far as its account has them."""
         account = self._account
-        if account is None or self._is_repeated:
+        if account is None or not self._earns:
             return
         self._returned += steps
         if account.earned + steps > account.limit:
@@ -170,63 +189,81 @@ class Earnings:
         account.free_units -= free
         return free
 
-    def _keys_of(self, db: Database, spec: Command, argv: list[bytes]) -> list[_Key]:
+    def _traits_of(self, spelling: bytes) -> _Traits:
+        name = spelling.lower()
+        spec = self._command_keys.commands.get(name)
+        if spec is None:
+            traits = _Traits(name.decode(), stores=name.decode() in _PUBLISHING)
+        else:
+            variants = (spec, *spec.subcommands)
+            has_one_key = name in self._command_keys.with_one_key and abs(spec.arity) > 1 and name != b"move"
+            writes = any(each.kind is WRITE for each in variants)
+            stores = any("denyoom" in each.flags for each in variants)
+            amplifies = stores and (spec.cost is not None or not has_one_key)
+            traits = _Traits(spec.name, has_one_key, writes, stores, amplifies)
+        self._traits[spelling] = traits
+        return traits
+
+    def _keys(self) -> list[_Key]:
+        """The keys of the present command, including its target in another database."""
+        db, argv = self._db, self._argv
         keys = [(db, name) for name in self._command_keys.named_keys(argv)]
-        if spec.name in ("move", "copy"):
+        if self._command.name in ("move", "copy"):
             databases = db.keyspace.databases
             for number in map(parse_integer, argv[1 + len(keys) :]):
                 if number is not None and 0 <= number < len(databases):
                     keys.append((databases[number], keys[-1][1]))
         return keys
 
-    def _shared_account(self, *, may_create: bool) -> _Account | None:
+    def _shared_account(self) -> _Account | None:
+        command, db = self._command, self._db
+        if command.name in _LISTING_KEYS:
+            return self._listings.get(db.number)
+        if command.name in _DELETING:
+            for name in self._argv[1:]:
+                if name in db.values:
+                    self._account_of(db, name, False)
+            return None
         shared = None
-        for db, name in self._keys:
-            if may_create or name in db.values:
-                account = self._account_of(db, name)
-                if shared is None:
-                    shared = account
-                elif account is not shared:
-                    shared.merge(account)
+        for db, name in self._keys():
+            account = self._account_of(db, name, command.writes)
+            if shared is None:
+                shared = account
+            elif account is not None and account is not shared:
+                shared.merge(account)
         return shared
 
-    def _account_of(self, db: Database, name: bytes) -> _Account:
-        accounts = self._accounts.setdefault(db.number, {})
+    def _account_of(self, db: Database, name: bytes, may_create: bool) -> _Account | None:
+        """A missing key needs an account only if the command may create it."""
+        accounts = self._accounts[db.number]
         if (known := accounts.get(name)) is not None:
             return known.current()
         value = db.values.get(name)
-        if value is None:
-            self._stored_bytes += _KEY_BYTES + len(name)
-        else:
+        if value is not None:
             self.allowance.grant(KEY_STEPS, 0)
+        elif not may_create:
+            return None
+        elif self.allowance.runtime.counts_stored:
+            self._stored_bytes += _KEY_BYTES + len(name)
         account = accounts[name] = _opened(value)
         return account
-
-    def _note_use(self, account: _Account, spec: Command, argv: list[bytes]) -> None:
-        if spec.kind is not WRITE:
-            if account.limit >= _POLLED_STEPS_MIN:
-                self._is_repeated, account.last_read = argv == account.last_read, argv
-            return
-        account.last_read = None
-        if "denyoom" in spec.flags:
-            count, size_bytes = len(argv) - 2, sum(map(len, argv[2:]))
-            account.written += count * _ASSUMED_STEPS + size_bytes
-            self._stored_bytes += count * FIELD_BYTES + size_bytes
-            if spec.cost is not None or len(self._keys) > 1:  # it may store much more than its arguments
-                self._size_before = self._size_of_keys()
 
     def _raise_limit(self, account: _Account) -> None:
         """Measure the collections once. Replies have returned about as much by now, so this is linear work, too."""
         if account.may_measure:
             account.may_measure = False
-            self._measured = sum(map(_measured_steps, self._values())) - account.written
+            collections = [each for each in self._values() if not isinstance(each, String)]
+            measured = sum(map(_measured_steps, collections))
+            assumed = sum(map(len, collections)) * _ASSUMED_STEPS
+            if assumed > account.opening:  # the script has added elements, perhaps by copying them
+                measured = measured * account.opening // assumed
+            self._measured = measured - account.written
         if self._measured is not None:
-            may_have_removed = self._spec is not None and self._spec.kind is WRITE
-            removed = account.opening + self._returned if may_have_removed else 0
+            removed = account.opening + self._returned if self._command.writes else 0
             account.limit = max(account.limit, self._measured + removed)
 
     def _values(self) -> list[Stored]:
-        return [db.values[name] for db, name in dict.fromkeys(self._keys) if name in db.values]
+        return [db.values[name] for db, name in dict.fromkeys(self._keys()) if name in db.values]
 
     def _size_of_keys(self) -> int:
         return sum(len(each) if isinstance(each, String) else length_of(each) * FIELD_BYTES for each in self._values())
@@ -247,9 +284,7 @@ def _opened(value: Stored | None) -> _Account:
     return _account_for(len(value), may_measure=True)
 
 
-def _measured_steps(value: Stored) -> int:
-    if isinstance(value, String):
-        return len(value)
+def _measured_steps(value: Collection | Packed) -> int:
     return len(value) * ELEMENT_STEPS + sum(_PART_STEPS + len(part) for part in _strings_of(value))
 
 

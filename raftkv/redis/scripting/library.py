@@ -317,8 +317,8 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     earnings = caller.earnings
     if earnings is None:
         caller.last_command = argv
-    else:
-        earnings.before_command(caller.database, argv)
+    elif not earnings.before_command(caller.database, argv):
+        earnings = None
     try:
         reply = handler(caller.database, argv)
     except Exception as error:
@@ -326,7 +326,7 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
     if writes and reply.__class__ is not Error:
         caller.has_written = True
     if earnings is not None:
-        earnings.after_command(argv, reply, writes=writes)
+        earnings.after_command(reply)
     if (reply.__class__ is bytes and len(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
         return reply
     return caller.value_of(reply)
