@@ -132,5 +132,8 @@ ALLOWANCE_SINCE: Final = 15
 COUNTED_WORK_SINCE: Final = 15
 """A command is charged for the part of a key that it uses, and only counted work refuses a transaction."""
 
+UNORDERED_CHANGES_SINCE: Final = 15
+"""The change digest of an extension ignores the order of members and fields (`extensions/changes.py`)."""
+
 NEWEST: Final = 15
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

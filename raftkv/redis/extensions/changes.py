@@ -8,7 +8,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from raftkv.machine.interface import Context
-from raftkv.redis.engine.versions import NEWEST as UNORDERED_CHANGES_SINCE
+from raftkv.redis.engine.versions import UNORDERED_CHANGES_SINCE
 from raftkv.redis.types.module.value import ModuleValue
 
 Change = list[Any]
