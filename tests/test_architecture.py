@@ -85,7 +85,7 @@ REPLICA_NAMES = {
     " meter node machine system_machine state admission backups eviction health retries users groups"
     " machine_config housekeeping status consistency write_pace recorder awake_parts",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
-    " state groups users admission eviction moment_snapshots on_script_messages",
+    " status state groups users admission eviction moment_snapshots on_script_messages",
 }
 """Folder -> what it may use of a `Replica`. Other folders use nothing."""
 

@@ -161,6 +161,22 @@ groups:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
           description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
 
+      - alert: RaftkvCommitsStalled
+        expr: max by (job, group) (raftkv_problem{kind="commits_stalled"})
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} commits nothing: writes wait or fail"
+          description: "Check the disks and the load of its members."
+
+      - alert: RaftkvDiskStalled
+        expr: max by (job, group) (raftkv_problem{kind="disk_stalled"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a stalled disk"
+          description: "raftkv status names the member. Check its volume, and stop no other member."
+
       - alert: RaftkvArchiveMissing
         expr: max by (job, group) (raftkv_problem{kind="archive_missing"})
         for: 1m

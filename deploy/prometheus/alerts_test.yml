@@ -354,6 +354,34 @@ tests:
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
+  - name: commits stalled
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="commits_stalled", severity="critical"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvCommitsStalled}
+      - eval_time: 2m
+        alertname: RaftkvCommitsStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 commits nothing: writes wait or fail"
+              description: "Check the disks and the load of its members."
+
+  - name: disk stalled
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="disk_stalled", severity="warning"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvDiskStalled}
+      - eval_time: 2m
+        alertname: RaftkvDiskStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a stalled disk"
+              description: "raftkv status names the member. Check its volume, and stop no other member."
+
   - name: a new certificate is refused
     interval: 1m
     input_series:

@@ -131,6 +131,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     lock_requests_waiting: int = 0
     fenced: str = ""
     missed_move: str = ""
+    disk_stalled_ms: int = 0
+    commits_stalled_ms: int = 0
     fields: dict[str, Any] = {}
 
     @property

@@ -71,6 +71,7 @@ from raftkv.group.parts.finalization import Finalization, is_finalize
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
+from raftkv.group.parts.stalls import Stalls
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.parts.view_upkeep import ViewUpkeep
 from raftkv.group.proposer import Proposer
@@ -225,6 +226,7 @@ class Replica:
         self.snapshots: Snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
+        self._stalls = Stalls(group)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self.housekeeping.wake())
         self.recorder = ChangeRecorder(group, digests or DigestLog(), self.snapshots)
@@ -241,6 +243,7 @@ class Replica:
             self.users,  # a leader must know a member's users before this member's first command
             self.health,  # a new leader sets the time before anything is proposed
             self.disk_room,
+            self._stalls,
             self.backups,  # before `snapshots`, which cuts the log
             self.snapshots,
             self.moment_snapshots,
@@ -337,6 +340,8 @@ class Replica:
             read_rounds=node.round,
             follower_reads=self.follower_reads.answered,
             has_disk_room=self.disk_room.is_enough,
+            disk_stalled_ms=self._stalls.disk_ms,
+            commits_stalled_ms=self._stalls.commits_ms,
             has_caught_up=has_applied and self.snapshots.receiver.reception is None and not node.has_forgotten,
             backups=self.backups.status,
             has_compared=not self._comparison.is_starting,

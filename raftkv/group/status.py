@@ -55,6 +55,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     follower_reads: how many linearizable reads this member has answered without being the leader.
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
+    disk_stalled_ms, commits_stalled_ms: see `parts/stalls.py`.
     has_compared: whether this member has compared its change digests with the others since its start.
     is_outvoted, divergence: whether they differ from those of a majority, and where they differ from any.
     backups: who writes the archive, and how far it is. None: no member has a `backup.directory`.
@@ -89,6 +90,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_disk_room: bool
     has_caught_up: bool
     backups: BackupPlan | None = None
+    disk_stalled_ms: int = 0
+    commits_stalled_ms: int = 0
     has_compared: bool = True
     is_outvoted: bool = False
     divergence: Divergence | None = None

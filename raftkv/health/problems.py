@@ -21,6 +21,7 @@ from raftkv.wording import as_duration, as_size, counted
 OLD_ARCHIVE_S: Final = 300
 STALLED_MOVE_S: Final = 300
 ARCHIVE_GAP_S: Final = 3600
+STALLED_MS: Final = 5000
 OLD_LOCK_MS: Final = 5000
 STUCK_CODE_S: Final = 3
 RECENT_PARTIAL_WRITE_S: Final = 24 * 3600
@@ -35,6 +36,7 @@ CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
+_STALLED_DISK: Final = f"{_TROUBLESHOOTING}#stalled-disk"
 _LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
 _REBUILD: Final = "`raftkv serve --rebuild yes --join HOST:PORT`"
@@ -65,8 +67,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "memory_full": (CRITICAL, _MAKE_MEMORY),
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
+    "commits_stalled": (CRITICAL, f"Check the disks and the load of its members: see {_STALLED_DISK}"),
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
+    "disk_stalled": (WARNING, f"Check their volumes, and stop no other member: see {_STALLED_DISK}"),
     "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
     "archive_failing": (WARNING, "Repair the storage at backup.directory. Archiving resumes automatically"),
     "archive_gap": (WARNING, "It resumes with a new backup. Times within the gap cannot be restored"),
@@ -200,6 +204,19 @@ def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
     yield from _at_members("member_down", group, "is incomplete: no answer from {}", missing)
 
 
+def _commits(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """A follower may merely be cut off, so followers count only if their leader is silent or has stepped down."""
+    if group.leader_report is not None:
+        stalled_ms = group.leader_report.commits_stalled_ms
+    elif group.leader in (*group.down, *(each.id for each in group.reports)):
+        stalled_ms = min((each.commits_stalled_ms for each in group.reports), default=0)
+    else:
+        return
+    if stalled_ms >= STALLED_MS:
+        text = f"has committed nothing for {as_duration(stalled_ms)}, so its writes wait or fail"
+        yield _problem("commits_stalled", group, text)
+
+
 def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
     if fenced := {each.id: each.fenced for each in group.reports if each.fenced}:
         yield _problem("fenced", group, f"refuses all keys at {_named(fenced)}. {min(fenced.values())}", fenced)
@@ -234,6 +251,8 @@ def _indexes(group: Group, _groups: Groups) -> Iterator[Problem]:
 def _disks(group: Group, _groups: Groups) -> Iterator[Problem]:
     full = _members_with(group, lambda each: each.disk_is_full)
     yield from _at_members("disk_full", group, "has a full disk at {}", full)
+    stalled = {each.id for each in group.reports if each.disk_stalled_ms >= STALLED_MS}
+    yield from _at_members("disk_stalled", group, "has a stalled disk at {}", stalled - {*full})
     low = _members_with(group, lambda each: each.disk_free_bytes < DISK_RESERVES_MIN * each.disk_reserve_bytes)
     yield from _at_members("disk_low", group, "is low on disk space at {}", {*low} - {*full})
     failed = _members_with(group, lambda each: each.snapshot_failed)
@@ -436,6 +455,7 @@ def _has_expiring_certificate(resources: Resources) -> bool:
 _RULES: Final = (
     _histories,
     _availability,
+    _commits,
     _ownership,
     _memory,
     _indexes,

@@ -123,6 +123,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     versions_active: tuple[str, ...] = ()
     versions_pending: tuple[str, ...] = ()
     holds_upgrade: bool = False
+    disk_stalled_ms: int = 0
+    commits_stalled_ms: int = 0
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -159,6 +161,8 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         versions_active=status.versions_active,
         versions_pending=status.versions_pending,
         holds_upgrade=status.holds_upgrade,
+        disk_stalled_ms=status.disk_stalled_ms,
+        commits_stalled_ms=status.commits_stalled_ms,
     )
 
 

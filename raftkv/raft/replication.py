@@ -203,7 +203,7 @@ def send_appends(state: RaftState) -> None:
     once. Raises StorageCorrupt if old entries are damaged; nothing is lost then, and another call goes on."""
     shared: dict[int, tuple[Append, int]] = {}
     wanting_snapshot: list[int] = []
-    settings, log = state.settings, state.log
+    log = state.log
     for peer, progress in state.progress.items():
         assert progress.match < progress.next <= log.last_index + 1
         if peer in state.resting:
@@ -217,11 +217,7 @@ def send_appends(state: RaftState) -> None:
             if not progress.awaits_reply:
                 _send_append(state, peer, progress, shared)
             continue
-        while (
-            progress.next <= log.last_index
-            and len(progress.inflight) < settings.inflight_appends_max
-            and progress.inflight_bytes < settings.inflight_bytes_max
-        ):
+        while progress.next <= log.last_index and not state.has_full_window(peer):
             _send_append(state, peer, progress, shared)
         if peer in state.awaiting_commit:
             _send_commit(state, peer, progress)

@@ -459,8 +459,25 @@ class RaftState:
         return self._durable_term == self.term
 
     @property
+    def awaited_write(self) -> int | None:
+        """The number of the oldest disk write that is not durable yet."""
+        return self._unsynced[0].sequence if self._unsynced else None
+
+    @property
+    def awaited_write_age_ms(self) -> int:
+        return self.now_ms - self._unsynced[0].since_ms if self._unsynced else 0
+
+    @property
     def disk_is_stalled(self) -> bool:
-        return bool(self._unsynced) and self.now_ms - self._unsynced[0].since_ms >= self.settings.disk_stall_ms_max
+        return self.awaited_write_age_ms >= self.settings.disk_stall_ms_max
+
+    def has_full_window(self, peer: int) -> bool:
+        """Whether this leader sends no more entries to `peer` until that member's disk has made progress."""
+        progress, settings = self.progress.get(peer), self.settings
+        return progress is not None and (
+            len(progress.inflight) >= settings.inflight_appends_max
+            or progress.inflight_bytes >= settings.inflight_bytes_max
+        )
 
     # ---- messages
 

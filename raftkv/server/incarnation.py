@@ -241,7 +241,10 @@ class Incarnation:
             log=plan.log,
         )
         self._liveness = LivenessThread(
-            plan.settings.raft, lambda: self._driver.make_liveness(), lambda: self._driver.turned_ms
+            plan.settings.raft,
+            lambda: self._driver.make_liveness(),
+            lambda: self._driver.turned_ms,
+            on_blocked=lambda call: plan.log.warning("file_call_blocked", call=call, to_do="check the volume"),
         )
         self._disk = DiskThread(
             store,

@@ -30,6 +30,7 @@ import trio
 
 from raftkv.forking import close_on_fork
 from raftkv.frontend.frontend import Frontend
+from raftkv.health.problems import STALLED_MS
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.runtime import clock
 from raftkv.settings import join_address
@@ -279,6 +280,8 @@ def problem_of(frontend: Frontend) -> str:
         return "this member's group has not got the users and settings from group 1 yet"
     if not status.has_disk_room and status.leader_id != status.member_id:  # the leader takes DEL if all disks are full
         return "the disk of this member is full"
+    if status.disk_stalled_ms >= STALLED_MS and status.leader_id != status.member_id:  # shared storage stalls all
+        return "the disk of this member is stalled"
     if status.commit - status.applied > ENTRIES_BEHIND_MAX:
         return f"this member is {status.commit - status.applied} entries behind"
     if not frontend.procedures.has_loaded_views():

@@ -328,6 +328,8 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"applied": 4,
         b"last": 4,
         b"synced": 4,
+        b"disk_stalled_ms": 0,
+        b"commits_stalled_ms": 0,
         b"first": 1,
         b"quorum": 2,
         b"cluster_id": three.frontend.cluster_id.encode(),

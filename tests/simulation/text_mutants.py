@@ -7,7 +7,7 @@ import textwrap
 
 
 def wrong_code(function, right: str, wrong: str):
-    text = textwrap.dedent(inspect.getsource(function))
+    text = textwrap.dedent(inspect.getsource(function)).removeprefix("@property\n")
     assert text.count(right) == 1, f"{function.__qualname__} has changed: adapt the bug that replaces {right!r}"
     names = {}
     exec(compile(text.replace(right, wrong), "a bug", "exec"), function.__globals__, names)

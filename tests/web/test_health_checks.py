@@ -12,11 +12,14 @@ import trio
 
 import raftkv
 from raftkv.commands.replies import OK
+from raftkv.frontend.health_watch import own_report
+from raftkv.health.problems import STALLED_MS, assess
 from raftkv.machine.register import RegisterMachine
 from raftkv.sharding.state import shard_state
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from raftkv.web.http_port import problem_of
 from tests.support.cluster import Cluster
+from tests.support.driving import InstantDisk
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until
 
@@ -155,3 +158,13 @@ async def test_a_member_lives_while_it_loads_the_snapshot_of_the_leader(tmp_path
             await let_run_until("it has loaded the snapshot", has_loaded)
             assert answers == [(200, "ok"), (503, "this member is loading the leader's snapshot")]
             assert await trio.to_thread.run_sync(ask, port, "/livez") == (200, "ok")
+
+
+def test_stalled_disks_are_reported_and_only_the_leader_stays_ready(three: Cluster, monkeypatch) -> None:
+    three.advance(100)
+    monkeypatch.setattr(InstantDisk, "submit", lambda *_: None)
+    three.connect().send([b"SET", b"a", b"1"])
+    three.advance(STALLED_MS + 1500, step_ms=100)
+    assert [problem(three, member) for member in (1, 2)] == ["", "the disk of this member is stalled"]
+    health = assess(own_report(three.open(member)._frontend) for member in three.replicas)
+    assert [each.kind for each in health.problems] == ["commits_stalled", "disk_stalled"]

@@ -41,6 +41,8 @@ def status_of(frontend: Frontend) -> Reply:
         b"applied": status.applied,
         b"last": status.last,
         b"synced": status.synced,
+        b"disk_stalled_ms": status.disk_stalled_ms,
+        b"commits_stalled_ms": status.commits_stalled_ms,
         b"first": status.first,
         b"quorum": status.quorum,
         b"cluster_id": frontend.cluster_id,

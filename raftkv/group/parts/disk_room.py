@@ -22,6 +22,9 @@ from raftkv.raft.membership import are_enough
 from raftkv.raft.reads import silent_members
 from raftkv.raft.state import Role
 
+SLOW_SYNC_MS: Final = 500
+"""A follower whose sync takes this long soon gets no entries either: the leader limits the unacknowledged ones."""
+
 HAND_OVER_AGAIN_MS: Final = 10_000
 SNAPSHOT_AGAIN_MS: Final = 10_000
 """How often a full member takes a new snapshot, so that the log before it can go."""
@@ -51,7 +54,7 @@ class DiskRoom(Part):
 
     def on_tick(self, tick: Tick) -> None:
         node, full = self._node, self._health.without_room
-        self.group.gets_entries = self.is_enough
+        self.group.gets_entries = self.is_enough and node.awaited_write_age_ms < SLOW_SYNC_MS
         if not self.is_enough:
             self._free_log(self.group.state.applied)
         if node.role is not Role.LEADER:

@@ -13,7 +13,8 @@ after `KEEPALIVE_S`. Then the event loop closes the link to that member, too. Th
 does not distinguish a dead machine from a busy member that reads nothing.
 
 The thread stops sending when the event loop has not run for `raft.stall_ms_max`: a member that hangs must be replaced.
-One that makes progress in a script does not hang.
+One that makes progress in a script does not hang. In a blocked file call, the limit is one second, because another
+member's disk may work.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ import msgspec
 from raftkv.errors import ProtocolError
 from raftkv.net.tls import TlsSocket
 from raftkv.runtime import clock as clock
+from raftkv.runtime.file_call_watch import FileCallWatch
 from raftkv.settings import RaftSection
 from raftkv.wire.peer import FrameParser, LivenessHeartbeat, encode_frame
 
@@ -90,6 +92,7 @@ class LivenessThread:
     """Sends and receives liveness heartbeats.
 
     `make_liveness` returns the next liveness heartbeat, `turned_ms` the time when the event loop last ran.
+    `FileCallWatch` explains `on_blocked`.
 
     The thread starts with the first connection: a member without others needs none. Usually the event loop itself calls
     `beat`, and the thread does so only when the event loop is late. The reason is the interpreter lock: when a second
@@ -97,7 +100,11 @@ class LivenessThread:
     """
 
     def __init__(
-        self, settings: RaftSection, make_liveness: Callable[[], LivenessHeartbeat], turned_ms: Callable[[], int]
+        self,
+        settings: RaftSection,
+        make_liveness: Callable[[], LivenessHeartbeat],
+        turned_ms: Callable[[], int],
+        on_blocked: Callable[[str], None] = lambda _call: None,
     ) -> None:
         self.heard: tuple[HeardLiveness, ...] = ()
         """The newest liveness heartbeat of each connected member. Each change makes a new tuple, because another thread
@@ -107,6 +114,7 @@ class LivenessThread:
         self._stall_ms_max = settings.stall_ms_max
         self._make_liveness = make_liveness
         self._turned_ms = turned_ms
+        self._file_calls = FileCallWatch(on_blocked)
         self._due_ms = 0
         self._is_excused = False
         self._progress_ms = 0
@@ -163,7 +171,8 @@ class LivenessThread:
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + self._interval_ms
-        is_stalled = now_ms - max(self._turned_ms(), self._progress_ms) > self._stall_ms_max and not self._is_excused
+        is_late = now_ms - max(self._turned_ms(), self._progress_ms) > self._stall_ms_max
+        is_stalled = (is_late or self._file_calls.is_blocked) and not self._is_excused
         frame = b"" if is_stalled else encode_frame(self._make_liveness())
         with self._guard:
             for connection in list(self._connections.values()):
@@ -192,8 +201,11 @@ class LivenessThread:
                 now_ms = clock.now_ms()
                 pause_ms = self._turned_ms() + int(LATE_INTERVALS * self._interval_ms) - now_ms
                 if pause_ms <= 0:
+                    self._file_calls.look(now_ms)
                     self.beat(now_ms)
                     pause_ms = self._interval_ms
+                else:
+                    self._file_calls.reset()
 
     def _drop(self, peer_id: int) -> None:
         old = self._connections.pop(peer_id, None)

@@ -4,6 +4,7 @@ It works like the real disk thread: all writes that are waiting are written as o
 arrive meanwhile form the next batch. Faults:
 
   slow          a sync takes `slow_factor` times as long
+  hung          no sync ends until `release`
   crash         a random part of the current batch, from its beginning, is durable; everything after that is lost
   failing sync  the same, and the member stops at once
 
@@ -38,7 +39,8 @@ class Disk:
     def __post_init__(self) -> None:
         self.slow_factor = 1
         self.fails_next = False
-        self._sync_ends_us = 0
+        self.hangs = self._is_held = False
+        self._sync_began_us = self._sync_ends_us = 0
         self.store = MemoryLogStore()
         self.hard_state = HardState()
         self.snapshot_position: LogPosition = (0, 0)
@@ -67,7 +69,14 @@ class Disk:
             self._make_durable(write)
         self._waiting, self._in_flight = [], []
         self._incarnation += 1
-        self.fails_next = False
+        self.fails_next = self._is_held = False
+
+    def release(self) -> None:
+        """The disk stops hanging."""
+        self.hangs = False
+        if self._is_held:
+            self._is_held = False
+            self._finish(self._incarnation)
 
     def lose_data(self) -> None:
         """The process has ended, and somebody has emptied its directory."""
@@ -88,16 +97,23 @@ class Disk:
 
     def sync_left_us(self) -> int:
         """Return how long the current sync will still take. One that began on a slow disk stays slow."""
-        return self._sync_ends_us - self._schedule.now_us if self._in_flight else 0
+        return max(0, self._sync_ends_us - self._schedule.now_us) if self._in_flight else 0
+
+    def sync_age_us(self) -> int:
+        return self._schedule.now_us - self._sync_began_us if self._in_flight else 0
 
     def _start(self) -> None:
         self._in_flight, self._waiting = self._waiting, []
         delay_us = self._random.randint(*self._sync_us) * self.slow_factor
+        self._sync_began_us = self._schedule.now_us
         self._sync_ends_us = self._schedule.now_us + delay_us
         self._schedule.after(delay_us, self._finish, self._incarnation)
 
     def _finish(self, incarnation: int) -> None:
         if incarnation != self._incarnation:
+            return
+        if self.hangs:
+            self._is_held = True
             return
         if self.fails_next:
             self._on_failed()

@@ -119,6 +119,19 @@ class Faults:
             self._events.record("fault", "strike", member.id)
             self._random.choice((self._crash, self._crash, self._pause, self._isolate))(member)
 
+    def start_lasting(self, name: str, members: list[SimulatedMember]) -> None:
+        """Give some of these members one of `LASTING_FAULTS`, until `end_all`."""
+        count = self._random.choice((1, len(members) // 2 + 1))
+        for member in self._random.sample(members, count):
+            self._events.record("lasting fault", name, member.id)
+            match name:
+                case "hang_disk":
+                    member.disk.hangs = True
+                case "fill_disk":
+                    member.set_room(is_enough=False)
+                case _:
+                    member.pause()
+
     def end_all(self) -> None:
         self._events.record("faults end")
         self._over = True
@@ -127,6 +140,7 @@ class Faults:
         for member in self._members.values():
             member.disk.slow_factor = 1
             member.disk.fails_next = False
+            member.disk.release()
             member.set_room(is_enough=True)
             member.snapshots.fails_next = None
             member.resume()
@@ -295,6 +309,11 @@ class Faults:
         disk = self._any().disk
         disk.slow_factor = self._random.choice((5, 50, 500))
         self._schedule.after(self._duration_us(), setattr, disk, "slow_factor", 1)
+
+    def hang_disk(self) -> None:
+        disk = self._any().disk
+        disk.hangs = True
+        self._schedule.after(self._random.choice((self._duration_us(), self._seconds_us())), disk.release)
 
     def fail_disk(self) -> None:
         """Let the next sync fail. The process ends, and is started again after a while."""

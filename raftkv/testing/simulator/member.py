@@ -217,6 +217,14 @@ class SimulatedMember:
     def is_busy(self) -> bool:
         return self._schedule.now_us < self._busy_until_us
 
+    @property
+    def knows_all_syncs(self) -> bool:
+        """A follower learns of a finished sync only in its next step."""
+        return self._disk_thread.told == self._disk_thread.done
+
+    def is_linked_to(self, peer: int) -> bool:
+        return peer in self._links
+
     def is_delayed_from(self, peer: int) -> bool:
         """Whether `Network.delay` holds back the messages of `peer`."""
         link = self._links.to(peer)

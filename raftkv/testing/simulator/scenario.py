@@ -122,6 +122,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """The share of the steps of moves that get a fault of their own (group_operator.py). bank_clients.py aims at
     transactions, too."""
 
+    lasting_fault: str = ""
+    """One of `LASTING_FAULTS`. It follows the other faults, and lasts until the verdict must show it (verdict.py)."""
+
     outage_ms: int = 0
     """With `workloads`: after the other faults, one group is down for at least this long (workloads/outage.py)."""
 
@@ -188,6 +191,10 @@ SLOW_MACHINES = {"compute": 2, "compute_leader": 4, "compute_all": 1}
 
 LONG_DELAYS = {"pause_in_step": 6, "delay_messages": 3}
 
+HUNG_DISKS = {"hang_disk": 3}
+
+LASTING_FAULTS = ("hang_disk", "hang_disk", "hang_disk", "fill_disk", "pause")
+
 SNAPSHOT_FAULTS = {"fail_job": 4}
 
 OPERATORS = {"change_members": 4, "transfer_leader": 3, "take_snapshot": 2}
@@ -246,6 +253,7 @@ def _with_groups(scenario: Scenario, groups: int) -> Scenario:
         scenario,
         replica=replica,
         groups=groups,
+        lasting_fault="",
         machine="redis",
         waiting_clients=random.choice((0, 3, 6)),
         pipeline_clients=2,
@@ -368,6 +376,7 @@ def _draw_scenario(seed: int) -> Scenario:
     transactions_random = Random(f"transactions of {seed}")
     sessions_random = Random(f"sessions/{seed}")
     waiting_random = Random(f"waiting clients/{seed}")
+    hangs_random = Random(f"hung disks/{seed}")
     delays = Random(f"long delays/{seed}").choice(({}, {}, LONG_DELAYS))
     # With `datagrams` the pieces of a snapshot are large: a piece that overtakes another one, which no real link
     # allows, costs a long wait each time.
@@ -408,7 +417,9 @@ def _draw_scenario(seed: int) -> Scenario:
         | _some_of(OPERATORS, operators_random, operators_random.choice((0, 0, 1, 3)))
         | files_random.choice(({}, {}, SNAPSHOT_FAULTS))
         | slowness_random.choice(({}, {}, SLOW_MACHINES))
+        | hangs_random.choice(({}, {}, HUNG_DISKS))
         | delays,
+        lasting_fault=hangs_random.choice(LASTING_FAULTS) if hangs_random.random() < 0.1 else "",
     )
 
 

@@ -2,7 +2,7 @@
 
 1. For a while clients work and faults happen. The invariants are checked after every step.
 2. All faults end. The cluster must recover: one leader, all entries applied on all members, and a write and a read
-   through every member succeed.
+   through every member succeed. The health rules must find no problem.
 3. The clients' history must be linearizable.
 
 Each group has its own invariants and faults. Several groups also have invariants and faults in common.
@@ -51,6 +51,7 @@ from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
 from raftkv.testing.simulator.speculating_clients import SpeculatingClients
 from raftkv.testing.simulator.transaction_clients import TransactionClients
+from raftkv.testing.simulator.verdict import LASTING_MS, VerdictCheck
 from raftkv.testing.simulator.waiting_clients import JobClients
 from raftkv.testing.simulator.workloads import WORKLOADS
 from raftkv.testing.simulator.workloads.base import Testbed
@@ -84,6 +85,7 @@ class SimulatedGroup(msgspec.Struct):
     auto: AutoMembers
     faults: Faults
     observers: list[Observer]
+    verdict: VerdictCheck
 
 
 class Simulation:
@@ -137,7 +139,7 @@ class Simulation:
         auto = AutoMembers(observed, self.random, partial(self._add_member, number))
         faults = Faults(self.schedule, self.random, scenario, self.network, self.events, observed, auto)
         observers = [observed, *(kind(observed) for kind in ALL_INVARIANTS), auto]
-        self.groups[number] = SimulatedGroup(observed, auto, faults, observers)
+        self.groups[number] = SimulatedGroup(observed, auto, faults, observers, VerdictCheck(observed))
         for member_id in ids:
             self._make_member(number, member_id, founders)
 
@@ -213,6 +215,8 @@ class Simulation:
                 self._run_outage()
             self.clients.working = False
             self._end_faults()
+            if self.scenario.lasting_fault:
+                self._run_lasting_fault()
             self._verify_workloads()
             self.converge()
             if self.waiting_clients.operations:
@@ -240,6 +244,15 @@ class Simulation:
     def _end_faults(self) -> None:
         for faults in self._all_faults:
             faults.end_all()
+
+    def _run_lasting_fault(self) -> None:
+        self._wait_for_recovery()
+        members = self.present_in(FIRST_GROUP)
+        self.faults.start_lasting(self.scenario.lasting_fault, members)
+        for member in members:
+            self.clients.ask(member, Kind.WRITE, self._last_write(), lambda _: None)
+        self.run_for(LASTING_MS + 2000)
+        self._end_faults()
 
     def _run_outage(self) -> None:
         self._end_faults()
@@ -293,6 +306,7 @@ class Simulation:
         self.network.attach(self.members)
         for group in self.groups.values():
             group.auto.start()
+            group.verdict.start()
         for member in self.members.values():
             member.start()
 
@@ -328,13 +342,25 @@ class Simulation:
             within_ms = slow_sync_ms + self.scenario.converge_ms_max + self._snapshot_transfer_ms()
             self.run_until(lambda: condition() or progress.has_advanced(), within_ms, f"progress in {what}")
 
-    def converge(self) -> None:
-        """After the faults: wait until the cluster has recovered, then write and read through every member."""
-        within_ms = self.scenario.converge_ms_max
+    def _wait_for_recovery(self) -> None:
         if AUTO_FAULTS.keys() & self.scenario.faults.keys():
             for group in self.groups.values():
                 self._run_while_recovering(group.auto.are_settled, "replacing the members without data")
         self._run_while_recovering(self.has_recovered, "the recovery of the cluster")
+
+    def _wait_for_health(self) -> None:
+        end_us = self.schedule.now_us + self.scenario.converge_ms_max * 1000
+        for number in list(self.between.present):
+            while (health := self.groups[number].verdict.health()).verdict != "healthy":
+                if self.schedule.now_us > end_us:
+                    raise RuleBroken("healthy again", f"group {number} stays {health.summary}: {health.problems}")
+                self.run_for(100)
+
+    def converge(self) -> None:
+        """After the faults: wait until the cluster has recovered, then write and read through every member."""
+        within_ms = self.scenario.converge_ms_max
+        self._wait_for_recovery()
+        self._wait_for_health()
         if self.scenario.groups > 1:
             self.wait_for_groups()
             for database in self.scenario.databases:
