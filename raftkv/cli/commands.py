@@ -279,6 +279,39 @@ def top_keys(
     show_top_keys(full_address(at), password, seconds, count, as_json=json)
 
 
+@app.command(cls=WithoutGuess)
+def state(
+    field: Annotated[str, typer.Argument(metavar="FIELD", help="Show the rows or the value of this field.")] = "",
+    at: At = HERE,
+    password: Password = "",
+    count: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="Rows to show. 0 shows all.")] = 100,
+    cursor: Annotated[str, typer.Option("--cursor", metavar="CURSOR", help="Continue an earlier listing.")] = "",
+    json: Json = False,
+) -> None:
+    """List the fields of a custom Machine, or the rows of a Map.
+
+    Shows the local state of one member, while writes go on. A size estimates the field's bytes in a snapshot. Enums
+    appear by name, and bytes as text with backslash escapes. Very large values are truncated, and marked so.
+
+    \b
+    Examples:
+      raftkv state
+      raftkv state accounts --count 0 --json
+    """
+    from raftkv.cli.state import show_fields, show_rows
+    from raftkv.client.admin import AdminClient
+
+    if cursor and not field:
+        raise typer.BadParameter("--cursor needs a FIELD")
+    if ":" in field:
+        raise typer.BadParameter(f"FIELD is the name of a field. To name a member, write --at {field}")
+    admin = AdminClient(full_address(at), password)
+    if field:
+        show_rows(admin, field, cursor, count, as_json=json)
+    else:
+        show_fields(admin, as_json=json)
+
+
 @app.command(context_settings={"allow_interspersed_args": False})
 def call(
     words: Annotated[list[str], typer.Argument(metavar="COMMAND...", help="A Redis command and its arguments.")],

@@ -18,6 +18,8 @@ from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.activation import Activation
 from raftkv.group.system.levels import active_versions, pending_versions
+from raftkv.machine.declared.browsing import StateBrowser
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.interface import changes_of, waiting_of
 
 
@@ -96,6 +98,8 @@ class MachineView:
         self.list_keys = inspection.list_keys
         self.existing_keys = inspection.existing_keys
         self.key_sizes = inspection.key_sizes
+        declared = declared_machine(machine)
+        self.browser = None if declared is None else StateBrowser(declared)
 
     # ---- commands and settings
 

@@ -1,0 +1,113 @@
+"""Shows the state of a `Machine` to an operator (RAFT.STATE), with a limit on the work of each call.
+
+Values become JSON without any code of the user, such as a `__repr__`. A cursor is the encoded last key of a page, so
+the member remembers nothing, and a row that exists throughout appears exactly once.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+import re
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final
+
+import msgspec
+
+from raftkv.commands.refusals import Refused
+from raftkv.commands.replies import Error, Reply
+from raftkv.machine.declared.decimals import encode
+from raftkv.machine.declared.machine import Machine
+from raftkv.machine.declared.standard_types import field_names
+from raftkv.machine.declared.state import Map
+
+UNITS_MAX: Final = 5000
+"""For one page, and for one value. A unit is one item, or `_CHARACTERS_PER_UNIT` of a string."""
+
+_CHARACTERS_PER_UNIT: Final = 50
+_SAMPLE_ROWS: Final = 100
+_SAMPLE_BYTES: Final = 256 * 1024
+_QUALIFIER: Final = re.compile(r"('[^']*')|[\w<>]+\.(?=[\w<])")
+
+
+class StateBrowser:
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+
+    def fields(self) -> Reply:
+        listed: list[Reply] = []
+        for name, kind in self._machine._fields.items():
+            value = getattr(self._machine, name)
+            rows, size = (len(value), _estimated_bytes(value)) if isinstance(value, Map) else (None, len(encode(value)))
+            type_name = kind.__name__ if isinstance(kind, type) else _QUALIFIER.sub(r"\1", str(kind))
+            listed.append({b"name": name, b"type": type_name, b"rows": rows, b"size_bytes": size})
+        return listed
+
+    def page(self, name: str, cursor: bytes, count: int) -> Reply:
+        """A plain field has one row, whose key is null. Raises Refused."""
+        if name not in self._machine._fields:
+            raise Refused(Error(f"ERR no such field; the fields are {', '.join(self._machine._fields)}"))
+        content = getattr(self._machine, name)
+        rows: list[Reply] = []
+        units, last_key = 0, None
+        for key, value in _items_after(content, cursor) if isinstance(content, Map) else [(None, content)]:
+            if len(rows) == count or units >= UNITS_MAX:
+                return {b"rows": rows, b"cursor": encode(last_key).hex()}
+            row = _Row()
+            rows.append(row.as_json(key, value))
+            units, last_key = units + row.units, key
+        return {b"rows": rows, b"cursor": None}
+
+
+def _estimated_bytes(content: Map[Any, Any]) -> int:
+    """The size in a snapshot, from the first rows."""
+    sampled_bytes = rows = 0
+    for item in islice(content.items(), _SAMPLE_ROWS):
+        sampled_bytes, rows = sampled_bytes + len(encode(item)), rows + 1
+        if sampled_bytes > _SAMPLE_BYTES:
+            break
+    return sampled_bytes * len(content) // max(rows, 1)
+
+
+def _items_after(content: Map[Any, Any], cursor: bytes) -> Iterator[tuple[Any, Any]]:
+    try:
+        last = content._checked_key(msgspec.msgpack.decode(bytes.fromhex(cursor.decode()))) if cursor else None
+    except (msgspec.DecodeError, RecursionError, TypeError, ValueError):
+        raise Refused(Error("ERR invalid cursor")) from None
+    return ((key, content[key]) for key in content.between(last) if key != last)
+
+
+class _Row:
+    def __init__(self) -> None:
+        self.units = 0
+        self._is_truncated = False
+
+    def as_json(self, key: Any, value: Any) -> bytes:
+        row = {"key": self._shown(key), "value": self._shown(value)}
+        return msgspec.json.encode(row | {"truncated": True} if self._is_truncated else row)
+
+    def _shown(self, value: Any) -> Any:
+        self.units += 1
+        if isinstance(value, enum.Enum):
+            return value.name or value.value
+        if isinstance(value, str | bytes):
+            return self._text(value)
+        if names := getattr(value, "_fields", ()) if isinstance(value, tuple) else field_names(type(value)):
+            return {name: self._shown(getattr(value, name, None)) for name in names}
+        if isinstance(value, tuple):
+            return list(self._items(value))
+        return str(value) if isinstance(value, float) and not math.isfinite(value) else value
+
+    def _items(self, items: tuple[Any, ...]) -> Iterator[Any]:
+        for each in items:
+            if self.units >= UNITS_MAX:
+                self._is_truncated = True
+                return
+            yield self._shown(each)
+
+    def _text(self, value: str | bytes) -> str:
+        kept = value[: max(1, UNITS_MAX - self.units) * _CHARACTERS_PER_UNIT]
+        self.units += len(kept) // _CHARACTERS_PER_UNIT
+        self._is_truncated |= len(kept) < len(value)
+        return kept if isinstance(kept, str) else kept.replace(b"\\", b"\\\\").decode(errors="backslashreplace")
