@@ -104,6 +104,7 @@ class CodeCheck:
                 seed=0,
                 members=state.membership.voters,
             )
+            state.system_machine.loaded_schemas.assume_recorded()
             run_migrations(state.machine, context, before, after)
             self.passed.append(f"upgraded the state from version {before} to {after}")
 

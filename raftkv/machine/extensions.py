@@ -143,7 +143,10 @@ class LoadedExtensions:
         self._versions = tuple(versions)
         self._is_offered = is_offered
         self.schemas = tuple(schemas)
-        """Those of all loaded versions. The default extensions have none."""
+        """Those of all loaded versions, in format 0.6. The default extensions have none."""
+
+        self.next_schemas: Sequence[CodeSchema] = ()
+        """The same, as they replace the recorded ones."""
 
         self.active: ActiveVersions = {}
         self.in_force: list[LoadedVersion] = []
@@ -157,6 +160,9 @@ class LoadedExtensions:
         self._has_unrecorded = False
         self.decoders: dict[str, Callable[[list[bytes], int], object]] = {}
         """Type of a user's extension -> its `from_chunks` in the newest version."""
+
+        self.value_types: dict[type, Any] = {}
+        """Class -> its `ValueType` under the recorded schemas."""
 
         self.views: Views | None = None
         self.offered: dict[str, list[ExtensionVersion]] = {}

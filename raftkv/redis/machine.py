@@ -61,6 +61,7 @@ from raftkv.redis.extensions.catalog_commands import adds_to_catalog, change_cat
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.extensions.removal import check_no_keys
+from raftkv.redis.extensions.schemas import check_values
 from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.blocking import wait_of
@@ -338,6 +339,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self._use(keyspace_from(chain(first, slices), len(old.databases), old.registry))
         old.databases = old.with_hidden = []  # a reference cycle
         check_no_keys(self.keyspace, self.inspection_part.extensions.missing)
+        check_values(self.keyspace, self.inspection_part.extensions.value_types.values())
         self._unsaved = 0
 
     def count_types(self, items_max: int) -> Mapping[str, int]:

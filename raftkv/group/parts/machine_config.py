@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.system.activation import is_held
-from raftkv.group.system.formats import FORMAT_0_6, NEWEST_FORMAT
+from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, NEWEST_FORMAT
 from raftkv.group.system.levels import active_level, loaded_level, raised_level, version_names
 from raftkv.group.system.machine_record import SET_VERSION, MachineRecord
 from raftkv.machine.declared.migrations import migrations_between
@@ -135,6 +135,11 @@ class MachineConfig(Part):
             return member == self.group.node.id
         return member in self._offers or links.protocols[member] < MACHINE_RECORD_PROTOCOL
 
+    def _reporting_majority(self) -> list[int]:
+        reported = [member for member in self._all_members() if self._has_reported(member)]
+        voters = self.group.node.membership.voters
+        return reported if 2 * sum(each in reported for each in voters) > len(voters) else []
+
     def _level_of(self, member: int) -> Level:
         """Until its offer arrives, a member counts as configured like this one."""
         version = self._versions.known[member]
@@ -239,6 +244,8 @@ class MachineConfig(Part):
             format=level.format,
             schemas=system.schemas,
         )
+        if not deciding and system.loaded_schemas.has_retyped_maps and record.format >= FORMAT_0_7:
+            deciding = self._reporting_majority()  # it cannot wait for the rest, because the Map's first row stops it
         if not deciding or record.format < FORMAT_0_6:
             return record
         offers = [self._offers[each] for each in deciding if each in self._offers]

@@ -2,19 +2,22 @@
 
 The leader of group 1 records a schema once its version is in force and all members offer it. It marks an extension as
 removed once no member offers it. The other groups copy these decisions with the versions of the extensions.
+
+Members need not agree on defaults. The leader's are recorded for new fields, and never change afterwards.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
 from raftkv.group.system.machine_record import MachineRecord
-from raftkv.machine.declared.machine import declared_machine
+from raftkv.machine.declared.machine import Machine, declared_machine
+from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.returned_values import ReplyTypes
-from raftkv.machine.interface import StateMachine
+from raftkv.machine.interface import Effect, StateMachine
 from raftkv.machine.options import Options
 from raftkv.machine.schemas.schema import CodeSchema, Schemas
 from raftkv.wire.peer import MachineOffer
@@ -24,43 +27,79 @@ class LoadedSchemas:
     def __init__(self, machine: StateMachine, options: Options) -> None:
         self._declared = declared_machine(machine)
         self._options = options
-        schema = CodeSchema()
-        if self._declared is not None:
-            schema = self._declared._stored_form.schema(machine.version)
-            self._declared._stored_form.reply_types = ReplyTypes.PLAIN
         self._extensions = machine.inspection_part.extensions
-        own = [replace(schema, options=tuple(options.to_record(options.in_use))), *self._extensions.schemas]
-        self._by_checksum = {each.checksum(): each for each in own if each != CodeSchema()}
-        self.offered = list(self._by_checksum)
+        self._option_names = tuple(options.to_record(options.in_use))
+        schema = self._next_of_machine = CodeSchema(options=self._option_names)
+        if self._declared is not None:
+            self._version = machine.version
+            schema = replace(self._declared._stored_form.schema(self._version), options=self._option_names)
+            self._follow_declared(self._declared, None, keeps_state=False)
+        self._in_format_0_6 = {
+            each.checksum(): each for each in (schema, *self._extensions.schemas) if each != CodeSchema()
+        }
+        self._checksums = {each.key: each.checksum_without_defaults() for each in self._next_schemas()}
+        self.offered = [*self._in_format_0_6, *self._checksums.values()]
+
+    def _next_schemas(self) -> list[CodeSchema]:
+        return [each for each in (self._next_of_machine, *self._extensions.next_schemas) if each != CodeSchema()]
+
+    def _in_force(self, record: MachineRecord) -> dict[int, CodeSchema]:
+        """Return what this member would record, by the checksum that the others must offer."""
+        own = self._in_format_0_6
+        if record.format >= FORMAT_0_7:
+            own = {self._checksums[each.key]: each for each in self._next_schemas()}
+        return {checksum: each for checksum, each in own.items() if _is_in_force(each, record)}
+
+    @property
+    def has_retyped_maps(self) -> bool:
+        """Whether a write would stop this member if it stored a row before the schema is recorded."""
+        return self._declared is not None and bool(self._declared._stored_form.retyped)
 
     def agrees_with(self, offer: MachineOffer) -> bool:
         """Whether another member has the same schemas in the newest versions."""
-        newest = {schema.extension: checksum for checksum, schema in self._by_checksum.items()}
+        newest = {extension: checksum for (extension, _), checksum in self._checksums.items()}
         return all(checksum in offer.schemas for checksum in newest.values())
 
     def pending(self, record: MachineRecord | None) -> list[str]:
         """Name the changes within the active versions that are not recorded yet."""
         if record is None or record.format < FORMAT_0_6:
             return []
-        own = [each for each in self._by_checksum.values() if _is_in_force(each, record)]
         removed = [replace(each, is_removed=True) for each in self._extensions.missing]
-        return [_name(each) for each in (*own, *removed) if each not in record.all_schemas]
+        return [_name(each) for each in (*self._in_force(record).values(), *removed) if each not in record.all_schemas]
 
-    def follow(self, record: MachineRecord | None) -> None:
-        """Raises SchemaChanged. `LoadedExtensions.activate` does the same for extensions."""
-        recorded = next((each for each in record.all_schemas if not each.extension), None) if record else None
-        self._options.check_names(recorded, record.options if record else {})
+    def follow(self, record: MachineRecord | None, *, keeps_state: bool = False) -> None:
+        """Raises SchemaChanged. `LoadedExtensions.activate` does the same for extensions. Without `keeps_state`, a
+        snapshot follows, whose data is checked as it is loaded."""
+        self._options.check_names(_of_machine(record), record.options if record else {})
         if self._declared is not None:
-            self._declared._stored_form.follow(recorded)
-            has_all = record is not None and record.format >= FORMAT_0_7
-            self._declared._stored_form.reply_types = ReplyTypes.ALL if has_all else ReplyTypes.PLAIN
+            self._follow_declared(self._declared, record, keeps_state=keeps_state)
+
+    def _follow_declared(self, machine: Machine, record: MachineRecord | None, *, keeps_state: bool) -> None:
+        form = machine._stored_form
+        if keeps_state:
+            apply_schema(machine, _of_machine(record))
+        else:
+            form.follow(_of_machine(record))
+        form.reply_types = ReplyTypes.ALL if record and record.format >= FORMAT_0_7 else ReplyTypes.PLAIN
+        self._next_of_machine = replace(form.next_schema(self._version), options=self._option_names)
+
+    def assume_recorded(self) -> None:
+        """For a trial of the migrations, which follow the record in their entry."""
+        if self._declared is not None:
+            apply_schema(self._declared, self._next_of_machine)
+
+    def check_effects(self, pending: Iterable[Effect]) -> None:
+        """Raises SchemaChanged if this code would drop data from the effects in a snapshot."""
+        if self._declared is not None:
+            for effect in pending:
+                self._declared._stored_form.loaded_arguments(effect.name, effect.arguments)
 
     def wanted(self, record: MachineRecord, offers: Sequence[MachineOffer]) -> Schemas | None:
         """Return the schemas for a new record, which has the present ones so far. `offers`: those of all members."""
         present = {each.key: each for each in record.all_schemas}
         wanted = dict(present)
-        for checksum, schema in self._by_checksum.items():
-            if _is_in_force(schema, record) and all(checksum in each.schemas for each in offers):
+        for checksum, schema in self._in_force(record).items():
+            if all(checksum in each.schemas for each in offers):
                 wanted[schema.key] = schema
         for key, schema in present.items():
             if schema.extension and not any(schema.extension in each.extensions for each in offers):
@@ -74,6 +113,10 @@ class LoadedSchemas:
 def active_schemas(record: MachineRecord | None) -> list[str]:
     """The names are those of `LoadedSchemas.pending`."""
     return [_name(each) for each in record.all_schemas if _is_in_force(each, record)] if record else []
+
+
+def _of_machine(record: MachineRecord | None) -> CodeSchema | None:
+    return next((each for each in record.all_schemas if not each.extension), None) if record else None
 
 
 def _name(schema: CodeSchema) -> str:

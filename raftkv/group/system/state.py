@@ -217,7 +217,7 @@ class SystemState:
             self.loaded_extensions.activate(record.extensions, record.all_schemas)
         self._use_versions(record.version, record.base_version)
         if not self._only_copies:
-            self.loaded_schemas.follow(record)
+            self.loaded_schemas.follow(record, keeps_state=keeps_state)
         self.options.use(record.options, keeps_state=keeps_state)
         self.record = record
 
@@ -301,6 +301,7 @@ class SystemState:
             table.update(_decode_sessions(next(slices)))
         self.sessions.restore(head.limits, head.session_key, head.sessions_opened, table)
         self.outbox.restore({effect_id: effect for part in slices for effect_id, effect in _decode_outbox(part)})
+        self.loaded_schemas.check_effects(self.outbox.waiting.values())
 
     def digest(self) -> bytes:
         """A hash that is equal on all members at the same entry."""

@@ -70,7 +70,7 @@ from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
 from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
-from raftkv.machine.schemas.comparison import how_to_declare
+from raftkv.machine.schemas.declarations import how_to_declare
 
 _log = logging.getLogger("raftkv.machine")
 
@@ -410,8 +410,9 @@ class Machine(StateMachine):
                     f"other code: {type(self).__name__} has no Map {name!r}, but the data has one",
                     how_to_declare(type(self), name),
                 )
-            content, items = maps[name], form.loaded_items(name, items)
-            content.load(self._restored(name, items, list[tuple[content.key_type, content.value_type]]))  # type: ignore[name-defined]
+            content = maps[name]
+            rows = list[tuple[content.key_type, content.value_type]]  # type: ignore[name-defined]
+            content.load(form.loaded_items(name, items, functools.partial(self._restored, name, kind=rows)))
 
     def _restored(self, name: str, value: Any, kind: Any) -> Any:
         try:

@@ -9,21 +9,23 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
-from msgspec.inspect import AnyType, ListType, TupleType, Type, type_info
+from msgspec.inspect import AnyType, EnumType, ListType, TupleType, Type, type_info
 from msgspec.inspect import Field as FieldInfo
+from msgspec.msgpack import decode
 
 from raftkv.errors import SchemaChanged
 from raftkv.machine.construction import signature_of
+from raftkv.machine.declared.decimals import encode
 from raftkv.machine.declared.decorators import EffectMark, marked_methods
 from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Item
-from raftkv.machine.schemas.codec import Codec
+from raftkv.machine.schemas.codec import ClassChange, ClassChanges, Codec
 from raftkv.machine.schemas.comparison import Comparison, undeclared, warn_unrecorded
 from raftkv.machine.schemas.declarations import check_declarations, removed_names, stored_name
-from raftkv.machine.schemas.layouts import ClassLayout, classes_in, parts_of
+from raftkv.machine.schemas.layouts import ClassLayout, ClassType, classes_in, parts_of, types_in
 from raftkv.machine.schemas.schema import CodeSchema, FieldShape
-from raftkv.machine.schemas.shapes import class_shape, shape_of
+from raftkv.machine.schemas.shapes import class_shape, encoded_default, shape_of
 
 
 class UnreadableState(SchemaChanged, DeclarationError):
@@ -55,32 +57,77 @@ class StoredForm:
                 self._plain.fields[self.names[name]] = field
             else:
                 self._types[self.names[name]] = type_info(dict[typing.get_args(kind)])  # type: ignore[misc]
+        self._maps = set(self._types)
         for name, method in effects.items():
             self._types |= {_argument(self.names[name], at): info for at, info in _class_arguments(method)}
         self.reply_types = ReplyTypes.ALL
         self.follow(None)
 
     def schema(self, version: int) -> CodeSchema:
-        types = tuple(FieldShape(name, shape_of(info)) for name, info in sorted(self._types.items()))
-        return CodeSchema("", version, class_shape(self._plain), types, effects=tuple(self._effects))
+        """In format 0.6."""
+        names = [name for name, info in self._types.items() if name in self._maps or any(classes_in(info))]
+        return self._schema(version, names, None)
+
+    def next_schema(self, version: int) -> CodeSchema:
+        """Return what replaces the recorded schema. It forgets unused fields, because the next snapshot does."""
+        inherited = {cls: ClassChange(each.recorded, each.defaults) for cls, each in self._changed.items()}
+        return self._schema(version, list(self._types), inherited)
+
+    def _schema(self, version: int, names: list[str], changed: ClassChanges | None) -> CodeSchema:
+        types = tuple(FieldShape(name, shape_of(self._types[name], changed)) for name in sorted(names))
+        return CodeSchema("", version, class_shape(self._plain, changed), types, effects=tuple(self._effects))
 
     def follow(self, recorded: CodeSchema | None) -> None:
         """Encode by this schema from now on. Raises SchemaChanged.
 
         A missing Map is left to `Machine.restore`, which sees whether it is empty."""
-        comparison = Comparison(recorded.version if recorded else 0)
+        comparison = Comparison(recorded.version if recorded else 0, may_drop_unused=True)
+        self.retyped: dict[str, SchemaChanged] = {}
+        """The Maps that cannot read rows of their recorded types, and why. They must stay empty."""
+
         if recorded is not None and recorded.state is not None:
             comparison.check_class(recorded.state, self._plain)
             comparison.check_names(self._cls, "durable effect", recorded.effects, self._effects)
             for each in recorded.types:
                 if each.name in self._types:
-                    comparison.check(each.shape, self._types[each.name], f"{self._cls.__name__}.{each.name}")
+                    self._compare(each, comparison)
                 elif each.name in self.removed:
                     comparison.check_names(self._cls, "Map", [each.name], ())
         types = [*self._types.values(), *(each.type for each in self._plain.fields.values())]
-        self.codec = Codec(types, comparison.changed)
-        self._recorded = recorded
-        self.codec.on_dropped = cache(_warn_of_dropped) if recorded is None else _refuse_dropped
+        self._recorded, self._changed = recorded, comparison.changed
+        for change in self._changed.values():
+            change.lacking = {name: _as_written(each) for name, each in change.lacking.items()}
+        self.codec = Codec(types, self._changed)
+        self._snapshot_codec = Codec(types, self._changed)
+        self._snapshot_codec.on_loading = self._check_unrecorded
+        self._on_dropped = cache(_warn_of_dropped) if recorded is None else _refuse_dropped
+
+    def _compare(self, recorded: FieldShape, comparison: Comparison) -> None:
+        info, where = self._types[recorded.name], f"{self._cls.__name__}.{recorded.name}"
+        try:
+            # A trial, because the shape of a retyped Map must not affect how its classes are stored elsewhere.
+            Comparison(comparison.version, may_drop_unused=True).check(recorded.shape, info, where)
+        except SchemaChanged as change:
+            if recorded.name not in self._maps:
+                raise
+            self.retyped[recorded.name] = change
+        else:
+            comparison.check(recorded.shape, info, where)
+
+    def _check_unrecorded(self, data: dict[str, Any], layout: ClassLayout) -> None:
+        """A snapshot has a field that is not recorded yet only if its value differs from the writer's default."""
+        change = self._changed.get(layout.cls)
+        for name in data.keys() - {*(change.names if change else layout.fields), *(layout.tag or ())[:1]}:
+            if name not in layout.fields:
+                if name not in removed_names(layout.cls):
+                    self._on_dropped(layout.cls, name)
+            elif not layout.is_array and encode(data[name]) == encoded_default(layout.fields[name]):
+                raise SchemaChanged(f"another default for {layout.cls.__name__}.{name}", "keep that default")
+
+    @property
+    def recorded_defaults(self) -> set[tuple[type, str]]:
+        """The fields whose defaults come from the record, because their classes have others."""
+        return {(cls, name) for cls, each in self._changed.items() for name, known in each.defaults.items() if known}
 
     @property
     def has_record(self) -> bool:
@@ -93,23 +140,35 @@ class StoredForm:
         return self.codec.stored_fields(machine, self._plain)
 
     def stored_changes(self, changes: dict[Item, Any]) -> object:
-        """Return `UndoLog.net_changes` in stored form, sorted by field and key."""
+        """Return `UndoLog.net_changes` in stored form, sorted by field and key. Raises SchemaChanged."""
         if self._has_renames:
             changes = {(self.names[field], *key): value for (field, *key), value in changes.items()}
+        if self.retyped and (written := self.retyped.keys() & {item[0] for item in changes}):
+            raise SchemaChanged(
+                f"another type of {self._cls.__name__}.{min(written)}, and a log entry stores a row in it",
+                "start the previous code. A Map can change its type only if it stays empty until all members have the"
+                " new code",
+            ) from self.retyped[min(written)]
         ordered = [*changes.items()]
         ordered.sort()
         return self.codec.stored(ordered) if self.codec.converts_writes else ordered
 
     def loaded_plain(self, stored: dict[str, Any]) -> dict[str, Any]:
         """Return attribute -> its data."""
-        loaded: dict[str, Any] = self.codec.loaded_fields(stored, self._plain)
+        loaded: dict[str, Any] = self._snapshot_codec.loaded_fields(stored, self._plain)
         return loaded
 
-    def loaded_items(self, name: str, items: list[Any]) -> Any:
-        """`name`: the stored name of a Map."""
-        info = ListType(TupleType(parts_of(self._types[name])))
-        self.codec.loaded(items[:1], info)  # a sample for `on_dropped`
-        return self.codec.loaded(items, info) if self.codec.converts_reads else items
+    def loaded_items(self, name: str, items: list[Any], convert: Callable[[Any], Any]) -> Any:
+        """`name`: the stored name of a Map. `convert`: gives data the Map's types. Raises SchemaChanged."""
+        if name in self.retyped:
+            raise self.retyped[name]
+        if not self.codec.converts_reads and not self.codec.converts_writes:
+            converted = convert(items)
+            if encode(converted) == encode(items):  # so no field was dropped
+                return converted
+        converted = convert(self._snapshot_codec.loaded(items, ListType(TupleType(parts_of(self._types[name])))))
+        # The defaults of new fields get their declared types, as they would at the next restart.
+        return convert(decode(encode(converted))) if self._changed else converted
 
     def loaded_arguments(self, effect: str, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         if not self.codec.converts_reads:
@@ -118,12 +177,19 @@ class StoredForm:
         return tuple(map(self.codec.loaded, arguments, types))
 
 
+def _as_written(field: FieldShape) -> FieldShape:
+    """Members that still have the field `fee: float = 0` store 0.0."""
+    kinds = {each.kind for each in (field.shape, *field.shape.parts)}
+    if field.default and "float" in kinds and "int" not in kinds and type(default := decode(field.default)) is int:
+        return FieldShape(field.name, field.shape, encode(float(default)))
+    return field
+
+
 def _warn_of_dropped(cls: type, name: str) -> None:
     warn_unrecorded(undeclared(cls, "field", name))
 
 
 def _refuse_dropped(cls: type, name: str) -> None:
-    """A snapshot has a field that is not recorded yet only if it was assigned."""
     raise undeclared(cls, "field", name)
 
 
@@ -132,9 +198,9 @@ def _argument(effect: str, position: int) -> str:
 
 
 def _class_arguments(method: Callable[..., Any]) -> Iterator[tuple[int, Type]]:
-    """Yield the position and type of each parameter whose annotation has a class with fields."""
+    """Yield the position and type of each parameter whose annotation has an enum or a class with fields."""
     for position, name in enumerate(list(inspect.signature(method).parameters)[1:]):
         with suppress(NameError, TypeError):  # an annotation that only type checkers can read
             info = type_info(typing.get_type_hints(method).get(name, Any))
-            if any(classes_in(info)):
+            if any(isinstance(each, ClassType | EnumType) for each in types_in(info)):
                 yield position, info

@@ -1,19 +1,23 @@
 """Converts between values and their stored form, which has the recorded fields under their stored names.
 
 So members encode equal data identically, even if one of them has renamed, reordered or added a field. A new field is
-left out while it has its default, until it is recorded. If the classes match the record, nothing is converted.
+left out while it has its default, until it is recorded. Data that lacks a recorded field gets the recorded default.
+If the classes match the record, nothing is converted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from itertools import cycle
+from decimal import Decimal
+from itertools import chain, count, cycle
 from typing import Any, Final
 
 import msgspec
 from msgspec import inspect
 
-from raftkv.machine.schemas.declarations import removed_names
+from raftkv.errors import SchemaChanged
+from raftkv.machine.declared.decimals import encode
+from raftkv.machine.schemas.declarations import how_to_declare, removed_names
 from raftkv.machine.schemas.layouts import (
     ClassLayout,
     ClassType,
@@ -23,23 +27,58 @@ from raftkv.machine.schemas.layouts import (
     layout_of,
     parts_of,
 )
-from raftkv.machine.schemas.schema import TypeShape
+from raftkv.machine.schemas.schema import FieldShape, TypeShape
 
 _SCALARS: Final = frozenset({bytes, str, int, float, bool, type(None)})
 
 
+class FieldInUse(SchemaChanged):
+    """A value has data in a recorded field that this code lacks. Other members may still have the field."""
+
+
+class ClassChange(msgspec.Struct):
+    """How a class differs from its recorded shape.
+
+    defaults: the recorded ones that the class does not have. Empty bytes: unknown, so no value may lack the field.
+    lacking: recorded fields that the class has dropped without a declaration. Values may hold only their defaults.
+    unused: the same, after the record has dropped them, too.
+    """
+
+    recorded: TypeShape
+    defaults: dict[str, bytes] = {}
+    lacking: dict[str, FieldShape] = {}
+    unused: dict[str, FieldShape] = {}
+
+    @property
+    def names(self) -> list[str]:
+        return [each.name for each in self.recorded.fields]
+
+    @property
+    def depends_on_data(self) -> bool:
+        return bool(self.lacking) or not all(self.defaults.values())
+
+
+ClassChanges = Mapping[type, ClassChange]
+
+
 class Codec:
-    def __init__(self, types: Iterable[inspect.Type], changed: Mapping[type, TypeShape] | None = None) -> None:
+    def __init__(self, types: Iterable[inspect.Type], changed: ClassChanges | None = None) -> None:
         """`changed`: see `Comparison.changed`. Raises DeclarationError."""
         self._classes = list(classes_in(*types))
         self._by_id = {id(each): layout_of(each) for each in self._classes}
         self._layouts = {each.cls: each for each in self._by_id.values()}
         self._changed = changed or {}
         has_renames = any(each.has_renames for each in self._layouts.values())
-        self.converts_writes = has_renames or bool(self._changed)
-        self.converts_reads = has_renames or any(map(_rejects_removed_fields, self._classes))
-        self.on_dropped: Callable[[type, str], None] = lambda _cls, _name: None
-        """Hears of each stored field that `loaded` drops without a declaration."""
+        changes = [(self._changed[cls], layout) for cls, layout in self._layouts.items() if cls in self._changed]
+        self.converts_names = has_renames or any(map(_rejects_removed_fields, self._classes))
+        self.converts_reads = self.converts_names or any(
+            each.defaults or each.lacking or each.unused for each, _ in changes
+        )
+        self.converts_writes = has_renames or any(
+            each.names != list(layout.fields) or _omits_defaults(layout) for each, layout in changes
+        )
+        self.on_loading: Callable[[dict[str, Any], ClassLayout], None] | None = None
+        """Sees the stored fields of each instance in `loaded`."""
 
     def stored(self, value: Any) -> Any:
         """Return what to encode in place of `value`."""
@@ -63,16 +102,23 @@ class Codec:
 
     def stored_fields(self, value: Any, layout: ClassLayout) -> dict[str, Any]:
         fields = {name: getattr(value, field.name) for name, field in layout.fields.items()}
-        if (recorded := self._changed.get(layout.cls)) is not None:
-            fields = _as_recorded(fields, layout, recorded)
-        if isinstance(value, msgspec.Struct) and value.__struct_config__.omit_defaults and not layout.is_array:
-            fields = {name: each for name, each in fields.items() if not _is_omitted(each, layout.fields.get(name))}
+        if (change := self._changed.get(layout.cls)) is not None:
+            fields = _as_recorded(fields, layout, change)
+        if _omits_defaults(layout):
+            fields = {name: each for name, each in fields.items() if not self._is_omitted(each, name, layout)}
         stored = {name: self.stored(each) for name, each in fields.items() if each is not msgspec.UNSET}
         return stored if layout.tag is None else dict([layout.tag]) | stored
 
+    def _is_omitted(self, value: Any, name: str, layout: ClassLayout) -> bool:
+        """The rule of msgspec's `omit_defaults`, with the recorded default."""
+        field, change = layout.fields.get(name), self._changed.get(layout.cls)
+        if change is not None and name in change.defaults:
+            return encode(self.stored(value)) == change.defaults[name]
+        return field is None or value is field.default or (type(value) is field.default_factory and value in ([], {}))
+
     def loaded(self, data: Any, info: inspect.Type) -> Any:
         """Take data that was decoded without a type, and return it with the field names of `info`, which is one of
-        this codec's types. Typed decoding does the same faster, unless `converts_reads`."""
+        this codec's types. Typed decoding does the same faster, unless `converts_reads`. Raises SchemaChanged."""
         if not isinstance(data, list | dict):
             return data
         for each in alternatives_of(info):
@@ -88,35 +134,70 @@ class Codec:
 
     def loaded_fields(self, data: Any, layout: ClassLayout) -> Any:
         tag = dict([layout.tag] if layout.tag else [])
+        change = self._changed.get(layout.cls)
         if layout.is_array:
-            types = [each.type for each in layout.fields.values()]
-            return [*tag.values(), *map(self.loaded, data[len(tag) :], types)]
-        for name in data.keys() - layout.fields.keys() - tag.keys():
-            if name not in removed_names(layout.cls):
-                self.on_dropped(layout.cls, name)
-        present = {name: field for name, field in layout.fields.items() if name in data}
-        return tag | {field.encode_name: self.loaded(data[name], field.type) for name, field in present.items()}
+            names = [*layout.fields, *((*change.lacking, *change.unused) if change else ())]
+            data = dict(zip(chain(names, map(str, count(len(names)))), data[len(tag) :], strict=False))
+        if self.on_loading is not None:
+            self.on_loading(data, layout)
+        if change is not None:
+            _check_dropped(data, layout.cls, change)
+        fields = {}
+        for name, field in layout.fields.items():
+            if name in data:
+                fields[field.encode_name] = self.loaded(data[name], field.type)
+            elif change is not None and name in change.defaults:
+                fields[field.encode_name] = self._loaded_default(change.defaults[name], field, layout.cls)
+            elif change is not None and change.defaults and layout.is_array:  # a later field needs its position
+                fields[field.encode_name] = default_of(field)
+        return [*tag.values(), *fields.values()] if layout.is_array else tag | fields
+
+    def _loaded_default(self, default: bytes, field: inspect.Field, cls: type) -> Any:
+        if not default:
+            raise SchemaChanged(
+                f"another default for {cls.__name__}.{field.name}, which stored values rely on", "keep that default"
+            )
+        on_loading, self.on_loading = self.on_loading, None  # a default may be older than the recorded shape
+        try:
+            return self.loaded(msgspec.msgpack.decode(default), field.type)
+        finally:
+            self.on_loading = on_loading
 
 
-def _as_recorded(fields: dict[str, Any], layout: ClassLayout, recorded: TypeShape) -> dict[str, Any]:
+def _check_dropped(data: dict[str, Any], cls: type, change: ClassChange) -> None:
+    for name, field in chain(change.lacking.items(), change.unused.items()):
+        if name in data and not _is_encoded(data[name], field.default or b""):
+            raise (FieldInUse if name in change.lacking else SchemaChanged)(
+                f"values in the field {cls.__name__}.{name}, which this code lacks",
+                f"keep the field, or {how_to_declare(cls, name)}",
+            )
+
+
+def _is_encoded(data: Any, default: bytes) -> bool:
+    """A float field may hold its default 0 as 0.0."""
+    return encode(data) == default or (type(data) in (int, float) and data == msgspec.msgpack.decode(default))
+
+
+def _as_recorded(fields: dict[str, Any], layout: ClassLayout, change: ClassChange) -> dict[str, Any]:
     known = {}
-    for each in recorded.fields:
+    for each in change.recorded.fields:
         if each.name in fields:
             known[each.name] = fields.pop(each.name)
-        elif each.default:
-            known[each.name] = msgspec.Raw(each.default)
+        elif default := change.lacking.get(each.name, each).default:
+            known[each.name] = msgspec.Raw(default)
     assigned = {name: value for name, value in fields.items() if not _is_default(value, layout.fields[name])}
     return known | (fields if assigned and layout.is_array else assigned)
 
 
 def _is_default(value: Any, field: inspect.Field) -> bool:
     default = default_of(field)
+    if isinstance(value, Decimal) and isinstance(default, Decimal):  # 0.00 equals 0
+        return value.as_tuple() == default.as_tuple()
     return bool(value == default) or repr(value) == repr(default)  # NaN differs from itself
 
 
-def _is_omitted(value: Any, field: inspect.Field | None) -> bool:
-    """The rule of msgspec's `omit_defaults`."""
-    return field is None or value is field.default or (type(value) is field.default_factory and value in ([], {}))
+def _omits_defaults(layout: ClassLayout) -> bool:
+    return issubclass(layout.cls, msgspec.Struct) and layout.cls.__struct_config__.omit_defaults and not layout.is_array
 
 
 def _rejects_removed_fields(info: ClassType) -> bool:

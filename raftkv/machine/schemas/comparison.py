@@ -1,21 +1,25 @@
 """Checks that a type reads all data of a recorded shape, without dropping or reinterpreting any.
 
-A type may gain fields with defaults, alternatives and choices. Everything else needs a declaration.
+A type may gain fields with defaults, alternatives and choices, and may change its defaults. It may lose a field that
+holds no data, which the codec checks in each value. Everything else needs a declaration.
 """
 
 from __future__ import annotations
 
+import enum
 import logging
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from msgspec import inspect
 
 from raftkv.errors import SchemaChanged
-from raftkv.machine.schemas.declarations import removed_names
+from raftkv.machine.schemas.codec import ClassChange
+from raftkv.machine.schemas.declarations import how_to_declare, removed_names
+from raftkv.machine.schemas.factories import has_constant_default
 from raftkv.machine.schemas.layouts import ClassLayout, ClassType, alternatives_of, layout_of, parts_of
 from raftkv.machine.schemas.schema import FieldShape, TypeShape
 from raftkv.machine.schemas.shapes import RECURSIVE, encoded_default, shape_of, shown
@@ -27,12 +31,20 @@ _MIGRATE: Final = "undo this edit. To convert the data, declare a migration in a
 
 
 class Comparison:
-    """Its methods raise SchemaChanged. `version`: that of the code that wrote the data."""
+    """Its methods raise SchemaChanged.
 
-    def __init__(self, version: int) -> None:
-        self._version = version
-        self.changed: dict[type, TypeShape] = {}
-        """The recorded shape of each class whose fields differ from it."""
+    version: that of the code that wrote the shape. Check the shapes of several versions in ascending order.
+    may_drop_unused: whether somebody will check that a lacking field holds no data.
+    checks_factories: whether a new field needs a deterministic default.
+    """
+
+    def __init__(self, version: int, *, may_drop_unused: bool = False, checks_factories: bool = True) -> None:
+        self.version = version
+        self._may_drop_unused = may_drop_unused
+        self._checks_factories = checks_factories
+        self._first_defaults: dict[tuple[type, str], tuple[int, bytes]] = {}
+        self.changed: dict[type, ClassChange] = {}
+        """The classes that differ from their recorded shapes."""
 
     def check(self, recorded: TypeShape, info: inspect.Type, where: str) -> None:
         for shape in recorded.parts if recorded.kind == "union" else (recorded,):
@@ -41,25 +53,62 @@ class Comparison:
                 raise SchemaChanged(f"{where} as {shown(recorded)}, not as {shown(shape_of(info))}", _MIGRATE)
             if isinstance(reader, ClassType) and shape != RECURSIVE:
                 self.check_class(shape, layout_of(reader))
+            if isinstance(reader, inspect.EnumType):
+                _check_members(shape, reader.cls)
             for part, inner in zip(shape.parts, parts_of(reader), strict=True):
                 self.check(part, inner, where)
 
     def check_class(self, recorded: TypeShape, layout: ClassLayout) -> None:
         owner, names = layout.cls.__name__, [each.name for each in recorded.fields]
-        self.check_names(layout.cls, "field", names, layout.fields)
-        if layout.is_array and list(layout.fields)[: len(names)] != names:
-            raise SchemaChanged(f"the fields {', '.join(names)} of {owner} in this order", "add fields only at its end")
+        added = {name: field for name, field in layout.fields.items() if name not in names}
+        lacking, unused = _undeclared(recorded.fields, layout), _undeclared(recorded.unused, layout)
+        # Together with a new field, a lacking one is probably renamed.
+        may_drop = self._may_drop_unused and not added and all(each.default for each in lacking.values())
+        self.check_names(layout.cls, "field", names, [*layout.fields, *(lacking if may_drop else ())])
+        order = [*names, *(each.name for each in recorded.unused)]
+        if layout.is_array and [*layout.fields, *lacking, *unused][: len(order)] != order:
+            raise SchemaChanged(
+                f"the fields {', '.join(order)} of {owner} in this order", "keep them, and add fields only at its end"
+            )
+        defaults = {}
         for old in recorded.fields:
             if (field := layout.fields.get(old.name)) is not None:
                 self.check(old.shape, field.type, f"{owner}.{field.name}")
-                _check_default(old, field, f"{owner}.{field.name}")
-        for name, field in layout.fields.items():
-            if name in recorded.removed:
-                raise SchemaChanged(f"an earlier field {owner}.{name}, since removed", "give the new one another name")
-            if name not in names and field.required:
-                raise SchemaChanged(f"no field {owner}.{name}", "give the new field a default")
-        if list(layout.fields) != names:
-            self.changed.setdefault(layout.cls, recorded)
+                if (default := self._other_default(old, field, layout.cls)) is not None:
+                    defaults[old.name] = default
+        for name, field in added.items():
+            self._check_added(recorded, name, field, f"{owner}.{name}")
+        if list(layout.fields) != names or defaults or unused:
+            change = self.changed.setdefault(layout.cls, ClassChange(recorded))
+            change.defaults |= defaults
+            change.lacking |= lacking
+            change.unused |= unused
+
+    def _check_added(self, recorded: TypeShape, name: str, field: inspect.Field, where: str) -> None:
+        earlier = next((each for each in recorded.unused if each.name == name), None)
+        differs = earlier and earlier != FieldShape(name, shape_of(field.type, {}), encoded_default(field, {}))
+        if name in recorded.removed or differs:
+            raise SchemaChanged(f"an earlier field {where}, since removed", "give the new one another name")
+        if field.required:
+            raise SchemaChanged(f"no field {where}", "give the new field a default")
+        if self._checks_factories and not has_constant_default(field):
+            raise SchemaChanged(
+                f"no field {where}, whose default factory would give old values another result at each start",
+                "give the new field a constant default, such as None",
+            )
+
+    def _other_default(self, recorded: FieldShape, field: inspect.Field, cls: type) -> bytes | None:
+        """Return the default for stored values that lack the field, unless it is the field's own."""
+        if recorded.default is None:
+            return None
+        where = f"{cls.__name__}.{field.name}"
+        version, default = self._first_defaults.setdefault((cls, recorded.name), (self.version, recorded.default))
+        if version == self.version and default != recorded.default:
+            raise SchemaChanged(f"two classes that have different defaults for {where}", "keep both classes")
+        own = encoded_default(field, self.changed if default else None)
+        if default and own == b"" and field.default_factory is msgspec.NODEFAULT:  # unset would read as the default
+            raise SchemaChanged(f"the default {_decode(default)!r} for {where}", "keep that default")
+        return None if own == default else default
 
     def check_names(self, cls: type, what: str, recorded: Collection[str], present: Collection[str]) -> None:
         removed = removed_names(cls)
@@ -68,23 +117,15 @@ class Comparison:
                 continue
             if name not in removed:
                 raise undeclared(cls, what, name, [each for each in present if each not in recorded])
-            if self._version < removed[name]:
+            if self.version < removed[name]:
                 raise SchemaChanged(
-                    f"version {self._version}, before the migration of {cls.__name__}.{name}",
+                    f"version {self.version}, before the migration of {cls.__name__}.{name}",
                     f"run the code of version {removed[name]} first, and stop it cleanly",
                 )
 
 
 def undeclared(cls: type, what: str, name: str, added: Collection[str] = ()) -> SchemaChanged:
     return SchemaChanged(f"the {what} {cls.__name__}.{name}, which this code lacks", how_to_declare(cls, name, added))
-
-
-def how_to_declare(cls: type, name: str, added: Collection[str] = ()) -> str:
-    new_name = next(iter(added)) if len(added) == 1 else "NEW_NAME"
-    return (
-        f'put @raftkv.renamed("{name}", to="{new_name}") above the class {cls.__name__}, or, to drop it,'
-        f' @raftkv.removed("{name}")'
-    )
 
 
 def warn_unrecorded(change: SchemaChanged) -> None:
@@ -118,22 +159,17 @@ def _reads(info: inspect.Type, recorded: TypeShape) -> bool:
     return (own.kind, own.values, len(own.parts)) == (recorded.kind, recorded.values, len(recorded.parts))
 
 
-def _check_default(recorded: FieldShape, field: inspect.Field, where: str) -> None:
-    """The default is the value of all data that is older than the field, and of a field that was never assigned."""
-    old, new = recorded.default, encoded_default(field)
-    if old is None or old == new or (old and new and _agree(_decode(old), _decode(new))):
-        return
-    default = f"the default {_decode(old)!r}" if old else "a default factory"
-    raise SchemaChanged(
-        f"{default} for {where}, which stored values may rely on",
-        "keep that default, and assign the new value in a command or a migration",
-    )
+def _undeclared(fields: tuple[FieldShape, ...], layout: ClassLayout) -> dict[str, FieldShape]:
+    declared = {*layout.fields, *removed_names(layout.cls)}
+    return {each.name: each for each in fields if each.name not in declared}
 
 
-def _agree(old: Any, new: Any) -> bool:
-    """A default may be an instance of a class that has gained or lost fields."""
-    if isinstance(old, dict) and isinstance(new, dict):
-        return all(_agree(old[name], new[name]) for name in old.keys() & new.keys())
-    if isinstance(old, list) and isinstance(new, list):
-        return len(old) == len(new) and all(map(_agree, old, new))
-    return repr(old) == repr(new)
+def _check_members(recorded: TypeShape, cls: type[enum.Enum]) -> None:
+    """A name that is gone was renamed, because its value still exists."""
+    values = dict(zip(recorded.names, map(_decode, recorded.values), strict=False))
+    moved = [name for name, member in cls.__members__.items() if values.get(name, member.value) != member.value]
+    if moved:
+        raise SchemaChanged(
+            ", ".join(f"{cls.__name__}.{name} = {values[name]!r}" for name in moved) + ", which this code changes",
+            "keep these values. With auto(), add new members at the end",
+        )

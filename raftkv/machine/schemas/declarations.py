@@ -76,3 +76,11 @@ def check_declarations(cls: type, names: Collection[str]) -> None:
             raise DeclarationError(f"{cls.__name__} declares that {old!r} is renamed to {new!r}, which it lacks")
         if list(renames.values()).count(new) > 1:
             raise DeclarationError(f"{cls.__name__} renames two fields to {new!r}")
+
+
+def how_to_declare(cls: type, name: str, added: Collection[str] = ()) -> str:
+    new_name = next(iter(added)) if len(added) == 1 else "NEW_NAME"
+    return (
+        f'put @raftkv.renamed("{name}", to="{new_name}") above the class {cls.__name__}, or, to drop it,'
+        f' @raftkv.removed("{name}")'
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 
 import msgspec
+from msgspec.structs import replace
 
 
 class TypeShape(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -14,6 +15,8 @@ class TypeShape(msgspec.Struct, frozen=True, omit_defaults=True):
     parts: the types of items, of keys and values, or of alternatives.
     values: the encoded choices of an Enum or Literal, or the tag of a Struct.
     removed: fields that older data may still have.
+    names: those of an Enum's `values`.
+    unused: fields that were dropped without a declaration. Older values of an extension may still hold their defaults.
     """
 
     kind: str
@@ -21,10 +24,13 @@ class TypeShape(msgspec.Struct, frozen=True, omit_defaults=True):
     values: tuple[bytes, ...] = ()
     fields: tuple[FieldShape, ...] = ()
     removed: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    unused: tuple[FieldShape, ...] = ()
 
 
 class FieldShape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """default: encoded. Empty if a function computes it, and None if the field is required."""
+    """default: the encoded value of data that lacks the field. It stays when the class gets another default. Empty if
+    it is not a constant, and None if the field has always been required."""
 
     name: str
     shape: TypeShape
@@ -68,6 +74,22 @@ class CodeSchema(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def checksum(self) -> int:
         return zlib.crc32(msgspec.msgpack.encode(self))
+
+    def checksum_without_defaults(self) -> int:
+        """Equal for equal code, even with a default such as `time.time()`."""
+        state = self.state and _without_defaults(self.state)
+        return replace(self, state=state, types=tuple(map(_without_default, self.types))).checksum()
+
+
+def _without_defaults(shape: TypeShape) -> TypeShape:
+    parts = list(map(_without_defaults, shape.parts))
+    if shape.kind == "union":
+        parts.sort(key=msgspec.msgpack.encode)
+    return replace(shape, parts=tuple(parts), fields=tuple(map(_without_default, shape.fields)))
+
+
+def _without_default(field: FieldShape) -> FieldShape:
+    return FieldShape(field.name, _without_defaults(field.shape), None if field.default is None else b"")
 
 
 class Schemas(msgspec.Struct, frozen=True, array_like=True):

@@ -1,4 +1,8 @@
-"""Describes a Python type as a `TypeShape`. It has no class names, so classes can be renamed and moved."""
+"""Describes a Python type as a `TypeShape`. It has no class names, so classes can be renamed and moved.
+
+The argument `changed` (`Comparison.changed`) has what the new shape inherits from the recorded one. Without it, the
+shape is that of format 0.6, which has neither the names of enum members nor the results of factories.
+"""
 
 from __future__ import annotations
 
@@ -7,50 +11,61 @@ from typing import Final
 import msgspec
 from msgspec import inspect
 
-from raftkv.machine.schemas.codec import Codec
+from raftkv.machine.declared.decimals import encode
+from raftkv.machine.schemas.codec import ClassChanges, Codec
 from raftkv.machine.schemas.declarations import removed_names
+from raftkv.machine.schemas.factories import has_constant_default
 from raftkv.machine.schemas.layouts import ClassLayout, ClassType, bare, default_of, layout_of, parts_of
 from raftkv.machine.schemas.schema import FieldShape, TypeShape
 
 RECURSIVE: Final = TypeShape("enclosing class")
 _SAME_ENCODING: Final = {"vartuple": "list", "bytearray": "bytes", "memoryview": "bytes"}
-_encode: Final = msgspec.msgpack.encode
 
 
-def shape_of(info: inspect.Type, enclosing: tuple[object, ...] = ()) -> TypeShape:
+def shape_of(info: inspect.Type, changed: ClassChanges | None = None, enclosing: tuple[object, ...] = ()) -> TypeShape:
     info = bare(info)
     if isinstance(info, ClassType):
-        return RECURSIVE if info.cls in enclosing else class_shape(layout_of(info), (*enclosing, info.cls))
-    if isinstance(info, inspect.EnumType | inspect.LiteralType):
-        choices = list(info.cls if isinstance(info, inspect.EnumType) else info.values)
-        return TypeShape("choice", values=tuple(sorted(map(_encode, choices))))
+        return RECURSIVE if info.cls in enclosing else class_shape(layout_of(info), changed, (*enclosing, info.cls))
+    if isinstance(info, inspect.LiteralType):
+        return TypeShape("choice", values=tuple(sorted(map(encode, info.values))))
+    if isinstance(info, inspect.EnumType):
+        members = sorted(info.cls, key=encode)
+        names = () if changed is None else tuple(each.name for each in members)
+        return TypeShape("choice", values=tuple(map(encode, members)), names=names)
     kind = type(info).__name__.removesuffix("Type").lower()
-    parts = [shape_of(each, enclosing) for each in parts_of(info)]
+    parts = [shape_of(each, changed, enclosing) for each in parts_of(info)]
     if isinstance(info, inspect.UnionType):
-        parts.sort(key=_encode)  # typing's caches can change the order
+        parts.sort(key=encode)  # typing's caches can change the order
     return TypeShape(_SAME_ENCODING.get(kind, kind), tuple(parts))
 
 
-def class_shape(layout: ClassLayout, enclosing: tuple[object, ...] = ()) -> TypeShape:
-    fields = [
-        FieldShape(name, shape_of(each.type, enclosing), encoded_default(each)) for name, each in layout.fields.items()
-    ]
+def class_shape(
+    layout: ClassLayout, changed: ClassChanges | None = None, enclosing: tuple[object, ...] = ()
+) -> TypeShape:
+    change = changed.get(layout.cls) if changed else None
+    fields = []
+    for name, each in layout.fields.items():
+        inherited = change.defaults.get(name) if change else None
+        default = inherited or encoded_default(each, None if changed is None else {})
+        fields.append(FieldShape(name, shape_of(each.type, changed, enclosing), default))
     return TypeShape(
         "array-like class" if layout.is_array else "class",
-        values=() if layout.tag is None else (_encode(layout.tag),),
+        values=() if layout.tag is None else (encode(layout.tag),),
         fields=tuple(fields),
         removed=tuple(sorted(removed_names(layout.cls))),
+        unused=(*change.lacking.values(), *change.unused.values()) if change else (),
     )
 
 
-def encoded_default(field: inspect.Field) -> bytes | None:
-    """See `FieldShape.default`. A user's factory is not called, because its result may vary."""
+def encoded_default(field: inspect.Field, changed: ClassChanges | None = None) -> bytes | None:
+    """See `FieldShape.default`."""
     if field.required:
         return None
-    if field.default_factory not in (msgspec.NODEFAULT, list, dict):
+    is_literal = field.default_factory in (msgspec.NODEFAULT, list, dict)
+    if not is_literal and (changed is None or not has_constant_default(field)):
         return b""
     try:
-        return _encode(Codec([field.type]).stored(default_of(field)))
+        return encode(Codec([field.type], changed).stored(default_of(field)))
     except (TypeError, OverflowError):  # such as msgspec.UNSET
         return b""
 

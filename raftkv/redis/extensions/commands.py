@@ -10,12 +10,13 @@ from math import inf
 from typing import Any, Final
 
 from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import OK, Reply, wrong_arity
+from raftkv.commands.replies import OK, Error, Reply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
-from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic
+from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic, SchemaChanged
 from raftkv.machine.declared.decimals import in_default_context, needs_default_context
 from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
+from raftkv.machine.schemas.codec import FieldInUse
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import Budget
@@ -130,6 +131,10 @@ class DeclaredCommand:
                 return reply_of(refused.reply)
             except NonDeterministic:
                 raise
+            except SchemaChanged as change:
+                if isinstance(change, FieldInUse) and keyspace.entry is not None:
+                    raise  # members that have the field execute this entry
+                return Error(f"ERR {change}")
             except (*ONE_MEMBER_ALONE, SystemExit) as error:
                 raise ExtensionFailed(type(error).__name__) from error
             finally:

@@ -380,7 +380,7 @@ def _definition(extension: Extension, previous: Definition | None) -> Definition
     if not commands and not procedures:
         raise DeclarationError(f"{extension!r} has no commands: decorate a function with its .write or .read")
     migrations = with_migrations(previous.migrations if previous else {}, extension._migrations, types)
-    types = {cls: converting(cls, kind, migrations) for cls, kind in types.items()}
+    types = {cls: converting(cls, kind, migrations, {}) for cls, kind in types.items()}
     specs = tuple(command.spec(extension.name, types, extension._cost_bound) for command in commands.values())
     version = extension.version, _checksum(extension, commands)
     module = extension._module or (extension.name, extension.version)

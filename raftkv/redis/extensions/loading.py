@@ -17,7 +17,7 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Definition, Extension, definitions_of
 from raftkv.redis.extensions.removal import placeholder
-from raftkv.redis.extensions.schemas import as_recorded, check_versions, schema_of
+from raftkv.redis.extensions.schemas import as_recorded, check_versions, next_schema_of, recorded_types, schema_of
 from raftkv.redis.extensions.value_types import redis_form
 from raftkv.redis.extensions.views.keeper import ViewKeeper
 from raftkv.redis.types.module.value import is_redis_name
@@ -40,14 +40,25 @@ def load(
         check_versions(of_users, versions, schemas)
         active = [as_recorded(each, schemas) for each in definitions if versions.get(each.name) == each.version]
         use(_registry(base, (*active, *map(placeholder, missing)), newest))
+        follow(schemas)
         return list(map(_loaded_version, active))
 
-    if is_offered:
-        activate({}, (), ())
+    def follow(schemas: Sequence[CodeSchema]) -> None:
+        loaded.next_schemas = [next_schema_of(each, schemas) for each in of_users]
+        for each in newest:
+            types = recorded_types(each, schemas)
+            loaded.value_types |= types
+            if each in of_users:
+                loaded.decoders |= {
+                    kind.name: kind.from_chunks for kind in types.values() if kind.version == each.version[0]
+                }
+
     versions = map(_loaded_version, definitions)
     loaded = LoadedExtensions(versions, activate, is_offered=is_offered, schemas=map(schema_of, of_users))
-    kinds = (kind for each in of_users for kind in each.types.values() if kind.version == each.version[0])
-    loaded.decoders = {kind.name: kind.from_chunks for kind in kinds}
+    if is_offered:
+        activate({}, (), ())
+    else:
+        follow(())
     return loaded
 
 
@@ -77,8 +88,7 @@ def view_keeper(
     """None: no extension has views."""
     definitions = [each for extension in extensions for each in definitions_of(extension)]
     factories = {(each.name, each.version[0]): each.view for each in definitions if each.view is not None}
-    types = {cls: kind for each in definitions for cls, kind in each.types.items()}
-    return ViewKeeper(keyspace, lambda: loaded.active, factories, types) if factories else None
+    return ViewKeeper(keyspace, lambda: loaded.active, factories, loaded.value_types) if factories else None
 
 
 def _check_names(definitions: Sequence[Definition]) -> None:

@@ -9,9 +9,14 @@ from __future__ import annotations
 import inspect
 import typing
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from typing import Any, NamedTuple
 
+from msgspec.inspect import type_info
+
 from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.schemas.codec import ClassChanges
+from raftkv.machine.schemas.comparison import Comparison
 from raftkv.machine.schemas.schema import TypeShape
 from raftkv.redis.extensions.value_types import ValueType, value_type
 
@@ -56,24 +61,43 @@ def with_migrations(earlier: Migrations, added: Sequence[Migration], types: Mapp
     return migrations
 
 
-def converting(
-    cls: type, kind: ValueType, migrations: Migrations, changed: Mapping[type, TypeShape] | None = None
-) -> ValueType:
-    """Return `kind` with its renames and migrations. `changed`: see `Comparison.changed`."""
-    own = value_type(cls, kind.name, kind.version, changed)
-    steps = [
-        (each, value_type(each.source, kind.name, 0), value_type(each.target, kind.name, 0))
-        for each in migrations.get(kind.name, ())
-        if each.version <= kind.version
-    ]
+def changes_of(cls: type, shapes: Mapping[int, TypeShape], first: int, last: int) -> ClassChanges:
+    """Compare a class with the recorded shapes of these versions. `schemas.py` has decided that it may read them."""
+    comparison = Comparison(first, may_drop_unused=True, checks_factories=False)
+    for version, shape in sorted(shapes.items()):
+        if first <= version <= last and not hasattr(cls, "to_chunks"):
+            comparison.version = version
+            comparison.check(shape, type_info(cls), cls.__name__)
+    return comparison.changed
+
+
+def converting(cls: type, kind: ValueType, migrations: Migrations, shapes: Mapping[int, TypeShape]) -> ValueType:
+    """Return `kind` with its renames, migrations and recorded defaults. `shapes`: the recorded ones, by version."""
+    steps = [each for each in migrations.get(kind.name, ()) if each.version <= kind.version]
+
+    @cache
+    def form(reader: type, first: int, last: int) -> ValueType:
+        """A value of version `first` that lacks a field gets the default of the earliest version with this field."""
+        return value_type(reader, kind.name, kind.version, changes_of(reader, shapes, first, last))
 
     def from_chunks(chunks: list[bytes], version: int) -> Any:
-        for migration, source, target in steps:
+        for migration in steps:
             if version < migration.version:
+                source = form(migration.source, version, migration.version - 1)
                 value = migration.convert(source.from_chunks(chunks, version))
                 if not isinstance(value, migration.target):
                     raise TypeError(f"{migration.convert.__name__} must return a {migration.target.__name__}")
-                chunks, version = list(target.to_chunks(value)), migration.version
-        return own.from_chunks(chunks, version)
+                version = migration.version
+                chunks = list(form(migration.target, version, version).to_chunks(value))
+        return form(cls, version, kind.version).from_chunks(chunks, version)
 
-    return kind._replace(to_chunks=own.to_chunks, from_chunks=from_chunks if steps else own.from_chunks)
+    for each in steps:  # reports a mistake at import
+        value_type(each.source, kind.name, 0)
+        value_type(each.target, kind.name, 0)
+    own = form(cls, kind.version, kind.version)
+    changes = changes_of(cls, shapes, steps[-1].version if steps else 0, kind.version)
+    return kind._replace(
+        to_chunks=own.to_chunks,
+        from_chunks=from_chunks if steps or shapes.keys() - {kind.version} else own.from_chunks,
+        depends_on_data=any(each.depends_on_data for each in changes.values()),
+    )

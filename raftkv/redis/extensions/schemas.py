@@ -7,7 +7,7 @@ members have them and they are recorded.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Final
 
@@ -16,17 +16,22 @@ from msgspec.structs import replace
 
 from raftkv.errors import SchemaChanged
 from raftkv.machine.extensions import ActiveVersions
+from raftkv.machine.schemas.codec import ClassChanges
 from raftkv.machine.schemas.comparison import Comparison, warn_unrecorded
 from raftkv.machine.schemas.schema import CodeSchema, CommandShape, FieldShape, TypeShape
 from raftkv.machine.schemas.shapes import shape_of
+from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.extensions.extension import Definition, can_replace
-from raftkv.redis.extensions.migrations import converting
+from raftkv.redis.extensions.migrations import changes_of, converting
+from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.types.module.value import ModuleValue
 
 _OWN_ENCODING: Final = TypeShape("chunks")
 
 
 @cache
 def schema_of(definition: Definition) -> CodeSchema:
+    """In format 0.6."""
     commands = sorted(definition.commands.items())
     return CodeSchema(
         definition.name,
@@ -41,12 +46,28 @@ def schema_of(definition: Definition) -> CodeSchema:
     )
 
 
+def next_schema_of(definition: Definition, schemas: Sequence[CodeSchema]) -> CodeSchema:
+    """Return what replaces the recorded schema of this version."""
+    number = definition.version[0]
+    is_superseded = any(each.extension == definition.name and each.version > number for each in schemas)
+    types = []
+    for name, cls in sorted(_classes(definition).items()):
+        shapes = {} if is_superseded else _recorded_shapes(definition, name, schemas)
+        types.append(FieldShape(name, _shape(cls, changes_of(cls, shapes, number, number))))
+    return replace(schema_of(definition), types=tuple(types))
+
+
+def _recorded_shapes(definition: Definition, type_name: str, schemas: Sequence[CodeSchema]) -> dict[int, TypeShape]:
+    own = (each for each in schemas if each.extension == definition.name)
+    return {each.version: stored.shape for each in own for stored in each.types if stored.name == type_name}
+
+
 def _classes(definition: Definition) -> dict[str, type]:
     return {kind.name: cls for cls, kind in definition.types.items() if kind.version == definition.version[0]}
 
 
-def _shape(cls: type) -> TypeShape:
-    return _OWN_ENCODING if hasattr(cls, "to_chunks") else shape_of(type_info(cls))
+def _shape(cls: type, changed: ClassChanges | None = None) -> TypeShape:
+    return _OWN_ENCODING if hasattr(cls, "to_chunks") else shape_of(type_info(cls), changed)
 
 
 def check_versions(loaded: Sequence[Definition], active: ActiveVersions, schemas: Sequence[CodeSchema]) -> None:
@@ -56,18 +77,19 @@ def check_versions(loaded: Sequence[Definition], active: ActiveVersions, schemas
         recorded = [each for each in schemas if each.extension == name]
         if all(each.version <= number for each in recorded):
             for schema in recorded:
-                _check_types(schema, definition)
+                _check_types(schema, definition, is_newest=schema.version == max(each.version for each in recorded))
         if not recorded and active.get(name) == definition.version:
             newest = [each for each in loaded if each.name == name][-1]
             try:
-                _check_types(schema_of(definition), newest)
+                _check_types(schema_of(definition), newest, is_newest=True)
             except SchemaChanged as change:
                 warn_unrecorded(change)
 
 
 @cache
-def _check_types(recorded: CodeSchema, definition: Definition) -> None:
-    """Raises SchemaChanged unless this version reads all values of the recorded one, which is the same or older."""
+def _check_types(recorded: CodeSchema, definition: Definition, *, is_newest: bool) -> None:
+    """Raises SchemaChanged unless this version reads all values of the recorded one, which is the same or older.
+    `is_newest`: no later version is recorded, which could have the default of a new field."""
     classes = _classes(definition)
     for stored in recorded.types:
         if stored.name not in classes:
@@ -78,21 +100,44 @@ def _check_types(recorded: CodeSchema, definition: Definition) -> None:
         shape, version = stored.shape, recorded.version
         for migration in definition.migrations.get(stored.name, ()):
             if version < migration.version:
-                _compared(shape, version, migration.source)
-                shape, version = _shape(migration.target), migration.version
+                _compare(shape, migration.source, Comparison(version, checks_factories=is_newest))
+                shape, version = _shape(migration.target, {}), migration.version
         cls = classes[stored.name]
         decodes_old_versions = _shape(cls) == _OWN_ENCODING and version < definition.version[0]
         if not decodes_old_versions:
-            _compared(shape, version, cls)
+            is_same = version == definition.version[0]  # an older version may still put data into a field
+            _compare(shape, cls, Comparison(version, may_drop_unused=is_same, checks_factories=is_newest))
 
 
-def _compared(recorded: TypeShape, version: int, cls: type) -> Comparison:
-    comparison = Comparison(version)
+def _compare(recorded: TypeShape, cls: type, comparison: Comparison) -> None:
     if (recorded == _OWN_ENCODING) != (_shape(cls) == _OWN_ENCODING):
         raise SchemaChanged(f"another encoding of {cls.__name__}", "add or remove to_chunks only with a migration")
     if recorded != _OWN_ENCODING:
         comparison.check(recorded, type_info(cls), cls.__name__)
-    return comparison
+
+
+def recorded_types(definition: Definition, schemas: Sequence[CodeSchema]) -> dict[type, ValueType]:
+    """Return `Definition.types` under the recorded schemas. Raises SchemaChanged."""
+    types = dict(definition.types)
+    for cls, kind in definition.types.items():
+        if shapes := _recorded_shapes(definition, kind.name, schemas):
+            if kind.version in shapes and kind.version < definition.version[0]:  # a replaced class
+                _compare(shapes[kind.version], cls, Comparison(kind.version))
+            types[cls] = converting(cls, kind, definition.migrations, shapes)
+    return types
+
+
+def check_values(keyspace: Keyspace, kinds: Iterable[ValueType]) -> None:
+    """Raises SchemaChanged if a class would drop or reinterpret data in these keys."""
+    for kind in (each for each in kinds if each.depends_on_data):
+        for value in (each for database in keyspace.with_hidden for each in database.values.values()):
+            if type(value) is ModuleValue and value.type_name == kind.name and value.version <= kind.version:
+                try:
+                    kind.from_chunks(list(value.chunks), value.version)
+                except SchemaChanged:
+                    raise
+                except Exception:  # RESTORE accepts any bytes, and a migration may fail
+                    continue
 
 
 def as_recorded(definition: Definition, schemas: Sequence[CodeSchema]) -> Definition:
@@ -103,11 +148,7 @@ def as_recorded(definition: Definition, schemas: Sequence[CodeSchema]) -> Defini
 
 @cache
 def _as_recorded(definition: Definition, schemas: tuple[CodeSchema, ...]) -> Definition:
-    shapes = {(stored.name, each.version): stored.shape for each in schemas for stored in each.types}
-    types = dict(definition.types)
-    for cls, kind in definition.types.items():
-        if (shape := shapes.get((kind.name, kind.version))) is not None:
-            types[cls] = converting(cls, kind, definition.migrations, _compared(shape, kind.version, cls).changed)
+    types = recorded_types(definition, schemas)
     recorded = next((each for each in schemas if each.version == definition.version[0]), schema_of(definition))
     _check_interface(recorded, definition)
     arities = {each.name: each.arity for each in recorded.commands}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -13,8 +13,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.errors import ONE_MEMBER_ALONE
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.standard_types import contains, require_encodable
-from raftkv.machine.schemas.codec import Codec
-from raftkv.machine.schemas.schema import TypeShape
+from raftkv.machine.schemas.codec import ClassChanges, Codec
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
 from raftkv.redis.types.module.value import ModuleValue
@@ -30,7 +29,8 @@ class ExtensionFailed(Exception):
 
 class ValueType(NamedTuple):
     """version: the newest version of the extension in which this class implements the type.
-    subclass: the class that has replaced this one, if it is a subclass. It decodes the values instead."""
+    subclass: the class that has replaced this one, if it is a subclass. It decodes the values instead.
+    depends_on_data: the class fits the recorded schemas only if `from_chunks` accepts all stored values."""
 
     name: str
     version: int
@@ -38,9 +38,10 @@ class ValueType(NamedTuple):
     from_chunks: Callable[[list[bytes], int], Any]
     subclass: type | None = None
     has_times: bool = False
+    depends_on_data: bool = False
 
 
-def value_type(cls: Any, name: str, version: int, changed: Mapping[type, TypeShape] | None = None) -> ValueType:
+def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None = None) -> ValueType:
     """`changed`: see `Comparison.changed`. Raises DeclarationError."""
     methods = [getattr(cls, each) for each in ("to_chunks", "from_chunks") if hasattr(cls, each)]
     if len(methods) == 2:
@@ -54,7 +55,7 @@ def value_type(cls: Any, name: str, version: int, changed: Mapping[type, TypeSha
         encoded = _encode(value)
         decoded = decode(encoded)  # a field of the wrong type would make the key unreadable
         if codec.converts_writes:
-            encoded = _encode(codec.stored(decoded if codec.converts_reads else value))
+            encoded = _encode(codec.stored(decoded if codec.converts_names else value))
         return [bytes(memoryview(encoded))]  # without the encoder's spare memory
 
     def from_chunks(chunks: list[bytes], _version: int) -> Any:
