@@ -93,7 +93,8 @@ def test_the_list_of_commands_is_complete_and_in_order() -> None:
     output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
     names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
     assert names == [
-        *("serve", "dev", "status", "top-keys", "call", "transfer", "move", "spread", "member", "upgrade", "group"),
+        *("serve", "dev", "status", "top-keys", "state", "call"),
+        *("transfer", "move", "spread", "member", "upgrade", "group"),
         *("password", "backup", "restore", "check-code", "history", "import", "export", "recover", "secret", "wal"),
         *("kubernetes", "help", "settings"),
     ]
