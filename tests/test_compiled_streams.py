@@ -98,3 +98,10 @@ def test_nodes_end_at_the_same_entries_whenever_they_are_filled(length: int) -> 
             assert read.node_count
             stream.trim(length, None, by_nodes=False, limit=0)
         assert list(read.pieces()) == list(unread.pieces())
+
+
+def test_approximate_trimming_counts_the_fresh_entries_of_a_node() -> None:
+    stream, thresholds = Stream(), Thresholds(stream_node_max_entries=0)
+    for ids in (range(1, 200), range(200, 205)):
+        stream.add_all([(entry_id, [b"a", b"b"]) for entry_id in ids], thresholds)
+    assert stream.trim(3, None, by_nodes=True, limit=0) == 0

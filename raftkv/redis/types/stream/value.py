@@ -245,7 +245,7 @@ class Stream(WithTimes):
         if len(self._nodes) == 1 and self.length + self._nodes[0].deleted > SMALL:
             self._settle()  # deleting changes the size of the node's counters, and so the room for the fresh entries
         before, surplus = self.length, self.length - length
-        if first_id is None and self._nodes and surplus < self._nodes[0].count:
+        if first_id is None and not by_nodes and self._nodes and surplus < self._nodes[0].count:
             # Hot: many clients let each XADD trim the stream. The fresh entries can stay as they are.
             self._put_node(0, self._nodes[0].without_first(surplus))
             self._find_first_id()
