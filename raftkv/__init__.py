@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from raftkv.commands.command import Command, Kind
     from raftkv.commands.refusals import Refused
     from raftkv.commands.replies import OK, ByProtocol
+    from raftkv.machine.declared.declaration_error import DeclarationError
     from raftkv.machine.declared.decorators import dirty, effect, migrate, read, write
     from raftkv.machine.declared.machine import Machine
-    from raftkv.machine.declared.signatures import DeclarationError
     from raftkv.machine.declared.state import Map, StateError
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
     from raftkv.machine.schemas.declarations import removed, renamed
@@ -77,7 +77,7 @@ _MODULES = {
     "raftkv.commands.replies": ("OK", "ByProtocol"),
     "raftkv.machine.declared.decorators": ("dirty", "effect", "migrate", "read", "write"),
     "raftkv.machine.declared.machine": ("Machine",),
-    "raftkv.machine.declared.signatures": ("DeclarationError",),
+    "raftkv.machine.declared.declaration_error": ("DeclarationError",),
     "raftkv.machine.declared.state": ("Map", "StateError"),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
     "raftkv.machine.schemas.declarations": ("removed", "renamed"),

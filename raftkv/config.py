@@ -54,6 +54,7 @@ _REDIS_CONF = re.compile(r"([ \t]*(#.*)?\n)*[a-z][a-z-]*[ \t]+[^=\s]")
 _YES, _NO = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
 _BY_VARIABLE = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG = {word: s for s in SETTINGS for word in (s.dashed, s.alias, s.name) if word is not None}
+_BY_FLAG["group"] = _BY_FLAG["shard"]  # `load` is public, and takes the old flag
 _SECTIONS = list(dict.fromkeys(setting.section for setting in SETTINGS))
 
 
@@ -349,7 +350,7 @@ def _broken_members(settings: Settings) -> Iterator[tuple[tuple[str, ...], str]]
         reason = f"with cluster.wait, cluster.members must be empty. It names other members: {sorted(members)}"
         yield ("cluster.wait", "cluster.members"), reason
     if settings.cluster.group != FIRST_GROUP and members.keys() - {own_id}:
-        reason = "only group 1 begins with cluster.members. The members of other groups come with cluster.join"
+        reason = "only shard 1 begins with cluster.members. The members of other shards come with cluster.join"
         yield ("cluster.group", "cluster.members"), reason
     if settings.cluster.min_majority > len(members):
         reason = f"cluster.min_majority must be at most the number of members ({len(members)})"

@@ -82,6 +82,10 @@ class YourFault(RaftkvError):
     """The command, the input or a setting is wrong. The same request will fail again."""
 
 
+InvalidRequest = YourFault
+"""Another name of `YourFault`."""
+
+
 class Unsupported(YourFault):
     """This version of raftkv, or its state machine, cannot do this."""
 

@@ -16,6 +16,9 @@ SETTINGS: Final[Mapping[str, tuple[str, str]]] = {
 }
 """Old setting, as a flag spells it -> (new setting, its value as text). ``{}`` stands for the value of the old one."""
 
+COMMAND_LINE: Final[Mapping[str, str]] = {"group": "shard", "groups": "shards", "nodes": "members"}
+"""Old command or option, without dashes -> the new one."""
+
 HEARTBEAT_INTERVAL_MS: Final = 50
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
 """The defaults of version 0.1.0 that are lower than today's. Other settings must fit them (`config.py`)."""
@@ -64,6 +67,12 @@ def find(module: str, name: str) -> Any:
         with suppress(AttributeError):
             return getattr(import_module(owner), attribute)
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
+
+
+def in_command_line(word: str) -> str:
+    """Return today's spelling of a command or an option."""
+    name = word.removeprefix("--")
+    return word.removesuffix(name) + COMMAND_LINE.get(name, name)
 
 
 def attribute(name: str) -> Any:

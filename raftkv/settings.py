@@ -447,7 +447,7 @@ class ClusterSettings:
         " 1 need cluster.join, and the first of them creates the shard.",
         ge=FIRST_GROUP,
         le=GROUPS_MAX,
-        alias="group",
+        alias="shard",
     )
     wait: bool = _setting(
         False,

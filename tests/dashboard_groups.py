@@ -45,7 +45,7 @@ def _check() -> None:
         browser.wait(f"{HEALTH} === 'healthy: 6 members, no problems' && {KEYS} === '2'")
         assert browser.run("document.getElementById('backup').hidden")
         first = _leader(browser)
-        assert browser.run(HEADINGS)[0].startswith("Group 1 databases 0, 2\N{EN DASH}15 member")
+        assert browser.run(HEADINGS)[0].startswith("Shard 1 databases 0, 2\N{EN DASH}15 member")
         browser.wait(BUTTON + " !== null")
         browser.run(f"{BUTTON}.click(), document.getElementById('yes').click()")
         second = _leader(browser, first)
@@ -53,7 +53,7 @@ def _check() -> None:
         third = _leader(browser, second)
         browser.wait(f"{HEALTH} === 'degraded: 1 problem' && {PROBLEMS}.includes('no answer from member {second}')")
         _kill(third)
-        browser.wait(f"{PROBLEMS}.startsWith('group 2 has no quorum')")
+        browser.wait(f"{PROBLEMS}.startsWith('shard 2 has no quorum')")
         if sys.argv[1:]:
             browser.save_picture(Path(sys.argv[1]))
         assert not browser.errors, browser.errors
@@ -67,7 +67,7 @@ def _move() -> bool:
 
 def _leader(browser: Browser, former: int = 0) -> int:
     """Wait until the page names a leader of group 2 that is not `former`."""
-    return int(browser.wait(f"{HEADINGS}[1].match(/^Group 2 database 1 member ([^{former}]) leads$/)?.[1]"))
+    return int(browser.wait(f"{HEADINGS}[1].match(/^Shard 2 database 1 member ([^{former}]) leads$/)?.[1]"))
 
 
 def _kill(member: int) -> None:

@@ -71,8 +71,8 @@ class Drill:
             self.browser.save_picture(Path(sys.argv[1], f"{name}.png"))
 
     def missing_archive(self) -> None:
-        self.expect("group 2 has no archive", "RaftkvArchiveMissing", 'group="2"')
-        assert "group 2 has no archive" in self.browser.run(f"{ARCHIVE_TILE}.innerText")
+        self.expect("shard 2 has no archive", "RaftkvArchiveMissing", 'group="2"')
+        assert "shard 2 has no archive" in self.browser.run(f"{ARCHIVE_TILE}.innerText")
         for member in self.cluster.groups[2]:
             member.env["RAFTKV_BACKUP_DIRECTORY"] = str(self.archive)
             self.restart(member)
@@ -101,7 +101,7 @@ class Drill:
         self.archive.rename(self.archive.with_name("gone"))
         self.archive.touch()
         self.call("SET", "a", 1)
-        self.expect("group 2 cannot write its archive", "RaftkvArchiveFailing", 'group="2"')
+        self.expect("shard 2 cannot write its archive", "RaftkvArchiveFailing", 'group="2"')
         assert self.browser.run(colour) != plain
 
     def full_memory(self) -> None:
@@ -110,8 +110,8 @@ class Drill:
             self.call("SET", key, "x" * MIB)
         used_bytes = self.call("MEMORY", "STATS")[3]
         self.call("CONFIG", "SET", "maxmemory", used_bytes + 30 * MIB)
-        self.expect("group 2 is out of memory", "RaftkvOutOfMemory", 'group="2"')
-        assert "group 1 is out of memory" not in self.browser.run(PROBLEMS)
+        self.expect("shard 2 is out of memory", "RaftkvOutOfMemory", 'group="2"')
+        assert "shard 1 is out of memory" not in self.browser.run(PROBLEMS)
         self.call("DEL", *keys)
         self.call("CONFIG", "SET", "maxmemory", 0)
         self.expect_gone("memory")
@@ -120,7 +120,7 @@ class Drill:
         member = self.cluster.members[6]
         self.restart(member, "--storage-quota-bytes", str(256 * MIB))
         (member.data / "ballast").write_bytes(bytes(256 * MIB))
-        self.expect("group 2 has a full disk at member 6", "RaftkvDiskFull", 'group="2"')
+        self.expect("shard 2 has a full disk at member 6", "RaftkvDiskFull", 'group="2"')
         row = self.browser.run("document.querySelector('td .badge.bad').closest('tr').innerText")
         assert (row[0], "disk full" in row, "Make leader" in row) == ("6", True, False), row
         (member.data / "ballast").unlink()
@@ -130,12 +130,12 @@ class Drill:
     def broken_link(self) -> None:
         partitions = self.cluster.groups[1].partitions
         partitions.split([2], [3])
-        self.expect("group 1 has 1 broken link", "RaftkvLinkBroken", 'group="1"')
+        self.expect("shard 1 has 1 broken link", "RaftkvLinkBroken", 'group="1"')
         partitions.heal()
         self.expect_gone("link")
 
     def lagging_archive(self) -> None:
-        self.expect("group 2 has not archived the writes", "RaftkvBackupTooOld", 'group="2"', 2 * OLD_ARCHIVE_S)
+        self.expect("shard 2 has not archived the writes", "RaftkvBackupTooOld", 'group="2"', 2 * OLD_ARCHIVE_S)
         self.archive.unlink()
         self.archive.with_name("gone").rename(self.archive)
 
@@ -149,9 +149,9 @@ class Drill:
             admin.send("ACL", "SETUSER", "app", "on")
             for member in followers:
                 member.kill()
-            self.expect("group 2 has no quorum", "RaftkvInsufficientMembers", 'group="2"')
-            self.expect("group 2 is stuck moving database 0", "RaftkvMoveStuck", 'from="2"')
-            self.expect("group 2 has not confirmed the latest ACL change", "RaftkvAclChangePending", 'group="2"')
+            self.expect("shard 2 has no quorum", "RaftkvInsufficientMembers", 'group="2"')
+            self.expect("shard 2 is stuck moving database 0", "RaftkvMoveStuck", 'from="2"')
+            self.expect("shard 2 has not confirmed the latest ACL change", "RaftkvAclChangePending", 'group="2"')
 
     def all_down(self) -> None:
         assert not self.browser.errors, self.browser.errors

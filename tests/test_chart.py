@@ -180,7 +180,7 @@ def test_a_rollback_drops_no_group(groups_1_and_3, in_cluster, dropped):
     done = subprocess.run(
         hook["command"], env={"CLUSTER_GROUPS": in_cluster}, capture_output=True, text=True, check=False
     )
-    assert bool(done.returncode) == (f"raftkv group remove {dropped} " in done.stdout) == bool(dropped)
+    assert bool(done.returncode) == (f"raftkv shard remove {dropped} " in done.stdout) == bool(dropped)
 
 
 @pytest.mark.parametrize(("given", "user"), [(None, 999), (1_000_680_000, 1_000_680_000), ("auto", None)])

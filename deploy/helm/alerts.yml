@@ -17,7 +17,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Too few members{{ with $labels.group }} of group {{ . }}{{ end }} are up: writes and reads wait"
+          summary: "Too few members{{ with $labels.group }} of shard {{ . }}{{ end }} are up: writes and reads wait"
           description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
 
       - alert: RaftkvNoLeader
@@ -26,13 +26,13 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No member{{ with $labels.group }} of group {{ . }}{{ end }} leads: writes and reads wait"
+          summary: "No member{{ with $labels.group }} of shard {{ . }}{{ end }} leads: writes and reads wait"
 
       - alert: RaftkvLeaderChangesOften
         expr: max by (job, group) (changes(raftkv_term[15m])) >= 4
         labels: {severity: warning}
         annotations:
-          summary: "The leader{{ with $labels.group }} of group {{ . }}{{ end }} has changed {{ $value }} times in 15 minutes"
+          summary: "The leader{{ with $labels.group }} of shard {{ . }}{{ end }} has changed {{ $value }} times in 15 minutes"
           description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
 
       - alert: RaftkvClusterDown
@@ -49,16 +49,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not reach the leader of group {{ $labels.other_group }}"
-          description: "Its clients cannot use the keys of that group. Look at the network between the peer ports."
+          summary: "{{ $labels.instance }} does not reach the leader of shard {{ $labels.other_group }}"
+          description: "Its clients cannot use the keys of that shard. Look at the network between the peer ports."
 
       - alert: RaftkvMoveStuck
         expr: max by (job, db, from, to) (raftkv_database_moving) == 1 unless on (job, db, from, to) (changes(raftkv_move_slots_moved[5m]) > 0 or changes(raftkv_move_keys_copied[5m]) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The move of {{ $labels.db }} from group {{ $labels.from }} to group {{ $labels.to }} makes no progress"
-          description: "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
+          summary: "The move of {{ $labels.db }} from shard {{ $labels.from }} to shard {{ $labels.to }} makes no progress"
+          description: "It goes on by itself when these shards and shard 1 have leaders. See raftkv status. Other moves wait for it."
 
       - alert: RaftkvOldLock
         # Only the leader counts: a follower that is cut off keeps locks that are long gone.
@@ -66,7 +66,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "A lock in group {{ $labels.group }} has waited for group {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
+          summary: "A lock in shard {{ $labels.group }} has waited for shard {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
           description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
 
       - alert: RaftkvFollowerBehind
@@ -123,7 +123,7 @@ groups:
         for: 6m
         labels: {severity: critical}
         annotations:
-          summary: "The writes{{ with $labels.group }} to group {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are in no backup"
+          summary: "The writes{{ with $labels.group }} to shard {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are in no backup"
           description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
 
       - alert: RaftkvCertificateEnds
@@ -158,7 +158,7 @@ groups:
         expr: max by (job, group) (max_over_time(raftkv_problem{kind="memory_full"}[1m]))
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
           description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
 
       - alert: RaftkvCommitsStalled
@@ -182,15 +182,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has no archive: its keys cannot be restored"
-          description: "Restart its members one by one, with the backup.directory of the other groups."
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has no archive: its keys cannot be restored"
+          description: "Restart its members one by one, with the backup.directory of the other shards."
 
       - alert: RaftkvArchiveFailing
         expr: max by (job, group) (raftkv_problem{kind="archive_failing"})
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} cannot write its archive"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} cannot write its archive"
           description: "raftkv status shows the error. Repair the storage at backup.directory."
 
       - alert: RaftkvSettingsDiffer
@@ -199,7 +199,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has inconsistent settings"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has inconsistent settings"
           description: "raftkv status shows the values. Correct them, and restart those members one by one."
 
       - alert: RaftkvLinkBroken
@@ -207,7 +207,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a broken link between running members"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a broken link between running members"
           description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
 
       - alert: RaftkvAclChangePending
@@ -215,8 +215,8 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has not confirmed the latest ACL change"
-          description: "Restore its quorum and its links to group 1."
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has not confirmed the latest ACL change"
+          description: "Restore its quorum and its links to shard 1."
 
       - alert: RaftkvMigrationFailed
         expr: max by (job, group) (raftkv_problem{kind="migration_failed"})
@@ -231,7 +231,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} runs different code under one version"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} runs different code under one version"
           description: "raftkv status names the members. Deploy the same code on all of them."
 
       - alert: RaftkvTimerStuck
@@ -239,7 +239,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a failing timer, so later timers do not fire"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a failing timer, so later timers do not fire"
           description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
 
       - alert: RaftkvEffectStuck
@@ -247,7 +247,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
           description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
       - alert: RaftkvPartialWrite
@@ -262,7 +262,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has an index that does not fit into maxmemory"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has an index that does not fit into maxmemory"
           description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
 
       - alert: RaftkvIndexBuilding
@@ -270,42 +270,42 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has been building indexes for 30 minutes"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has been building indexes for 30 minutes"
           description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
       - alert: RaftkvHistoryDiffers
         expr: max by (job, group) (raftkv_problem{kind="history_differs"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has members with different histories"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has members with different histories"
           description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
       - alert: RaftkvLogDamaged
         expr: max by (job, group) (raftkv_problem{kind="log_damaged"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a member with a damaged log"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member with a damaged log"
           description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
 
       - alert: RaftkvDiskDamaged
         expr: max by (job, group) (raftkv_problem{kind="disk_damaged"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a disk that has damaged files"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a disk that has damaged files"
           description: "raftkv status names the member. Check or replace its disk."
 
       - alert: RaftkvArchiveGap
         expr: max by (job, group) (raftkv_problem{kind="archive_gap"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has a gap in its archive"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a gap in its archive"
           description: "It resumes with a new backup. Times within the gap cannot be restored."
 
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} has fenced members, which refuse all keys"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has fenced members, which refuse all keys"
           description: "raftkv status gives the reason and the next step."
 
       - alert: RaftkvUnresolvedError
@@ -320,5 +320,5 @@ groups:
         expr: max by (job, group) (raftkv_problem{kind="missed_move"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}The cluster{{ end }} was recovered to a state before a move"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} was recovered to a state before a move"
           description: "raftkv status says which keys it has dropped or lacks."

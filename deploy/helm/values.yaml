@@ -3,7 +3,7 @@
 # Three survive the loss of one, and five the loss of two. More members give no more room.
 replicas: 3
 
-# Each group has `replicas` pods, and a part of the data. Before you lower this, run `raftkv group remove`.
+# The number of shards. Each has `replicas` pods, and a part of the data. Before you lower this, run `raftkv shard remove`.
 groups: 1
 # The numbers up to `groups` that were removed. A number is never used again.
 removedGroups: []

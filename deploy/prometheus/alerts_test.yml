@@ -201,13 +201,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Too few members of group 2 are up: writes and reads wait"
+              summary: "Too few members of shard 2 are up: writes and reads wait"
               description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 15m
         alertname: RaftkvNoLeader
         exp_alerts: &no_leader
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
-            exp_annotations: {summary: "No member of group 2 leads: writes and reads wait"}
+            exp_annotations: {summary: "No member of shard 2 leads: writes and reads wait"}
       - {eval_time: 30m, alertname: RaftkvNoLeader, exp_alerts: *no_leader}
       - {eval_time: 15m, alertname: RaftkvGroupOutOfReach}
       - {eval_time: 12m, alertname: RaftkvMoveStuck}
@@ -216,7 +216,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, db: db3, from: "1", to: "2"}
             exp_annotations:
-              summary: "The move of db3 from group 1 to group 2 makes no progress"
+              summary: "The move of db3 from shard 1 to shard 2 makes no progress"
               description: &stuck "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
 
   - name: a long move copies keys, then gives slots, and then stands still
@@ -232,7 +232,7 @@ tests:
         alertname: RaftkvMoveStuck
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, db: db0, from: "1", to: "2"}
-            exp_annotations: {summary: "The move of db0 from group 1 to group 2 makes no progress", description: *stuck}
+            exp_annotations: {summary: "The move of db0 from shard 1 to shard 2 makes no progress", description: *stuck}
 
   - name: locks are short, though a follower that is cut off keeps one. Then one waits for group 2
     interval: 1m
@@ -248,7 +248,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
-              summary: "A lock in group 1 has waited for group 2 for 3m 0s"
+              summary: "A lock in shard 1 has waited for shard 2 for 3m 0s"
               description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
       - {eval_time: 16m, alertname: RaftkvOldLock}
 
@@ -269,21 +269,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
-              summary: "a does not reach the leader of group 2"
-              description: "Its clients cannot use the keys of that group. Look at the network between the peer ports."
+              summary: "a does not reach the leader of shard 2"
+              description: "Its clients cannot use the keys of that shard. Look at the network between the peer ports."
       - eval_time: 5m
         alertname: RaftkvLeaderChangesOften
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The leader of group 2 has changed 4 times in 15 minutes"
+              summary: "The leader of shard 2 has changed 4 times in 15 minutes"
               description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
       - eval_time: 15m
         alertname: RaftkvBackupTooOld
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The writes to group 2 of the last 15m 0s are in no backup"
+              summary: "The writes to shard 2 of the last 15m 0s are in no backup"
               description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
 
   - name: the members report problems of group 2 for five minutes
@@ -302,7 +302,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 is out of memory: writes get -OOM"
+              summary: "Shard 2 is out of memory: writes get -OOM"
               description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
       - {eval_time: 8m, alertname: RaftkvOutOfMemory}
       - eval_time: 4m
@@ -310,15 +310,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has no archive: its keys cannot be restored"
-              description: "Restart its members one by one, with the backup.directory of the other groups."
+              summary: "Shard 2 has no archive: its keys cannot be restored"
+              description: "Restart its members one by one, with the backup.directory of the other shards."
       - {eval_time: 8m, alertname: RaftkvArchiveMissing}
       - eval_time: 4m
         alertname: RaftkvArchiveFailing
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 cannot write its archive"
+              summary: "Shard 2 cannot write its archive"
               description: "raftkv status shows the error. Repair the storage at backup.directory."
       - {eval_time: 8m, alertname: RaftkvArchiveFailing}
       - eval_time: 4m
@@ -326,7 +326,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a broken link between running members"
+              summary: "Shard 2 has a broken link between running members"
               description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
       - {eval_time: 8m, alertname: RaftkvLinkBroken}
       - eval_time: 4m
@@ -334,15 +334,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has not confirmed the latest ACL change"
-              description: "Restore its quorum and its links to group 1."
+              summary: "Shard 2 has not confirmed the latest ACL change"
+              description: "Restore its quorum and its links to shard 1."
       - {eval_time: 8m, alertname: RaftkvAclChangePending}
       - eval_time: 4m
         alertname: RaftkvFenced
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has fenced members, which refuse all keys"
+              summary: "Shard 2 has fenced members, which refuse all keys"
               description: "raftkv status gives the reason and the next step."
       - {eval_time: 8m, alertname: RaftkvFenced}
       - eval_time: 4m
@@ -350,7 +350,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 was recovered to a state before a move"
+              summary: "Shard 2 was recovered to a state before a move"
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
@@ -407,7 +407,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has inconsistent settings"
+              summary: "Shard 2 has inconsistent settings"
               description: "raftkv status shows the values. Correct them, and restart those members one by one."
 
   - name: index builds
@@ -422,7 +422,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has an index that does not fit into maxmemory"
+              summary: "Shard 2 has an index that does not fit into maxmemory"
               description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
       - {eval_time: 29m, alertname: RaftkvIndexBuilding}
       - eval_time: 31m
@@ -430,7 +430,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has been building indexes for 30 minutes"
+              summary: "Shard 2 has been building indexes for 30 minutes"
               description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
   - name: a partial write
@@ -469,7 +469,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 runs different code under one version"
+              summary: "Shard 2 runs different code under one version"
               description: "raftkv status names the members. Deploy the same code on all of them."
       - {eval_time: 0m, alertname: RaftkvTimerStuck}
       - eval_time: 2m
@@ -477,7 +477,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a failing timer, so later timers do not fire"
+              summary: "Shard 2 has a failing timer, so later timers do not fire"
               description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
       - {eval_time: 4m, alertname: RaftkvEffectStuck}
       - eval_time: 6m
@@ -485,7 +485,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a durable effect that keeps failing"
+              summary: "Shard 2 has a durable effect that keeps failing"
               description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
 
   - name: a shard has members with different histories
@@ -499,7 +499,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has members with different histories"
+              summary: "Shard 2 has members with different histories"
               description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
   - name: a shard has a member with a damaged log
@@ -513,7 +513,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a member with a damaged log"
+              summary: "Shard 2 has a member with a damaged log"
               description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
 
   - name: a shard has a disk that has damaged files
@@ -527,7 +527,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a disk that has damaged files"
+              summary: "Shard 2 has a disk that has damaged files"
               description: "raftkv status names the member. Check or replace its disk."
 
   - name: a shard has a gap in its archive
@@ -541,7 +541,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Group 2 has a gap in its archive"
+              summary: "Shard 2 has a gap in its archive"
               description: "It resumes with a new backup. Times within the gap cannot be restored."
 
   - name: all members die, and then their targets disappear

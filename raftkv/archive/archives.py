@@ -42,14 +42,14 @@ class ClusterArchives:
         """Return the archive that an entry's number is meant for. Raises YourFault."""
         group, index = moment.group, moment.index
         if not group and self.others:
-            raise YourFault(f"each group numbers its own entries. Write g1:{index} for entry {index} of group 1")
+            raise YourFault(f"each shard numbers its own entries. Write g1:{index} for entry {index} of shard 1")
         if group <= FIRST_GROUP:
             return self.first
         if group not in self.others:
-            raise YourFault(f"there is no archive of group {group} beside {self.first.directory}")
+            raise YourFault(f"there is no archive of shard {group} beside {self.first.directory}")
         having = [each for each in self.others[group] if each.backups[0].last <= index <= each.newest.last]
         if len(having) > 1:
-            raise YourFault(f"several archives of group {group} have an entry {index}. Name the moment by its date")
+            raise YourFault(f"several archives of shard {group} have an entry {index}. Name the moment by its date")
         return having[0] if having else self.others[group][-1]
 
 

@@ -50,7 +50,7 @@ CATCH_UP_LOOK_S = 0.02
 AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
 """How far ahead the moment of all groups lies, in each attempt. All members must hear of it before it has come."""
 
-ONLY_SURVIVORS = "`raftkv backup --partial` copies the groups that answer"
+ONLY_SURVIVORS = "`raftkv backup --partial` copies the shards that answer"
 
 MergeSurvivors = Callable[[Mapping[int, GroupSnapshot]], tuple[SnapshotMeta, Slices]]
 """See `partial.py`."""
@@ -69,7 +69,7 @@ def copy_cluster(
     except (Unreachable, WrongMachine) as error:
         raise NotDone(f"{error}. No backup was made") from error
     except DoNotFit as error:
-        raise NotDone(f"{error}. No backup was made. Try again when each group has a leader") from error
+        raise NotDone(f"{error}. No backup was made. Try again when each shard has a leader") from error
     except StorageCorrupt as error:
         raise NotDone(f"the data was damaged on its way, so no backup was made. Try again. {error}") from error
     except OSError as error:
@@ -126,20 +126,20 @@ def _make(
 ) -> Backup:
     own = admin.status(TIMEOUT_S)
     if own.fenced:
-        raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another group")
+        raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another shard")
     if not own.is_sharded:
         _wait_until_current(admin, own, reporter)
         with reporter.activity(f"member at {admin.address} takes a snapshot"):
             index = _take_snapshot(admin, "NOW")
         return _copy(admin, index, path, reporter)
     members, absent, leaderless = _members_of_groups(admin, own, reporter)
-    with reporter.activity("a member of each group takes a snapshot"):
+    with reporter.activity("a member of each shard takes a snapshot"):
         indexes = _at_one_moment({n: each for n, each in members.items() if n not in leaderless})
     with TemporaryDirectory(prefix="raftkv-backup-", dir=Path(path).parent) as directory:
 
         def fetch_group(number: int, _cluster_id: str = "") -> GroupSnapshot:
             if number not in members:
-                reason = absent.get(number, f"the member at {admin.address} has not heard of group {number} yet")
+                reason = absent.get(number, f"the member at {admin.address} has not heard of shard {number} yet")
                 raise NotDone(f"{reason}. No backup was made. {ONLY_SURVIVORS}")
             index = indexes.get(number) or _take_snapshot(members[number], "NOW")
             copy = _copy(members[number], index, f"{directory}/{number}", reporter)
@@ -152,11 +152,11 @@ def _make(
             meta, slices = merge(fetch_group(FIRST_GROUP), fetch_group)
         else:
             meta, slices = partial({number: fetch_group(number) for number in members})
-            stale = [f"the newest writes of group {number} may be missing" for number in sorted(leaderless)]
+            stale = [f"the newest writes of shard {number} may be missing" for number in sorted(leaderless)]
             meta = msgspec.structs.replace(meta, partial=", and ".join(filter(None, [meta.partial, *stale])))
-        with reporter.activity("merging the groups"):
+        with reporter.activity("merging the shards"):
             merged = _write(snapshot_bytes(meta, slices), path, reporter)
-    reporter.note(f"copied the data of the groups {as_ranges(members)}")
+    reporter.note(f"copied the data of the shards {as_ranges(members)}")
     return merged
 
 
@@ -164,10 +164,10 @@ def _check_other_moment(number: int, snapshot: GroupSnapshot, reporter: Reporter
     """Warn that a group without a leader is copied as it is. Raises NotDone if that could cut a transaction."""
     if snapshot.table is not None and number in in_transactions(snapshot.table):
         raise NotDone(
-            f"group {number} has no leader, and a backup could have half of a transaction in its spread database. No"
-            f" backup was made. Try again when `raftkv status` shows a leader for each group. {ONLY_SURVIVORS}"
+            f"shard {number} has no leader, and a backup could have half of a transaction in its sharded database. No"
+            f" backup was made. Try again when `raftkv status` shows a leader for each shard. {ONLY_SURVIVORS}"
         )
-    reporter.warn(f"Group {number} has no leader, so its data may be of another moment than the rest")
+    reporter.warn(f"Shard {number} has no leader, so its data may be of another moment than the rest")
 
 
 def _members_of_groups(
@@ -182,7 +182,7 @@ def _members_of_groups(
             if status.fenced:
                 raise NotDone(f"the member at {member.address} is fenced")
             if not status.groups:
-                raise NotDone(f"the member at {member.address} has not heard of the other groups yet")
+                raise NotDone(f"the member at {member.address} has not heard of the other shards yet")
         except NotDone as error:
             absent[number] = str(error)
             continue
@@ -206,8 +206,8 @@ def _at_one_moment(members: Mapping[int, AdminClient]) -> dict[int, int]:
                 raise
             failure = str(error).partition(" ")[2].partition(";")[0]
     raise NotDone(
-        f"the groups could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
-        " status` shows a leader for each group, and no `raftkv member verify` runs"
+        f"the shards could not take snapshots of one moment ({failure}). No backup was made. Try again when `raftkv"
+        " status` shows a leader for each shard, and no `raftkv member verify` runs"
     )
 
 

@@ -12,11 +12,11 @@ from raftkv.storage.archive import Archive
 
 ARG_BYTES_MAX: Final = 40
 ARGS_MAX: Final = 6
-ONLY_A_PART: Final = "All groups are in the backup.directory, and in a file of `raftkv backup`"
+ONLY_A_PART: Final = "All shards are in the backup.directory, and in a file of `raftkv backup`"
 
 
 def title_of(archive: Archive) -> str:
-    return f"The archive of group {archive.group}" if archive.group else "The archive"
+    return f"The archive of shard {archive.group}" if archive.group else "The archive"
 
 
 def extent_of(archive: Archive) -> str:

@@ -66,7 +66,7 @@ class CommandSearch:
     def _last_in_transactions(self, since_us: int) -> FoundCommand | None:
         groups = {cut.archive.group for cut in self._cuts}
         until_us = self._bound.plan.rest.last_us
-        with self._reporter.activity("searching transactions across groups"):
+        with self._reporter.activity("searching transactions across shards"):
             for transaction in committed_between(self._files, self._bound.sharded, since_us, until_us):
                 if groups.isdisjoint(transaction.branches):
                     continue

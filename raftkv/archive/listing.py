@@ -116,11 +116,11 @@ def _check_groups(
     for group in sorted(listing.owners):
         archive = read.get(group)
         if archive is None:
-            listing.lacks(f"There is no archive of group {group} for this time. Its changes are not listed")
+            listing.lacks(f"There is no archive of shard {group} for this time. Its changes are not listed")
         elif archive.group and archive.safe_ms < needed_ms and group in listing.present:
             listing.lacks(f"{title_of(archive)} ends at {described(archive.safe_ms)}. Later changes are not listed")
         elif archive in archives.others.get(group, [])[1:] and not first.includes(archive.backups[0]):
-            listing.lacks(f"Group {group} has an older archive, too. To list its changes, name an earlier --until")
+            listing.lacks(f"Shard {group} has an older archive, too. To list its changes, name an earlier --until")
 
 
 def _dated(archives: ClusterArchives, moment: Moment, reader: ArchiveReader) -> Moment:

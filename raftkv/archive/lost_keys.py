@@ -80,7 +80,7 @@ def from_archive(reader: ArchiveReader, directory: str, lost: LostGroup, until: 
         archive = archives.at(lost.number, NEVER, lost.cluster_id)
         if archive is None or archive.cluster_id != lost.cluster_id:
             raise YourFault(
-                f"{directory} has no archive of group {lost.number}, whose id is {lost.cluster_id}. Nothing was"
+                f"{directory} has no archive of shard {lost.number}, whose id is {lost.cluster_id}. Nothing was"
                 " changed. Name the backup.directory of this cluster, or a backup"
             )
         replay = replayed(reader, archive, Moment())
@@ -103,7 +103,7 @@ def _settle(reader: ArchiveReader, archives: ClusterArchives, replay: Replay, lo
     open_ms = max((meta.time_ms - each.time_ms + ABORT_LATER_MS_MAX for each in prepared.values()), default=0)
     others = {number: each for number, each in archives.all_at(NEVER).items() if number != lost.number}
     committed, torn = dict(lost.decisions), list[Sent]()
-    with reader.reporter.activity("reading the transactions of the other groups"):
+    with reader.reporter.activity("reading the transactions of the other shards"):
         for each in committed_between(reader.files, others, (meta.archived_ms - open_ms) * US_PER_MS, NEVER):
             if each.decision.id in prepared:
                 committed.setdefault(each.decision.id, [*each.left_out])

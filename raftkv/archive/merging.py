@@ -113,7 +113,7 @@ def is_whole(table: GroupTable | None) -> bool:
 def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
     """Raise YourFault if the data at `path` are only a part of their cluster."""
     if table is not None and not is_whole(table):
-        raise YourFault(f"{path} has only group {table.number} of a cluster with several groups. {to_do}")
+        raise YourFault(f"{path} has only shard {table.number} of a cluster with several shards. {to_do}")
 
 
 def in_transactions(table: GroupTable) -> set[int]:
@@ -277,8 +277,8 @@ def _shares(
             keys = wanted - on_the_way.get((database, group), EMPTY_SHARE)
             if lacking := keys - held:
                 raise DoNotFit(
-                    f"the data of the groups are not of one moment: {counted(lacking.slot_count, 'slot')} of database"
-                    f" {database} had moved to group {group}, whose data are older"
+                    f"the data of the shards are not of one moment: {counted(lacking.slot_count, 'slot')} of database"
+                    f" {database} had moved to shard {group}, whose data are older"
                 )
             shares[group][database] = _Selection(database, keys)
     return shares

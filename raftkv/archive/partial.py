@@ -34,12 +34,12 @@ def merge_survivors(restore: RestoreLost | None, survivors: Mapping[int, GroupSn
     gaps = []
     for number in sorted(with_keys - survivors.keys()):
         if restore is None:
-            gaps.append(f"the keys of group {number} are missing")
+            gaps.append(f"the keys of shard {number} are missing")
             continue
         keys = restore(LostGroup(number, table.groups[number].cluster_id, partial(_share_of, table, number), committed))
         committed.update(keys.decisions)
         found[number] = keys.replay.snapshot()._replace(table=GroupTable(number, table.groups, table.owners))
-        gaps.append(f"the writes of group {number} after {shown_date(keys.date_ms)} are missing")
+        gaps.append(f"the writes of shard {number} after {shown_date(keys.date_ms)} are missing")
     meta, slices = merge_found(survivors[table.number], found, table.owners, committed)
     return replace(meta, partial=", and ".join(gaps)), slices
 

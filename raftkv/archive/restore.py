@@ -56,7 +56,7 @@ WaitForPresent = Callable[[Sequence[Archive]], None]
 Trim = Callable[[Replay], None]
 """May remove keys from the state of each group, before the next one takes memory."""
 
-_ONE_BY_ONE: Final = "--group N takes the keys of one group alone"
+_ONE_BY_ONE: Final = "--shard N takes the keys of one shard alone"
 
 
 def state_of_backup(reader: ArchiveReader, path: str, group: int, trim: Trim) -> Replay:
@@ -170,17 +170,17 @@ class _Restore:
         end = plan_end(self._archives, in_transactions(table), self._reader, removed)
         if end is None:
             self._reporter.warn(
-                "Each group is restored to the end of its own archive. For one moment in all groups, add --until"
+                "Each shard is restored to the end of its own archive. For one moment in all shards, add --until"
             )
             return self._plan
-        ends = f"archive of group {end.shortest.group} ends at {described(end.plan.date_ms)}"
+        ends = f"archive of shard {end.shortest.group} ends at {described(end.plan.date_ms)}"
         if end.lost_ms > BEHIND_MS_MAX:
             raise YourFault(
-                f"the {ends}, and the others have later transactions across groups. Nothing was restored. --until"
+                f"the {ends}, and the others have later transactions across shards. Nothing was restored. --until"
                 f" {shown_date(end.plan.date_ms)!r} leaves out all later writes. {_ONE_BY_ONE}"
             )
         self._reporter.warn(
-            f"The {ends}. All groups are restored to this moment, so that no transaction across groups is cut"
+            f"The {ends}. All shards are restored to this moment, so that no transaction across shards is cut"
         )
         return end.plan
 
@@ -197,7 +197,7 @@ class _Restore:
         archive = exact.archive if exact else self._archives.at(group, self._plan.date_ms, cluster_id)
         if archive is None or cluster_id not in ("", archive.cluster_id):
             raise YourFault(
-                f"there is no archive of group {group} for this moment beside {self._archives.first.directory}. Nothing"
+                f"there is no archive of shard {group} for this moment beside {self._archives.first.directory}. Nothing"
                 f" was restored. Name the backup.directory, which must be the same for all members. {_ONE_BY_ONE}"
             )
         if exact:
@@ -253,7 +253,7 @@ def _check_reaches(archive: Archive, date_ms: int) -> None:
     """Without this check, one group could lack writes that came before those of another."""
     if (end_ms := archive.complete_ms) < date_ms < NEVER and not archive.has_present:
         raise YourFault(
-            f"the archive of group {archive.group} ends before this moment, at {described(end_ms)}. Nothing"
+            f"the archive of shard {archive.group} ends before this moment, at {described(end_ms)}. Nothing"
             " was restored. If the cluster runs, try again: members add to the archive every few seconds. Otherwise"
             f" write --until {shown_date(end_ms)!r}, or name no moment"
         )
@@ -268,7 +268,7 @@ def alone(snapshot: GroupSnapshot, reporter: Reporter, fetch: Fetch | None = Non
                 committed.update(fetch(number, cluster_id).transactions.decisions)
                 continue
         reporter.warn(
-            f"Some transactions across groups were open, and only group {number} knows whether they took effect. Its"
+            f"Some transactions across shards were open, and only shard {number} knows whether they took effect. Its"
             " data of this moment are missing, so they are left out"
         )
     return merge_alone(snapshot, committed)
@@ -278,11 +278,11 @@ def check_group(path: str, table: GroupTable | None, group: int, reporter: Repor
     """Raise YourFault unless the data at `path` are those of the `group` that was asked for. 0: of all groups."""
     number = FIRST_GROUP if table is None else table.number
     if not group:
-        check_whole(path, table, f"{ONLY_A_PART}. For these keys alone, add --group {number}")
+        check_whole(path, table, f"{ONLY_A_PART}. For these keys alone, add --shard {number}")
     elif group != number:
-        raise YourFault(f"{path} has the data of group {number}, not of group {group}")
+        raise YourFault(f"{path} has the data of shard {number}, not of shard {group}")
     elif table is not None and table.given and table.move:
         reporter.warn(
-            f"Some keys of database {table.move.database} were on their way to group {table.move.target}. They are"
-            " restored as they have left. That group may have newer values"
+            f"Some keys of database {table.move.database} were on their way to shard {table.move.target}. They are"
+            " restored as they have left. That shard may have newer values"
         )

@@ -74,7 +74,7 @@ def check_backup(source: Source) -> bool:
     try:
         _show(examined(source.files, source.path, TERMINAL))
         if (table := snapshot_at(source.files, source.path).table) is not None and not is_whole(table):
-            warn(f"This file has only group {table.number} of a cluster with several groups")
+            warn(f"This file has only shard {table.number} of a cluster with several shards")
     except StorageCorrupt as error:
         typer.secho(str(error), err=True, fg="red")
         return False

@@ -17,6 +17,7 @@ from typing import Annotated, Any, Literal
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from raftkv import old_names
 from raftkv.cli.options import (
     At,
     DataDirectory,
@@ -38,20 +39,30 @@ NOT_GIVEN = {"help": False, "version": False, "install_completion": False, "show
 """The defaults of the options that every command inherits. typer leaves them undefined, and then imports pydantic to
 convert them. That takes as long as everything else that a help page needs."""
 
-GROUPS = {"member": "password", "upgrade": "password", "group": "password", "wal": "help", "kubernetes": "help"}
-"""A command with subcommands -> the command before which it is listed."""
+WITH_SUBCOMMANDS = ("member", "upgrade", "shard", "wal", "kubernetes")
+
+SECTIONS = {
+    "Run members": ("dev", "serve", "settings", "secret", "kubernetes"),
+    "Inspect a cluster": ("status", "call", "help", "top-keys", "state"),
+    "Change a cluster": ("member", "transfer", "upgrade", "check-code", "password"),
+    "Manage shards": ("shard", "move", "spread"),
+    "Back up and repair": ("backup", "restore", "history", "recover", "wal"),
+    "Migrate from and to Redis": ("import", "export"),
+}
 
 
 class Program(TyperGroup):
-    """``raftkv`` with its commands in the order of this file."""
+    """``raftkv`` with its commands in `SECTIONS`."""
 
-    def list_commands(self, ctx: Any) -> list[str]:
-        """typer would list the commands with subcommands behind all others."""
-        names = super().list_commands(ctx)
-        for name, next_name in GROUPS.items():
-            names.remove(name)
-            names.insert(names.index(next_name), name)
-        return names
+    def list_commands(self, ctx: Any) -> list[str]:  # noqa: ARG002
+        return [name for names in SECTIONS.values() for name in names]
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
+        width = max(map(len, self.commands))
+        for title, names in SECTIONS.items():
+            rows = [(name.ljust(width), self.commands[name].get_short_help_str(formatter.width)) for name in names]
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
 
 class WithoutGuess(TyperCommand):
@@ -64,6 +75,7 @@ class WithoutGuess(TyperCommand):
         words = iter(args)
         for word in words:
             name, has_value, value = word.partition("=")
+            name = old_names.in_command_line(name)
             if name in single and name != "--password":
                 value = value if has_value else next(words, "")
                 if given.setdefault(name, value) != value:
@@ -79,7 +91,8 @@ app = typer.Typer(
     context_settings={
         "help_option_names": ["-h", "--help"],
         "max_content_width": 100,
-        "default_map": {**NOT_GIVEN, **dict.fromkeys(GROUPS, NOT_GIVEN)},
+        "default_map": {**NOT_GIVEN, **dict.fromkeys(WITH_SUBCOMMANDS, NOT_GIVEN)},
+        "token_normalize_func": old_names.in_command_line,
     },
     pretty_exceptions_enable=False,  # the pretty traceback shows local variables, and one of them may be the password
 )
@@ -150,8 +163,10 @@ def dev(
         list[str] | None,
         typer.Argument(metavar="-- SERVE_FLAGS", help="Flags passed to raftkv serve for each member."),
     ] = None,
-    nodes: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of members per shard.")] = 3,
-    groups: Annotated[int, typer.Option(min=1, max=9, metavar="NUMBER", help="Number of shards (Raft groups).")] = 1,
+    nodes: Annotated[
+        int, typer.Option("--members", min=1, max=9, metavar="NUMBER", help="Number of members per shard.")
+    ] = 3,
+    groups: Annotated[int, typer.Option("--shards", min=1, max=9, metavar="NUMBER", help="Number of shards.")] = 1,
     data: Annotated[
         Path | None,
         typer.Option(metavar="DIR", help="Data directory for all members. It is kept after exit. [default: data]"),
@@ -188,8 +203,8 @@ def dev(
     Examples:
       raftkv dev
       raftkv dev --reload --temp --base-port 7301
-      raftkv dev --groups 2 --data two --base-port 7201
-      raftkv dev --nodes 5 --data five --base-port 7101 -- --log-level debug
+      raftkv dev --shards 2 --data two --base-port 7201
+      raftkv dev --members 5 --data five --base-port 7101 -- --log-level debug
     """
     from contextlib import nullcontext
     from tempfile import TemporaryDirectory
@@ -376,7 +391,7 @@ WATCH_S = 10
 @app.command(cls=WithoutGuess)
 def move(
     db: Annotated[int | None, typer.Option(min=0, metavar="NUMBER", help="The database.")] = None,
-    to: Annotated[int | None, typer.Option(min=1, metavar="GROUP", help="The target shard.")] = None,
+    to: Annotated[int | None, typer.Option(min=1, metavar="SHARD", help="The target shard.")] = None,
     slots: Annotated[
         str | None, typer.Option(metavar="RANGES", help="Only these hash slots, such as 0-99,200.")
     ] = None,
@@ -393,7 +408,7 @@ def move(
     into the target shard. Ctrl-C stops the move, and the same command resumes it.
 
     \b
-    Examples, with raftkv dev --groups 2:
+    Examples, with raftkv dev --shards 2:
       raftkv move --db 1 --to 2
       raftkv move --db 0 --slots 0-99,200 --to 2
       raftkv move --db 0 --prefix bull:mail: --to 2
@@ -407,7 +422,7 @@ def move(
     elif stop:
         raise typer.BadParameter("--stop takes no --db, --to, --slots or --prefix: only one move runs at a time")
     elif db is None or to is None:
-        raise typer.BadParameter("name the database and its new group, as in --db 1 --to 2")
+        raise typer.BadParameter("name the database and its new shard, as in --db 1 --to 2")
     else:
         moving.move(
             moving.MoveFlags(db, full_address(at), password, yes, watch_seconds, read_prefixes(prefix or ())), to, slots
@@ -418,7 +433,7 @@ def move(
 def spread(
     db: Annotated[int, typer.Option(min=0, metavar="NUMBER", help="The database.")],
     groups: Annotated[
-        str | None, typer.Option(metavar="NUMBERS", help="The target shards, such as 2,3. [default: all]")
+        str | None, typer.Option("--shards", metavar="NUMBERS", help="The target shards, such as 2,3. [default: all]")
     ] = None,
     prefix: Prefixes = None,
     yes: YesToMove = False,
@@ -436,9 +451,9 @@ def spread(
     and suggests prefixes.
 
     \b
-    Examples, with raftkv dev --groups 3:
+    Examples, with raftkv dev --shards 3:
       raftkv spread --db 0
-      raftkv spread --db 0 --groups 2,3
+      raftkv spread --db 0 --shards 2,3
       raftkv spread --db 0 --prefix cache: --prefix session:
     """
     from raftkv.cli import move as moving
@@ -474,7 +489,7 @@ def member_add(
     ],
     learner: Annotated[bool, typer.Option("--learner", help="The member receives the log, but never votes.")] = False,
     group: Annotated[
-        int | None, typer.Option(min=1, metavar="NUMBER", help="Its shard, if the cluster has several.")
+        int | None, typer.Option("--shard", min=1, metavar="NUMBER", help="Its shard, if the cluster has several.")
     ] = None,
     at: At = HERE,
     password: Password = "",
@@ -585,8 +600,8 @@ def upgrade_finalize(
     upgrade.finalize(at, password, yes=yes, force=force)
 
 
-groups_ = typer.Typer(help="List or remove shards (Raft groups).", no_args_is_help=True)
-app.add_typer(groups_, name="group")
+groups_ = typer.Typer(help="List or remove shards.", no_args_is_help=True)
+app.add_typer(groups_, name="shard")
 
 
 @groups_.command("list")
@@ -595,7 +610,7 @@ def group_list(at: At = HERE, password: Password = "", json: Json = False) -> No
 
     \b
     Example:
-      raftkv group list --at :7001
+      raftkv shard list --at :7001
     """
     from raftkv.cli import group
 
@@ -604,14 +619,14 @@ def group_list(at: At = HERE, password: Password = "", json: Json = False) -> No
 
 @groups_.command("remove")
 def group_remove(
-    number: Annotated[int, typer.Argument(metavar="GROUP", min=1, help="ID of the shard.")],
+    number: Annotated[int, typer.Argument(metavar="SHARD", min=1, help="ID of the shard.")],
     at: At = HERE,
     password: Password = "",
     lost: Annotated[bool, typer.Option("--lost", help="All its members are gone: give its slots to others.")] = False,
     source: LostKeysSource = "",
     empty: Annotated[bool, typer.Option("--empty", help="With --lost: give up its keys.")] = False,
     to: Annotated[
-        str, typer.Option(metavar="GROUPS", help="With --lost: the shards that get its slots, such as 3,4.")
+        str, typer.Option(metavar="SHARDS", help="With --lost: the shards that get its slots, such as 3,4.")
     ] = "",
     until: Until = "",
     key_file: KeyFile = None,
@@ -628,8 +643,8 @@ def group_remove(
     be lost, and asks. If it is interrupted, repeat it.
 
     \b
-    Example, with raftkv dev --groups 2:
-      raftkv group remove 2 --at :7001
+    Example, with raftkv dev --shards 2:
+      raftkv shard remove 2 --at :7001
     """
     if not lost:
         from raftkv.cli import group
@@ -774,7 +789,8 @@ def restore(
         bool, typer.Option("--no-wait", help="With --into: search for COMMAND even if the archive lags behind.")
     ] = False,
     group: Annotated[
-        int, typer.Option(min=0, metavar="N", show_default=False, help="Restore only the keys of this shard.")
+        int,
+        typer.Option("--shard", min=0, metavar="N", show_default=False, help="Restore only the keys of this shard."),
     ] = 0,
     accept_replay: Annotated[
         bool,

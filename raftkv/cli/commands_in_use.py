@@ -40,7 +40,7 @@ TRANSACTIONS_MAX: Final = 10_000
 NUMBERED: Final = "keys in several slots, inside RAFT.ONCE"
 TWO_DATABASES: Final = "uses two databases"
 PATTERNS: Final = "a pattern reaches other slots"
-NOT_IN_TRANSACTION: Final = "asks all groups, inside MULTI"
+NOT_IN_TRANSACTION: Final = "asks all shards, inside MULTI"
 SCRIPT: Final = "may use undeclared keys only in the slot or whole prefix of its declared ones"
 
 _SCRIPTS: Final = frozenset({b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"})

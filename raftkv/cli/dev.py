@@ -63,7 +63,7 @@ def run_cluster(
     require_supported_system()
     if groups > 1 and machine != "redis":
         raise YourFault(
-            "--groups needs the machine redis: raftkv does not know the keys of other state machines. To add commands"
+            "--shards needs the machine redis: raftkv does not know the keys of other state machines. To add commands"
             " to a sharded cluster, use --extension"
         )
     data = Path(with_home(str(data)))
@@ -73,7 +73,7 @@ def run_cluster(
         check_owner(data, members, machine)
     check_ports(members)
     console = Console(highlight=False, soft_wrap=True)
-    in_groups = f" in {groups} groups" if groups > 1 else ""
+    in_groups = f" in {groups} shards" if groups > 1 else ""
     console.print(f"Starting {counted(len(members), 'member')}{in_groups}, with data in {escape(str(data.resolve()))}")
     # Whoever chooses a level or a format wants to see the log.
     is_verbose |= any(flag.startswith(("--log-level", "--log-format")) for flag in serve_flags)
@@ -114,7 +114,7 @@ def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str], 
                 *("--id", str(number), "--port", str(port), "--peer-port", str(peer_port)),
                 *("--http-port", str(http_port)),
                 *("--data", str(data / f"node{number}")),
-                *(("--members", table) if group == 1 else ("--group", str(group), "--join", join)),
+                *(("--members", table) if group == 1 else ("--shard", str(group), "--join", join)),
                 *serve_flags,
             ),
         )
@@ -143,7 +143,9 @@ def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
     fits = set(range(1, nodes + 1)) <= found <= set(range(1, nodes * groups + 1))
     if found and not (fits and all(group == _group_of(number, nodes) for number, group in stored.items())):
         last = max(stored.get(number, 1) for number in found)
-        flags = f"--nodes {max(found)}" if last == 1 else f"--nodes {list(stored.values()).count(1)} --groups {last}"
+        flags = (
+            f"--members {max(found)}" if last == 1 else f"--members {list(stored.values()).count(1)} --shards {last}"
+        )
         raise YourFault(
             f"{data} has the data of other members ({', '.join(f'node{n}' for n in sorted(found))}), and this command"
             f" cannot change the number of members. Use {flags}, or another directory (--data). To add a"
@@ -220,6 +222,6 @@ def _greeting(members: list[LocalMember], machine: str, *, is_temporary: bool) -
         f"{first_steps}"
         f"  dashboard  http://{HOST}:{first.http_port}/\n"
         f"  status     {escape(raftkv_command())} status :{first.port}\n"
-        + (f"  group 2    {move}\n  all groups {spread}\n" if last.group > 1 else "")
+        + (f"  shard 2    {move}\n  all shards {spread}\n" if last.group > 1 else "")
         + f"  stop       Ctrl-C   [dim](the data {'is deleted' if is_temporary else 'stays'})[/]\n"
     )

@@ -109,7 +109,7 @@ def summary_of_groups(groups: Mapping[int, Answers]) -> tuple[str, bool]:
     if len(groups) == 1:
         return summary_of(*groups.values())
     summaries = {group: summary_of(answers, is_short=True) for group, answers in groups.items()}
-    line = "; ".join(f"group {group}: {text}" for group, (text, _) in summaries.items())
+    line = "; ".join(f"shard {group}: {text}" for group, (text, _) in summaries.items())
     return line, all(is_well for _, is_well in summaries.values())
 
 
@@ -132,14 +132,14 @@ def summary_of(answers: Answers, *, is_short: bool = False) -> tuple[str, bool]:
         (answer for answer in heard if answer.leader), key=lambda answer: answer.term, default=None
     )
     if leader is not None and is_short:
-        return f"node{leader.leader} leads{f', {more}' if absent else ''}", True
+        return f"member {leader.leader} leads{f', {more}' if absent else ''}", True
     if leader is not None:
         return f"{_who_leads(leader)}, {more}, {counted(leader.commit, 'entry', 'entries')} committed", True
     return f"{'waiting' if any_is_busy and not heard else 'no leader'}, {more}", False
 
 
 def _who_leads(status: MemberStatus) -> str:
-    return f"node{status.leader} leads in term {status.term}"
+    return f"member {status.leader} leads in term {status.term}"
 
 
 def is_busy(answer: MemberStatus | RaftkvError) -> bool:

@@ -31,7 +31,7 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
         )
         for group in groups
     ]
-    print_table(("group", "leader", "members", "databases"), rows, right=("group", "leader"))
+    print_table(("shard", "leader", "members", "databases"), rows, right=("shard", "leader"))
     spread = sorted((each.db, each.prefix, group.number, each.ranges) for group in groups for each in group.slots)
     if spread:
         print_line("")
@@ -39,7 +39,7 @@ def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
             (database_cell(db, prefix), str(group), str(count_slots(own)), as_ranges(slots_in(own)))
             for db, prefix, group, own in spread
         ]
-        print_table(("database", "group", "slots", "ranges"), shares, right=("database", "group", "slots"))
+        print_table(("database", "shard", "slots", "ranges"), shares, right=("database", "shard", "slots"))
     show_loads(health)
     if health.problems:
         print_line("")
@@ -51,4 +51,4 @@ def remove(group: int, at: str, password: str) -> None:
     admin = AdminClient(full_address(at), password).for_first_group()
     with spinner("waiting until the cluster has done it"):
         admin.execute(["RAFT.GROUP", "REMOVE", str(group)])
-    print_line(f"group {group} was removed, and its members stop. No other group can have its number")
+    print_line(f"shard {group} was removed, and its members stop. No other shard can have its number")

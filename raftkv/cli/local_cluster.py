@@ -65,7 +65,7 @@ class LocalMember:
 
     @property
     def name(self) -> str:
-        return f"node{self.number}"
+        return f"member {self.number}"
 
     @property
     def style(self) -> str:
@@ -242,7 +242,7 @@ class LocalCluster:
         self._write(Text.assemble((f"{member.name} ", member.style), ("| ", "dim"), line))
 
     def _say(self, line: str) -> None:
-        self._write(Text.assemble(("dev   ", "bold"), ("| ", "dim"), (line, "bold")))
+        self._write(Text.assemble(("dev      ", "bold"), ("| ", "dim"), (line, "bold")))
 
     def _write(self, line: Text) -> None:
         """Print a line. If the output is gone, as with ``raftkv dev | head``, stop as if the terminal was closed."""
@@ -276,7 +276,7 @@ class LocalCluster:
             }
             for group, own in groups.items():
                 for line in news[group].lines(own):
-                    self._say(f"group {group}: {line}" if len(groups) > 1 else line)
+                    self._say(f"shard {group}: {line}" if len(groups) > 1 else line)
             line, is_well = summary_of_groups(groups)
             self._show_live(line, is_well=is_well)
             are_led = all(leader_of(own.values()) for own in groups.values())

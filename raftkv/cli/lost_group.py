@@ -61,31 +61,31 @@ def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost |
         status = stop_and_wait(admin)
         for database, left in lost_shares(admin, status, number).items():
             if left - lost.share_in(database):
-                raise NotDone(f"group {number} has more slots of database {database} than were shown")
+                raise NotDone(f"shard {number} has more slots of database {database} than were shown")
             _refill(admin, number, database, targets, keys, catalogs.get(database))
     except (RaftkvError, KeyboardInterrupt):
-        warn(f"Group {number} is declared lost, and some of its slots may still be unavailable. {GO_ON}")
+        warn(f"Shard {number} is declared lost, and some of its slots may still be unavailable. {GO_ON}")
         raise
-    print_line(f"group {number} was removed, and other groups serve all its slots. Make a new backup now")
+    print_line(f"shard {number} was removed, and other shards serve all its slots. Make a new backup now")
 
 
 def _check(admin: AdminClient, status: MemberStatus, number: int, targets: Sequence[int]) -> None:
     groups = status.groups
     if number not in groups:
-        raise YourFault(f"there is no group {number}, or it was removed already. See `raftkv group list`")
+        raise YourFault(f"there is no shard {number}, or it was removed already. See `raftkv shard list`")
     group = groups[number]
     running = {member.id for member in group.members if member.connected}
     answers = statuses_in(admin.statuses(group.client_addresses).values())
     running.update(each.id for each in answers if each.cluster_id == group.cluster_id)
     if running:
         raise YourFault(
-            f"group {number} is not lost: member {min(running)} is running. Nothing was changed. If a member still has"
-            " its data, `raftkv recover` loses less. Otherwise stop all members of the group"
+            f"shard {number} is not lost: member {min(running)} is running. Nothing was changed. If a member still has"
+            " its data, `raftkv recover` loses less. Otherwise stop all members of the shard"
         )
     check_groups(targets, groups)
     for target in (FIRST_GROUP, *targets):
         if groups[target].leader is None:
-            raise NotDone(f"group {target} has no leader. Nothing was changed")
+            raise NotDone(f"shard {target} has no leader. Nothing was changed")
 
 
 def _preview(
@@ -96,7 +96,7 @@ def _preview(
     keys: LostKeys | None,
     catalogs: Catalogs,
 ) -> None:
-    print_line(f"Group {number} will be removed for good.")
+    print_line(f"Shard {number} will be removed for good.")
     rows = []
     for database, own in slots.items():
         restored = _restored(keys, database)
@@ -107,16 +107,16 @@ def _preview(
             plan = plan_refill(status.groups, database, prefix, ranges, targets)
             rows.append((name, f"{count_slots(ranges):,}", f"{counts[prefix]:,}", as_ranges(plan)))
     if rows:
-        headings = ("database", "slots", "restored keys", "to groups")
+        headings = ("database", "slots", "restored keys", "to shards")
         print_table(headings, rows, right=headings[:-1])
-    for line in _losses(status, number, keys) if slots else ["LOST: nothing. Other groups have all keys."]:
+    for line in _losses(status, number, keys) if slots else ["LOST: nothing. Other shards have all keys."]:
         print_line(line)
     for line in _about_indexes(catalogs, keys):
         print_line(line)
     if (move := status.moving) is not None:
-        print_line(f"The move of database {move.db} from group {move.source} to group {move.target} will be stopped.")
+        print_line(f"The move of database {move.db} from shard {move.source} to shard {move.target} will be stopped.")
         if move.target == number:
-            print_line(f"Keys in transit return to group {move.source}, without any writes that group {number} took.")
+            print_line(f"Keys in transit return to shard {move.source}, without any writes that shard {number} took.")
     if members := [member.id for member in status.groups[number].members]:
         print_line(
             f"Confirm that its members ({as_ranges(members)}) are stopped. If they are only cut off, they go on"
@@ -138,13 +138,13 @@ def _losses(status: MemberStatus, number: int, keys: LostKeys | None) -> Iterato
         yield f"The archives show {counted(len(keys.torn), 'such commit')}. Among the writes that remain:"
         for sent in keys.torn[:TORN_SHOWN_MAX]:
             yield f"  {shown_date(sent.date_ms)}  {shown_command(sent)}"
-    yield "KEPT: all keys of the other groups."
+    yield "KEPT: all keys of the other shards."
 
 
 def _about_indexes(catalogs: Catalogs, keys: LostKeys | None) -> Iterator[str]:
     for database, copy in catalogs.items():
         if copy is not None:
-            yield f"KEPT: the index definitions of database {database}, from the copy in another group."
+            yield f"KEPT: the index definitions of database {database}, from the copy in another shard."
         elif keys is None:
             yield f"LOST: any index definitions of database {database}. Create them again with FT.CREATE."
         else:

@@ -43,9 +43,9 @@ def add(member_id: int, address: str, learner: bool, at: str, password: str, gro
     if not group and (listed := _group_with(groups, member_id)):
         group = listed.number
     if groups and group is None:
-        raise YourFault(f"the cluster has several groups. Say with --group which one member {member_id} is for")
+        raise YourFault(f"the cluster has several shards. Say with --shard which one member {member_id} is for")
     if group not in (groups or (None, FIRST_GROUP)):
-        raise YourFault(f"there is no group {group}")
+        raise YourFault(f"there is no shard {group}")
     _change(command, member_id, admin.for_group(groups.get(group or FIRST_GROUP)))
     typer.echo(f"member {member_id} is a {'learner' if learner else 'voter'} at {full_address(address)}")
 
@@ -83,12 +83,12 @@ def _in_each_group(admin: AdminClient, work: Callable[[AdminClient], object]) ->
         return [work(admin)]
     results, failures = [], []
     for number, group in groups.items():
-        print_line(f"group {number}" if number == min(groups) else f"\ngroup {number}", "bold")
+        print_line(f"shard {number}" if number == min(groups) else f"\ngroup {number}", "bold")
         try:
             results.append(work(admin.for_group(group)))
         except (NotDone, OutcomeUnknown) as error:
             print_line("failed", "red")
-            failures.append(f"group {number}: {error}")
+            failures.append(f"shard {number}: {error}")
     if failures:
         raise NotDone("\n".join(failures))
     return results
@@ -196,7 +196,7 @@ def progress(status: MemberStatus, member_id: int | None) -> str:
 
 def _show_rows(rows: Sequence[Mapping[str, Any]]) -> None:
     group = ["group"] if rows and "group" in rows[0] else []
-    columns = (*group, "id", "role", "leads", "peer address", "client address", "connected", "match")
+    columns = (*["shard"] * len(group), "id", "role", "leads", "peer address", "client address", "connected", "match")
     cells = [
         (
             *(str(row[name]) for name in (*group, "id")),
@@ -209,7 +209,7 @@ def _show_rows(rows: Sequence[Mapping[str, Any]]) -> None:
         )
         for row in rows
     ]
-    print_table(columns, cells, right=("group", "id", "match"))
+    print_table(columns, cells, right=("shard", "id", "match"))
 
 
 def _show_verdicts(members: Sequence[Mapping[str, Any]]) -> None:

@@ -101,7 +101,7 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
     admin = options.admin.for_group(groups.get(FIRST_GROUP))
     if not groups:  # the member only has to say whether there is such a database
         admin.execute(["RAFT.GROUP", "MOVE", str(database), str(FIRST_GROUP)])
-        return print_line(f"nothing to move: database {database} is in group {FIRST_GROUP}")
+        return print_line(f"nothing to move: database {database} is in shard {FIRST_GROUP}")
     owner_in(groups, database)  # a wrong number is told without any wait
     with _stopping_at_ctrl_c(admin, options, has_sent=False):
         status = _when_no_move_is_left(admin, "waiting for an earlier move")
@@ -116,7 +116,7 @@ def _run(options: MoveFlags, groups: GroupList, make_plan: Callable[[Owners], Pl
             _send(admin, options, prefix if has_prefixes else None, plan, tell)
     if plans:
         for number, home in stream_databases(admin).items():
-            print_line(f"the change stream of group {number} is in database {home}")
+            print_line(f"the change stream of shard {number} is in database {home}")
     for prefix in options.prefixes:
         if prefix not in after.runs_by_prefix:
             warn(f"{placed(database, prefix.decode())} is placed like the keys around it, so it will move with them")
@@ -146,9 +146,9 @@ def _where(database: int, owner: DatabaseOwner) -> str:
 def _in_groups(owners: Owners) -> str:
     first, *others = sorted({*owners})
     if not others:
-        return f"in group {first}"
-    shares = [f"{counted(owners.count(each), 'slot', grouped=True)} in group {each}" for each in (first, *others)]
-    return f"spread, with {', '.join(shares[:-1])} and {shares[-1]}"
+        return f"in shard {first}"
+    shares = [f"{counted(owners.count(each), 'slot', grouped=True)} in shard {each}" for each in (first, *others)]
+    return f"sharded, with {', '.join(shares[:-1])} and {shares[-1]}"
 
 
 # ---- before the move
@@ -184,12 +184,12 @@ def _about_commands(options: MoveFlags, groups: GroupList, after: DatabaseOwner)
     with spinner("watching"):
         findings = watch(addresses, options.password, options.database, after, options.watch_s)
     seen = counted(findings.commands, "command", grouped=True)
-    print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a spread database refuses'}")
+    print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a sharded database refuses'}")
     if findings.found:
         found = sorted(findings.found.items(), key=lambda each: (-each[1].count, each[0]))
         rows = [(f"{finding.count:,}", what, why, finding.example) for (what, why), finding in found]
         print_table(("count", "command", "problem", "example"), rows, right=("count",))
-        yield "A spread database refuses the commands above. It refuses a script if that uses undeclared keys."
+        yield "A sharded database refuses the commands above. It refuses a script if that uses undeclared keys."
     if not options.prefixes:
         _suggest_prefixes(options, findings, after)
     for gap in findings.gaps:
@@ -202,7 +202,7 @@ def _suggest_prefixes(options: MoveFlags, findings: Findings, after: DatabaseOwn
         percent = 100 * sum(counts.values()) // len(sample)
         groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
         print_line(f"about {percent}% of the keys have prefixes that no script was seen to use. To shard only those:")
-        print_line(f"  raftkv spread --db {options.database} --groups {groups} {_as_flags(counts)} --at {options.at}")
+        print_line(f"  raftkv spread --db {options.database} --shards {groups} {_as_flags(counts)} --at {options.at}")
 
 
 def _as_flags(prefixes: Iterable[bytes]) -> str:
@@ -222,7 +222,7 @@ def _progress(options: MoveFlags, prefix: bytes, plan: Plan) -> Iterator[OnStatu
         nonlocal due_s
         groups, moving = status.groups, newest_move(status, options.admin)
         share = share_moved(groups, moving, options.database, prefix, plan)
-        text = visible(describe_move(moving, groups) if moving else "waiting for the leaders of the groups")
+        text = visible(describe_move(moving, groups) if moving else "waiting for the leaders of the shards")
         bar.update(task, completed=share, description=text)
         if not console.is_terminal and time.monotonic() >= due_s:
             console.print(f"{int(100 * share)} %: {text}", markup=False, emoji=False)
@@ -254,8 +254,8 @@ def _when_no_move_is_left(admin: AdminClient, doing: str, *, is_stopping: bool =
         elif admin.clock.now_s() - led_s > LEADERLESS_S:
             number = min(down or [group.number for group in groups if not group.members])
             raise NotDone(
-                f"the move of database {status.moving.db} waits for group {number}, which has no leader. Repair that"
-                f" group. If it is lost for good, run `raftkv group remove {number} --lost`"
+                f"the move of database {status.moving.db} waits for shard {number}, which has no leader. Repair that"
+                f" shard. If it is lost for good, run `raftkv shard remove {number} --lost`"
             )
         if admin.clock.now_s() >= due_s and (moving := newest_move(status, admin)):
             warn(f"{doing}: {describe_move(moving, status.groups)}")

@@ -126,7 +126,7 @@ Member {plan.owner.member_id} of cluster {plan.owner.cluster_id} will become the
   members afterwards  {_listed(plan.after.members)}; never again: {_listed(plan.after.removed)}
 LOST: every acknowledged write that this member does not have.
 KEPT: everything that this member has, up to entry {plan.index - 1}{doubtful}.
-With several groups, it may also lack keys that have moved here, and its part of recent cross-shard transactions."""
+With several shards, it may also lack keys that have moved here, and its part of recent cross-shard transactions."""
 
 
 def _report(plan: RecoveryPlan, now: datetime) -> str:
@@ -141,7 +141,7 @@ Recovered on {now:%Y-%m-%d %H:%M:%S} UTC: member {plan.owner.member_id} of clust
 
 
 def _next_steps(plan: RecoveryPlan, group: int) -> str:
-    others, in_group = plan.after.learners, "" if group == FIRST_GROUP else f" --group {group}"
+    others, in_group = plan.after.learners, "" if group == FIRST_GROUP else f" --shard {group}"
     report = f"""\
 Start this member with the same settings as before, unless it runs. Do not change cluster.members either: it says how
 the cluster began, not who belongs to it now. The member leads at once. Others join it with new numbers:

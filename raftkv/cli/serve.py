@@ -23,7 +23,7 @@ from typer.core import TyperCommand
 from raftkv import old_names
 from raftkv.config import FILE_VARIABLE, load, with_home
 from raftkv.portable import require_supported_system
-from raftkv.settings import SETTINGS, Setting, Settings
+from raftkv.settings import BY_NAME, SETTINGS, Setting, Settings
 
 ConfigOption = Annotated[
     Path | None,
@@ -31,19 +31,61 @@ ConfigOption = Annotated[
 ]
 
 
+COMMON_SETTINGS = {
+    "node.id": "This member's ID, unique in the cluster.",
+    "node.data_dir": "Directory for the log and snapshots.",
+    "client.host": "Address to listen on for clients.",
+    "client.port": "Port for clients.",
+    "peer.host": "Address to listen on for other members.",
+    "peer.port": "Port for other members.",
+    "peer.secret_file": "File with the members' shared secret.",
+    "cluster.members": "All members of a new cluster, as ID=HOST:PORT.",
+    "cluster.join": "Client address of a cluster to join.",
+    "cluster.group": "This member's shard.",
+    "http.port": "Port for the dashboard, metrics and probes.",
+    "backup.directory": "Directory or S3 bucket for the archive.",
+    "machine.class": "State machine to serve, as MODULE:CLASS.",
+    "redis.extensions": "Extension to load, as MODULE:NAME.",
+}
+"""What ``--help`` shows."""
+
+_HELP_ALL = "--help-all"
+
+
+def _print_all_settings(ctx: typer.Context, is_wanted: bool) -> None:
+    if is_wanted:
+        ctx.meta[_HELP_ALL] = True
+        typer.echo(ctx.get_help())
+        raise typer.Exit
+
+
+HelpAllOption = Annotated[
+    bool, typer.Option(_HELP_ALL, callback=_print_all_settings, is_eager=True, help="Show all settings and exit.")
+]
+
+
 class SettingsCommand(TyperCommand):
-    """A command whose help page explains the settings section by section."""
+    """A command whose help page lists the common settings, or explains all of them section by section."""
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         for parameter in self.params:
             # Hidden only now: the shell still completes these options.
-            parameter.hidden = parameter.name not in ("config", "help")  # type: ignore[attr-defined]
+            parameter.hidden = parameter.name not in ("config", "help", "help_all")  # type: ignore[attr-defined]
         super().format_options(ctx, formatter)
+        if _HELP_ALL not in ctx.meta:
+            with formatter.section("Common settings (`raftkv settings` prints all as a file)"):
+                formatter.write_dl([_summary(BY_NAME[name], text) for name, text in COMMON_SETTINGS.items()])
+            return
         sections = typing.get_type_hints(Settings)
         for section, settings in itertools.groupby(SETTINGS, lambda setting: setting.section):
             with formatter.section(f"[{section}] {str(sections[section].__doc__).rstrip('.')}"):
                 for setting in settings:
                     _explain(setting, formatter)
+
+
+def _summary(setting: Setting, text: str) -> tuple[str, str]:
+    default = f" [default: {setting.text(setting.default)}]" if setting.default else ""
+    return f"{_flags(setting)[0]} {_metavar(setting)}", text + default
 
 
 def _explain(setting: Setting, formatter: Any) -> None:
@@ -74,10 +116,10 @@ def command() -> Any:
 
 def _with_settings(function: Callable[..., None]) -> Callable[..., None]:
     """Give `function` one optional text parameter for each setting. typer makes options from a function's signature."""
-    own = [p for p in inspect.signature(function).parameters.values() if p.kind is not p.VAR_KEYWORD]
+    own = [p for p in inspect.signature(function, eval_str=True).parameters.values() if p.kind is not p.VAR_KEYWORD]
     options = [_option(setting.alias or setting.dashed, _flags(setting), setting.doc) for setting in SETTINGS]
     options += [_option(name, [f"--{name}"], "") for name in old_names.SETTINGS]
-    parameters = [p.replace(annotation=ConfigOption) for p in own] + options
+    parameters = own + options
     function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     function.__annotations__ = {p.name: p.annotation for p in parameters}
     return function
@@ -101,7 +143,11 @@ def end_at_signals() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the settings are being read right now
 
 
-def serve(config: ConfigOption = None, **texts: str | list[str] | None) -> None:
+def serve(
+    config: ConfigOption = None,
+    help_all: HelpAllOption = False,  # noqa: ARG001 (its callback does the work)
+    **texts: str | list[str] | None,
+) -> None:
     """Run one member of a cluster, until SIGTERM or Ctrl-C.
 
     Flags override environment variables, which override the settings file. SIGHUP reloads the file.

@@ -97,7 +97,7 @@ def _show_releases(answers: Answers) -> None:
 def show_loads(health: ClusterHealth) -> None:
     if any(group.load for group in health.groups.values()):
         typer.echo()
-        rows = [(f"group {number}", *_load_cells(group.load)) for number, group in health.groups.items()]
+        rows = [(f"shard {number}", *_load_cells(group.load)) for number, group in health.groups.items()]
         print_table(("", *LOAD_COLUMNS), rows, right=LOAD_COLUMNS)
 
 
@@ -118,13 +118,13 @@ def database_cell(database: int, prefix: str) -> str:
 
 
 def describe_move(moving: MoveStatus, groups: GroupList) -> str:
-    facts = [f"{placed(moving.db, moving.prefix)} moves from group {moving.source} to group {moving.target}"]
+    facts = [f"{placed(moving.db, moving.prefix)} moves from shard {moving.source} to shard {moving.target}"]
     if moving.slots < SLOTS:
         facts.append(f"{moving.slots_moved:,} of {counted(moving.slots, 'slot', grouped=True)}")
     elif moving.keys:
         facts.append(f"{moving.keys_copied:,} of {counted(moving.keys, 'key', grouped=True)}")
     needed = sorted({FIRST_GROUP, moving.source, moving.target} & groups.keys())
-    return "; ".join([*facts, *(f"group {each} has no leader" for each in needed if not groups[each].leader)])
+    return "; ".join([*facts, *(f"shard {each} has no leader" for each in needed if not groups[each].leader)])
 
 
 def move_in(answers: Iterable[MemberStatus | RaftkvError], moving: MoveStatus) -> MoveStatus:
@@ -161,12 +161,12 @@ def _show_groups(answers: Answers, knowing: Sequence[MemberStatus]) -> None:
     rest = dict(answers)
     for number, group in newest.groups.items():
         is_led = any(each.leader for each in listed if each.number == number)
-        title = f"group {number}: {_what_it_has(group)}{'' if is_led else '; no leader'}"
+        title = f"shard {number}: {_what_it_has(group)}{'' if is_led else '; no leader'}"
         print_line(title if number == min(newest.groups) else f"\n{title}", "bold" if is_led else "bold red")
         if own := {at: rest.pop(at) for at in answers if numbers.get(at) == number}:
             _show_group(own)
     if rest:
-        print_line("\nin no group", "bold")
+        print_line("\nin no shard", "bold")
         _show_members(rest)
     if moving := newest.moving:
         print_line(f"\n{describe_move(move_in(knowing, moving), newest.groups)}", "yellow")

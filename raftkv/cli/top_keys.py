@@ -68,5 +68,5 @@ def _place(key: PlacedKey) -> tuple[str, str, str, str]:
 def _show(title: str, figures: tuple[str, str], rows: list[tuple[str, str, str, str, str, str]]) -> None:
     print_line(title if rows else f"{title}: none", "bold")
     if rows:
-        numbers = (*figures, "group", "database", "slot")
+        numbers = (*figures, "shard", "database", "slot")
         print_table((*numbers, "key"), rows, right=numbers)

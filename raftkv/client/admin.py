@@ -108,7 +108,7 @@ class AdminClient:
             raise NotDone(f"nothing was done: {error}") from error
         if status.is_sharded and status.group not in status.groups:
             raise NotDone(
-                f"nothing was done: the member at {self.address} is in no group that it knows. Ask another member"
+                f"nothing was done: the member at {self.address} is in no shard that it knows. Ask another member"
             )
         return {number: self._best_first(group, status.id) for number, group in status.groups.items()}
 
@@ -124,7 +124,7 @@ class AdminClient:
         if group is None:
             return self
         if not group.client_addresses:
-            raise NotDone(f"nothing was done: no member of group {group.number} is connected to the asked member")
+            raise NotDone(f"nothing was done: no member of shard {group.number} is connected to the asked member")
         return self.at(group.client_addresses[0])
 
     def for_first_group(self) -> AdminClient:
@@ -140,7 +140,7 @@ class AdminClient:
             if isinstance(status, MemberStatus) and status.cluster_id == group.cluster_id
         }
         if not found:
-            raise NotDone(f"no member of group {group.number} answers at {', '.join(answers) or 'a known address'}")
+            raise NotDone(f"no member of shard {group.number} answers at {', '.join(answers) or 'a known address'}")
         best = min(found, key=lambda address: (not found[address].leader, found[address].role != "follower"))
         return self.at(best), found[best]
 

@@ -25,7 +25,7 @@ def check_groups(named: Sequence[int], groups: GroupList) -> None:
     for number in named:
         if number != FIRST_GROUP and number not in groups:
             raise YourFault(
-                f"there is no group {number}. Its first member begins it: raftkv serve --group {number} --join"
+                f"there is no shard {number}. Its first member begins it: raftkv serve --shard {number} --join"
             )
 
 
@@ -101,7 +101,7 @@ def risks_of_force(admin: AdminClient, groups: GroupList, targets: Iterable[int]
     for target in targets:
         info = _info_of(admin, groups[target])
         if info.get("maxmemory", "0") != "0" and info.get("maxmemory_policy") != "noeviction":
-            yield f"With --yes, group {target} evicts keys of any database if the move exceeds its maxmemory."
+            yield f"With --yes, shard {target} evicts keys of any database if the move exceeds its maxmemory."
 
 
 def stream_databases(admin: AdminClient) -> dict[int, int]:
@@ -138,14 +138,14 @@ def _about_archives(pairs: Sequence[tuple[int, int]], infos: Mapping[int, Mappin
     for target in sorted({target for source, target in pairs if infos[source].get("backup_enabled") == "1"}):
         info = infos[target]
         if not info:
-            yield f"The archive of group {target} could not be checked, because no member answers INFO."
+            yield f"The archive of shard {target} could not be checked, because no member answers INFO."
         elif info.get("backup_enabled") != "1":
             yield (
-                f"Group {target} has no archive, so the keys that move are not backed up, and the cluster's archive"
+                f"Shard {target} has no archive, so the keys that move are not backed up, and the cluster's archive"
                 " becomes incomplete. Set backup.directory on its members."
             )
         elif problem := info.get("backup_problem"):
-            yield f"The archive of group {target} fails: {problem}."
+            yield f"The archive of shard {target} fails: {problem}."
 
 
 def _about_archive_settings(pairs: Sequence[tuple[int, int]], infos: Mapping[int, Mapping[str, str]]) -> Iterator[str]:
@@ -153,7 +153,7 @@ def _about_archive_settings(pairs: Sequence[tuple[int, int]], infos: Mapping[int
         for name in ("backup.directory", "backup.encrypt_to"):
             before, after = infos[source].get(name), infos[target].get(name)
             if None not in (before, after) and before != after:
-                yield f"{name} is {before!r} in group {source}, but {after!r} in group {target}."
+                yield f"{name} is {before!r} in shard {source}, but {after!r} in shard {target}."
 
 
 def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: AdminClient) -> Iterator[str]:
@@ -163,22 +163,22 @@ def _about_voters(groups: GroupList, pairs: Sequence[tuple[int, int]], admin: Ad
         if (status := _newest_status(admin, groups[number])) is not None:
             voters[number] = len(status.voters)
         else:
-            yield f"No member of group {number} answers, so its voters could not be counted."
+            yield f"No member of shard {number} answers, so its voters could not be counted."
     for source, target in pairs:
         if source in voters and target in voters and voters[target] < voters[source]:
             few = counted(voters[target], "voter")
-            yield f"Group {target} has {few}, and group {source} has {voters[source]}: the data gets less safe."
+            yield f"Shard {target} has {few}, and shard {source} has {voters[source]}: the data gets less safe."
 
 
 def _about_streams(admin: AdminClient, database: int, groups: GroupList, after: DatabaseOwner) -> Iterator[str]:
     if not _has_stream(admin):
         return
     yield (
-        "notify-stream is set, and each group has a stream of its own, in a database that it has whole. Readers miss"
-        " the changes of the keys that move, unless they read the stream of their new group."
+        "notify-stream is set, and each shard has a stream of its own, in one of its unsharded databases. Readers miss"
+        " the changes of the keys that move, unless they read the stream of their new shard."
     )
     sharing = {*after.groups}
     for number, group in groups.items():
         has_whole = sharing == {number} or {*group.databases} - {database}
         if not has_whole and (number in sharing or any(each.db != database for each in group.slots)):
-            yield f"Group {number} would have no whole database, and so lose its events. Move one there first."
+            yield f"Shard {number} would have no unsharded database, and so lose its events. Move one there first."

@@ -38,11 +38,11 @@ def read_slots(text: str) -> SlotRanges:
 def read_groups(text: str) -> list[int]:
     """Read "2,3". Raises YourFault."""
     if not re.fullmatch(r" *[0-9]{1,20} *(, *[0-9]{1,20} *)*", text):
-        raise YourFault(f"--groups takes the numbers of groups, such as 2,3, and not {text!r}")
+        raise YourFault(f"--shards takes the numbers of shards, such as 2,3, and not {text!r}")
     named = Counter(map(int, text.split(",")))
     [(group, count)] = named.most_common(1)
     if count > 1:
-        raise YourFault(f"--groups names group {group} twice")
+        raise YourFault(f"--shards names shard {group} twice")
     return sorted(named)
 
 

@@ -85,7 +85,7 @@ def groups_of(reports: Iterable[MemberReport], unheard: Collection[int]) -> dict
         leaders = (each.groups[number].leader for each in (*own, *ordered) if number in each.groups)
         groups[number] = Group(
             number=number,
-            name="the cluster" if known.keys() == {FIRST_GROUP} else f"group {number}",
+            name="the cluster" if known.keys() == {FIRST_GROUP} else f"shard {number}",
             members=sorted(view.members),
             down=sorted({*view.members} - up),
             leader=next(filter(None, leaders), None),

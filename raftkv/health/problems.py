@@ -49,7 +49,7 @@ _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBL
 
 KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}#fenced-members"),
-    "declared_lost": (CRITICAL, "Repeat `raftkv group remove {group} --lost`"),
+    "declared_lost": (CRITICAL, "Repeat `raftkv shard remove {group} --lost`"),
     "history_differs": (
         CRITICAL,
         f"Keep all data directories, and choose one side: see {_TROUBLESHOOTING}#different-histories",
@@ -68,7 +68,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
     "commits_stalled": (CRITICAL, f"Check the disks and the load of its members: see {_STALLED_DISK}"),
-    "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other groups"),
+    "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other shards"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
     "disk_stalled": (WARNING, f"Check their volumes, and stop no other member: see {_STALLED_DISK}"),
     "settings_differ": (WARNING, "Correct the settings, and restart those members one by one"),
@@ -78,10 +78,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "member_down": (WARNING, "Start each missing member, or check its network. Replace it only if its data is lost"),
     "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
-    "acl_behind": (WARNING, "Restore its quorum and its links to group 1. The change then arrives automatically"),
-    "move_stuck": (WARNING, "Repair the groups involved, and the move resumes. Or run `raftkv move --stop`"),
+    "acl_behind": (WARNING, "Restore its quorum and its links to shard 1. The change then arrives automatically"),
+    "move_stuck": (WARNING, "Repair the shards involved, and the move resumes. Or run `raftkv move --stop`"),
     "missed_move": (WARNING, "If it has lost keys, restore them from the archive or a backup"),
-    "old_lock": (WARNING, f"Repair the awaited group: see {_TROUBLESHOOTING}#keys-stay-locked"),
+    "old_lock": (WARNING, f"Repair the awaited shard: see {_TROUBLESHOOTING}#keys-stay-locked"),
     "migration_failed": (WARNING, HOW_TO_REPAIR_MIGRATION),
     "code_differs": (WARNING, "Deploy the same code on all members. If writes behave differently, raise its version"),
     "timer_stuck": (
@@ -162,7 +162,7 @@ def _recovery(group: Group) -> str:
         return f"run `raftkv recover` on a survivor: see {_TROUBLESHOOTING}#when-a-majority-is-lost"
     if group.number == FIRST_GROUP:
         return f"build a new cluster from `raftkv backup --partial`: see {_LOST_SHARD}"
-    return f"run `raftkv group remove {group.number} --lost`: see {_LOST_SHARD}"
+    return f"run `raftkv shard remove {group.number} --lost`: see {_LOST_SHARD}"
 
 
 def _at_members(kind: str, group: Group, text: str, members: Collection[int]) -> Iterator[Problem]:
@@ -335,12 +335,12 @@ def _move(group: Group, groups: Groups) -> Iterator[Problem]:
     if not group.members:  # its slots are being refilled, which `raftkv move --stop` would interrupt
         return
     needed = sorted({FIRST_GROUP, move.source, move.target} & groups.keys())
-    reasons = [f"group {number} has no leader" for number in needed if groups[number].leader is None]
+    reasons = [f"shard {number} has no leader" for number in needed if groups[number].leader is None]
     leader = group.leader_report
     if leader and leader.resources and leader.resources.move_stalled_s > STALLED_MOVE_S:
         reasons.append(f"no progress for {as_duration(1000 * leader.resources.move_stalled_s)}")
     if reasons:
-        text = f"is stuck moving database {move.db} to group {move.target}: {', '.join(reasons)}"
+        text = f"is stuck moving database {move.db} to shard {move.target}: {', '.join(reasons)}"
         yield _problem("move_stuck", group, text)
 
 
@@ -353,7 +353,7 @@ def _replication(group: Group, _groups: Groups) -> Iterator[Problem]:
         awaited, age = leader.lock_waits_for_group, as_duration(leader.lock_age_ms)
         transactions = counted(leader.prepared_transactions, "transaction")
         facts = f"{transactions} with locks, {counted(leader.lock_requests_waiting, 'request')} waiting"
-        yield _problem("old_lock", group, f"has an old lock: it has waited for group {awaited} for {age}; {facts}")
+        yield _problem("old_lock", group, f"has an old lock: it has waited for shard {awaited} for {age}; {facts}")
     behind = [member for member, lag in leader.lags.items() if lag > LAG_ENTRIES_MAX]
     yield from _at_members("follower_behind", group, f"lags by over {LAG_ENTRIES_MAX:,} entries at {{}}", behind)
     if leader.resources is not None:

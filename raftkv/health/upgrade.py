@@ -29,7 +29,7 @@ class UpgradeStatus(msgspec.Struct, frozen=True):
             state = "held until `raftkv upgrade finalize`"
             if not self.held_by:
                 state = "finalizes automatically once all members are upgraded and connected"
-            rollback = "possible" if self.can_roll_back else "unknown while group 1 has no leader"
+            rollback = "possible" if self.can_roll_back else "unknown while shard 1 has no leader"
             return [f"upgrade: {state}", f"pending: {', '.join(self.pending)}", f"rollback: {rollback}"]
         if self.activating:
             unfinished = f"not yet active on every member: {', '.join(self.activating)}"

@@ -316,7 +316,7 @@ class ImportWriter:
 def _cannot_go_on(problem: str) -> YourFault:
     return YourFault(
         f"{problem}. So the cluster has other data than the source, and the import cannot go on. Delete the data of the"
-        " cluster with FLUSHALL. Then import a new copy, or first make the databases whole in one group"
+        " cluster with FLUSHALL. Then import a new copy, or first move each database to one shard"
     )
 
 

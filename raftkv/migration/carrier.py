@@ -180,7 +180,7 @@ class Carrier:
         for group in (group for group in status.groups.values() if group.databases or group.slots):
             addresses = group.client_addresses
             if not addresses:
-                raise NotDone(f"no member of group {group.number} is connected")
+                raise NotDone(f"no member of shard {group.number} is connected")
             asked = _Home(addresses, self._password, self._nursery)
             replies += await asked.ask(command)
             asked.disconnect("is not used any more")
@@ -255,7 +255,7 @@ class Carrier:
         if is_out_of_reach(outcomes.whole):
             if not self.layout.firsts:
                 raise YourFault(
-                    "the cluster has several groups, and the import has not learned them. If they are new, repeat the"
+                    "the cluster has several shards, and the import has not learned them. If they are new, repeat the"
                     " command. Otherwise give the user the rule +raft.status"
                 )
             if guests := {command.database for command in batch} - {home}:
@@ -274,9 +274,9 @@ class Carrier:
         database, args, name = command.database, command.args, command.args[0].upper().decode()
         if name not in ("FLUSHDB", "FUNCTION", "SCRIPT"):
             raise YourFault(
-                f"database {database} is spread, so it cannot take the source's {name} ({refusal})."
+                f"database {database} is sharded, so it cannot take the source's {name} ({refusal})."
                 " Everything before this command is imported, and nothing from it on. Make the database whole with"
-                f" `raftkv move --db {database} --to GROUP`, and repeat the import"
+                f" `raftkv move --db {database} --to SHARD`, and repeat the import"
             )
         try:
             [outcome] = await (self._empty(database) if name == "FLUSHDB" else self.ask(args))
@@ -430,7 +430,7 @@ class _Home:
             status = read_status(reply)
             if status.is_sharded and not status.groups:
                 connection.close("is of no use")
-                raise NotDone("this member has not heard of the other groups yet")
+                raise NotDone("this member has not heard of the other shards yet")
             self.members.learn(status.client_addresses)
             if status.leader_address and status.leader_address != address:
                 connection.close("another member leads")

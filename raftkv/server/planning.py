@@ -70,7 +70,7 @@ def _check_group(settings: Settings, files: Files) -> None:
     except StorageCorrupt:
         return  # reported later, unless the member replaces its data
     if stored is not None and stored.group != group:
-        reason = f"{data_dir} has the data of group {stored.group}. Set cluster.group = {stored.group}"
+        reason = f"{data_dir} has the data of shard {stored.group}. Set cluster.group = {stored.group}"
         raise ConfigError("cluster", "group", group, f"{reason}, or use an empty data directory")
 
 
@@ -132,9 +132,9 @@ def _place_in_group(settings: Settings, stored: origin.ClusterOrigin | None, has
         return stored
     data_dir, cluster = settings.node.data_dir, settings.cluster
     if stored is None and has_data:
-        reason = f"{data_dir} has data, but no file {origin.FILE} that names its group. Use an empty data directory"
+        reason = f"{data_dir} has data, but no file {origin.FILE} that names its shard. Use an empty data directory"
     elif not (cluster.join or cluster.wait):
-        reason = "a new member of this group needs cluster.join: the address of any member of the cluster"
+        reason = "a new member of this shard needs cluster.join: the address of any member of the cluster"
     else:
         return NOWHERE
     raise ConfigError("cluster", "group", cluster.group, reason)

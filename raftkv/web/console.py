@@ -354,7 +354,7 @@ class Console:
     async def _take_backup(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """Take a snapshot of this member's state, and return the address at which the page can fetch it once."""
         if self._frontend.replica.groups.are_several:
-            raise Refusal(409, "this member has only the databases of its own group. Use raftkv backup")
+            raise Refusal(409, "this member has only the databases of its own shard. Use raftkv backup")
         with trio.move_on_after(SNAPSHOT_S):
             [index] = await self._ask(session, self._own_address, [BACKUP], address)
             [stored] = await self._ask(session, self._own_address, [("RAFT.SNAPSHOT", "LIST")], address)

@@ -277,7 +277,7 @@ def problem_of(frontend: Frontend) -> str:
     if status.member_id not in status.membership.members:
         return "this member does not belong to the cluster"
     if frontend.replica.groups.are_several and frontend.replica.groups.table is None:
-        return "this member's group has not got the users and settings from group 1 yet"
+        return "this member's shard has not got the users and settings from shard 1 yet"
     if not status.has_disk_room and status.leader_id != status.member_id:  # the leader takes DEL if all disks are full
         return "the disk of this member is full"
     if status.disk_stalled_ms >= STALLED_MS and status.leader_id != status.member_id:  # shared storage stalls all

@@ -225,7 +225,7 @@ function showTiles(alive, groups) {
   const total = (name) => sum(groups.map((group) => group.load?.[name] ?? 0));
   const [keys, expiring] = [total("keys"), total("keys_expiring")];
   const problems = groups.flatMap((group) => group.problems);
-  const silent = groups.filter((group) => !group.load).map((group) => `without group ${group.number}`).join(", ");
+  const silent = groups.filter((group) => !group.load).map((group) => `without shard ${group.number}`).join(", ");
   const hits = sum(alive.map((member) => Number(member.info.keyspace_hits)));
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
   const tiles = [
@@ -248,13 +248,13 @@ function aboutLimit(groups) {
   const [fullest] = groups.filter(({ load }) => load.memory_limit_bytes).sort((a, b) => share(b) - share(a));
   if (!fullest) return "no limit";
   if (groups.length === 1) return `of ${bytes(fullest.load.memory_limit_bytes)}`;
-  return `group ${fullest.number} is ${Math.round(100 * share(fullest))} % full`;
+  return `shard ${fullest.number} is ${Math.round(100 * share(fullest))} % full`;
 }
 
 // The cluster is backed up as far as its slowest group.
 function aboutArchive(groups) {
   const without = groups.find((group) => !group.archive);
-  if (without) return ["–", `group ${without.number} ${without.load ? "has no archive" : "does not answer"}`];
+  if (without) return ["–", `shard ${without.number} ${without.load ? "has no archive" : "does not answer"}`];
   const [slowest] = groups.map((group) => group.archive).sort((a, b) => a.safe_time - b.safe_time);
   if (!slowest.safe_time) return ["–", "no backup yet"];
   const writer = slowest.member ? `, by member ${slowest.member}` : "";
@@ -357,7 +357,7 @@ const figure = (value, unit) => (value === undefined || value === null ? "–" :
 
 function showLoads(groups) {
   const rows = groups.map(({ number, load, problems }) => [
-    element("b", {}, `Group ${number}`),
+    element("b", {}, `Shard ${number}`),
     figure(load?.commands_per_s, "/s"),
     figure(load?.cpu_percent, " %"),
     figure(load?.keys, ""),
@@ -378,9 +378,9 @@ function heading({ number, databases, slots, moving, leaderId }) {
     databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
     ...slots.map(describeSlots),
   ].filter(Boolean).join("; ") || "no database";
-  return element("h3", {}, `Group ${number}`, element("span", { className: "soft" }, owned),
+  return element("h3", {}, `Shard ${number}`, element("span", { className: "soft" }, owned),
     leaderId ? element("span", { className: "soft" }, `member ${leaderId} leads`) : element("span", { className: "badge bad" }, "no leader"),
-    moving && element("span", { className: "badge warn" }, `${placed(moving)} comes from group ${moving.from}: ${percentOf(moving)} %`));
+    moving && element("span", { className: "badge warn" }, `${placed(moving)} comes from shard ${moving.from}: ${percentOf(moving)} %`));
 }
 
 const placed = ({ db, prefix }) => (prefix ? `prefix "${prefix}" of database ${db}` : `database ${db}`);
@@ -523,13 +523,13 @@ function showTypes(groups) {
     bar.style.width = `${(100 * count) / all}%`;
     return element("p", { className: "share" }, `${name} `, element("span", { className: "soft" }, `${shares[place] || "< 1"} %`), element("meter-bar", {}, bar));
   });
-  if (looked >= 2000) lines.push(empty(`Estimated from 2,000 keys${groups.length > 1 ? " of each group" : ""}.`));
+  if (looked >= 2000) lines.push(empty(`Estimated from 2,000 keys${groups.length > 1 ? " of each shard" : ""}.`));
   byId("types").replaceChildren(...(lines.length ? lines : [empty("There are no keys.")]));
 }
 
 function showTopKeys({ hot, big, gaps }) {
   const list = (title, keys, figures, cells) => {
-    const heads = [column(title), ...["Group", "Database", "Slot", ...figures].map((text) => column(text, true))];
+    const heads = [column(title), ...["Shard", "Database", "Slot", ...figures].map((text) => column(text, true))];
     const rows = keys.map((each) => [element("code", {}, each.key), each.group, each.db, each.slot, ...cells(each)]);
     return rows.length ? table(heads, rows) : empty(`${title}: none found.`);
   };

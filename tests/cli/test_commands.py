@@ -55,6 +55,7 @@ def end_of_main(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> object:
 GROUPS = {
     "wal": ["dump", "verify"],
     "member": ["add", "remove", "promote", "demote", "list"],
+    "shard": ["list", "remove"],
     "group": ["list", "remove"],
 }
 COMMANDS = ["serve", "dev", "status", "settings", "help", "transfer", "move", "spread", "backup", "restore"]
@@ -83,22 +84,38 @@ def test_every_command_has_help(command: list[str]) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("columns", ["80", "200"])
 def test_the_help_of_serve_names_every_setting_in_full(columns: str) -> None:
-    output = CliRunner(env={"COLUMNS": columns}).invoke(app, ["serve", "--help"]).output
+    output = CliRunner(env={"COLUMNS": columns}).invoke(app, ["serve", "--help-all"]).output
     for setting in SETTINGS:
         assert f"--{setting.dashed} " in output
         assert setting.variable in output
 
 
-def test_the_list_of_commands_is_complete_and_in_order() -> None:
-    output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output
-    names = [line.split()[0] for line in output.partition("Commands:")[2].splitlines() if line.strip()]
-    assert names == [
-        *("serve", "dev", "status", "top-keys", "state", "call"),
-        *("transfer", "move", "spread", "member", "upgrade", "group"),
-        *("password", "backup", "restore", "check-code", "history", "import", "export", "recover", "secret", "wal"),
-        *("kubernetes", "help", "settings"),
-    ]
-    assert "..." not in output.partition("Commands:")[2]  # a description that is cut off
+def test_the_help_of_serve_fits_on_two_screens() -> None:
+    output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["serve", "--help"]).output
+    assert len(output.splitlines()) <= 48
+    assert all(flag in output for flag in ("--help-all", "--members", "--shard"))
+
+
+def test_each_command_has_one_line_in_one_section() -> None:
+    output = CliRunner(env={"COLUMNS": "80"}).invoke(app, ["--help"]).output.partition("Run members:")[2]
+    names = [line.split()[0] for line in output.splitlines() if line.startswith(" ")]
+    assert sorted(names) == sorted(get_command(app).commands)
+    assert "..." not in output  # a description that is cut off
+
+
+@pytest.mark.parametrize("flag", ["--shard=2", "--shard 2", "--group=2", "--group 2", "--cluster-group 2"])
+def test_the_shard_has_all_its_spellings(served: list[Settings], flag: str) -> None:
+    assert CliRunner().invoke(app, ["serve", "--join", "127.0.0.1:1", *flag.split()]).exit_code == 0
+    assert served[0].cluster == load(None, {}, {"group": "2", "join": "127.0.0.1:1"}).cluster
+
+
+def test_two_spellings_with_different_values_are_refused() -> None:
+    result = CliRunner().invoke(app, ["spread", "--db", "0", "--groups", "1", "--shards", "2", "--at", ":1"])
+    assert "--shards is there twice" in result.output
+
+
+def test_help_says_shard() -> None:
+    assert not re.findall(r"(?i)\bgroups?\b", (ROOT / "docs/reference/cli.md").read_text("utf-8"))
 
 
 def in_documents() -> list[tuple[str, str]]:

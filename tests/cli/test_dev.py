@@ -52,7 +52,7 @@ STUBBORN = (
 
 def named(*answers):
     typed = [read_status(answer) if isinstance(answer, dict) else answer for answer in answers]
-    return {f"node{number}": answer for number, answer in enumerate(typed, 1)}
+    return {f"member {number}": answer for number, answer in enumerate(typed, 1)}
 
 
 def test_the_line_tells_a_busy_leader_from_a_lost_one() -> None:
@@ -63,10 +63,10 @@ def test_the_line_tells_a_busy_leader_from_a_lost_one() -> None:
         return summary_of(named(*answers))[0]
 
     up = status(1, leader=1, term=3)
-    assert line(up, follows, follows) == "node1 leads in term 3, all members answer, 41 entries committed"
-    assert line(busy, follows, follows).startswith("node1 leads in term 3, node1 does not answer (perhaps busy")
-    assert line(busy) == "waiting, node1 does not answer (perhaps busy with a long command)"
-    assert line(dead, candidate, dead) == "no leader, node1 and node3 do not answer"
+    assert line(up, follows, follows) == "member 1 leads in term 3, all members answer, 41 entries committed"
+    assert line(busy, follows, follows).startswith("member 1 leads in term 3, member 1 does not answer (perhaps busy")
+    assert line(busy) == "waiting, member 1 does not answer (perhaps busy with a long command)"
+    assert line(dead, candidate, dead) == "no leader, member 1 and member 3 do not answer"
     assert line(status(1, leader=1, commit=1)).endswith(", 1 entry committed")
     assert line(CommandError("NOAUTH log in")) == "the members do not tell their state (NOAUTH)"
 
@@ -79,17 +79,17 @@ def test_each_event_has_one_line() -> None:
         return list(news.lines(named(*answers)))
 
     one, two, three = (status(number, leader=1) for number in (1, 2, 3))
-    assert lines(one, two, three) == ["node1 leads in term 3"]
+    assert lines(one, two, three) == ["member 1 leads in term 3"]
     assert lines(one, two, three) == lines(busy, two, three) == lines(one, two, three) == []
     assert lines(dead, status(2, leader=None), status(3, leader=None)) == []  # its process has told of the end
     two, three = (status(number, leader=2, term=4) for number in (2, 3))
-    assert lines(dead, two, three) == ["node2 leads in term 4"]
+    assert lines(dead, two, three) == ["member 2 leads in term 4"]
     assert lines(dead, status(2, leader=None), dead) == ["no majority: writes need 2 of the 3 members"]
     assert lines(dead, status(2, leader=None), dead) == []
     one, two = (status(number, leader=2, term=5) for number in (1, 2))
-    assert lines(one, two, dead) == ["node1 is back", "node2 leads in term 5"]
-    assert lines(one | {"uptime_ms": 5}, two, dead) == ["node1 is back"]  # between two looks
-    assert lines(dead, two, dead) == ["node1 has ended"]
+    assert lines(one, two, dead) == ["member 1 is back", "member 2 leads in term 5"]
+    assert lines(one | {"uptime_ms": 5}, two, dead) == ["member 1 is back"]  # between two looks
+    assert lines(dead, two, dead) == ["member 1 has ended"]
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_the_plan_is_a_cluster(tmp_path: Path) -> None:
 def test_the_default_plan_is_the_one_in_conf() -> None:
     root = Path(__file__).parent.parent.parent
     for member in plan(3, Path("data"), BasePorts.from_client(7001), []):
-        assert load(None, {}, as_flags(member.flags)) == load(root / "conf" / f"{member.name}.toml", {}, {})
+        assert load(None, {}, as_flags(member.flags)) == load(root / "conf" / f"node{member.number}.toml", {}, {})
 
 
 def as_flags(words: tuple[str, ...]) -> dict[str, str]:
@@ -170,7 +170,7 @@ def test_data_of_another_size_is_refused(tmp_path: Path) -> None:
     for number in (1, 2, 3):
         (data / f"node{number}").mkdir()
     check_directories(data, 3)
-    with pytest.raises(YourFault, match="--nodes 3, or another directory"):
+    with pytest.raises(YourFault, match="--members 3, or another directory"):
         check_directories(data, 5)
 
 
@@ -251,19 +251,19 @@ class Watched:
 @pytest.mark.slow
 async def test_stop_on_a_signal_and_all_end_well() -> None:
     watched = Watched(POLITE, POLITE)
-    await watched.run_until("node1 | ready", "node2 | ready", number=signal.SIGTERM)
+    await watched.run_until("member 1 | ready", "member 2 | ready", number=signal.SIGTERM)
     assert watched.code == 0
     assert "SIGTERM: stopping all members" in watched.log
-    assert "node1 | ended with exit code 0" in watched.log
-    assert "node2 | ready" in watched.log
+    assert "member 1 | ended with exit code 0" in watched.log
+    assert "member 2 | ready" in watched.log
 
 
 @pytest.mark.slow
 async def test_a_member_that_is_stopped_during_its_start_ends_well() -> None:
     watched = Watched("import signal; print('ready', flush=True); signal.pause()", POLITE)
-    await watched.run_until("node1 | ready", "node2 | ready")
+    await watched.run_until("member 1 | ready", "member 2 | ready")
     assert watched.code == 0
-    assert "node1 | ended during its start" in watched.log
+    assert "member 1 | ended during its start" in watched.log
 
 
 @pytest.mark.slow
@@ -271,13 +271,13 @@ async def test_a_member_that_ends_is_told_and_not_restarted() -> None:
     watched = Watched("print('[red]no[/red] port'); raise SystemExit(3)", POLITE)
     await watched.run_until("ended with exit code 3. The lines above say why", "ready")
     assert watched.code == 1
-    assert "node1 | [red]no[/red] port" in watched.log  # markup in a log line is text
+    assert "member 1 | [red]no[/red] port" in watched.log  # markup in a log line is text
 
 
 @pytest.mark.slow
 async def test_a_member_that_was_killed_by_hand_is_no_failure() -> None:
     watched = Watched("import os; os.kill(os.getpid(), 9)", POLITE)
-    await watched.run_until("node1 | was killed by SIGKILL", "node2 | ready")
+    await watched.run_until("member 1 | was killed by SIGKILL", "member 2 | ready")
     assert watched.code == 0
 
 
@@ -286,8 +286,8 @@ async def test_the_end_of_the_last_member_is_the_end() -> None:
     with trio.fail_after(60):
         await watched.run()
     assert watched.code == 1
-    assert "node1 | no newline" in watched.log
-    assert "node2 | was killed by SIGKILL. To start it again:" in watched.log
+    assert "member 1 | no newline" in watched.log
+    assert "member 2 | was killed by SIGKILL. To start it again:" in watched.log
     assert "raftkv serve -c" in watched.log
 
 
@@ -378,7 +378,7 @@ def test_groups_can_be_added_to_the_data_but_not_cut_anew(tmp_path: Path) -> Non
     check_directories(tmp_path, 3, 2)
     check_directories(tmp_path, 3, 3)
     for nodes, groups in ((3, 1), (6, 1), (2, 3)):
-        with pytest.raises(YourFault, match="--nodes 3 --groups 2, or another directory"):
+        with pytest.raises(YourFault, match="--members 3 --shards 2, or another directory"):
             check_directories(tmp_path, nodes, groups)
     for number in (4, 5, 6):
         (tmp_path / f"node{number}" / "REMOVED").touch()
@@ -386,7 +386,7 @@ def test_groups_can_be_added_to_the_data_but_not_cut_anew(tmp_path: Path) -> Non
 
 
 def test_the_line_has_the_leader_of_each_group() -> None:
-    well, lost = named(status(1, leader=1)), {"node2": NotSent("127.0.0.1:7002", "Connection refused")}
+    well, lost = named(status(1, leader=1)), {"member 2": NotSent("127.0.0.1:7002", "Connection refused")}
     assert summary_of_groups({1: well}) == summary_of(well)
-    line = "group 1: node1 leads; group 2: no leader, node2 does not answer"
+    line = "shard 1: member 1 leads; shard 2: no leader, member 2 does not answer"
     assert summary_of_groups({1: well, 2: lost}) == (line, False)

@@ -27,7 +27,7 @@ ROOT = Path(raftkv.__file__).parents[1]
 def test_saving_a_file_restarts_the_members_and_keeps_the_data(tmp_path):
     source, output = tmp_path / "counter.py", tmp_path / "output"
     port, peer_port, http_port = free_ports(3)
-    flags = f"--nodes 1 --base-port {port} --peer-base-port {peer_port} --http-base-port {http_port}"
+    flags = f"--members 1 --base-port {port} --peer-base-port {peer_port} --http-base-port {http_port}"
     command = [sys.executable, *f"-m raftkv dev --reload --temp --machine counter:Counter {flags}".split()]
     env = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": str(tmp_path), "RAFTKV_STORAGE_SEGMENT_BYTES": "65536"}
 

@@ -116,7 +116,7 @@ def test_no_new_cluster_begins_beside_other_groups(make_pod, monkeypatch, group)
     pod = make_pod()
     start._note(pod, "old", [1, 2])
     monkeypatch.setattr(begin, "Pod", lambda: pod)
-    with pytest.raises(YourFault, match="the other groups do not belong"):
+    with pytest.raises(YourFault, match="the other shards do not belong"):
         begin.anew("", "", None, True)
     assert pod.stored() is None
 

@@ -121,14 +121,14 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.long
 def test_a_database_is_spread_shown_and_made_whole(cluster):
-    said = "database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2\n"
-    assert [cluster.run("spread --db 0 --groups 1,2") for _ in range(2)] == [said, f"nothing to move: {said}"]
-    assert "5,461 slots in group 3" in cluster.run("spread --db 0")
-    assert "5,472 slots in group 2" in cluster.run("move --db 0 --slots 0-9,16383,20 --to 2")
+    said = "database 0 is sharded, with 8,192 slots in shard 1 and 8,192 slots in shard 2\n"
+    assert [cluster.run("spread --db 0 --shards 1,2") for _ in range(2)] == [said, f"nothing to move: {said}"]
+    assert "5,461 slots in shard 3" in cluster.run("spread --db 0")
+    assert "5,472 slots in shard 2" in cluster.run("move --db 0 --slots 0-9,16383,20 --to 2")
     assert "\n       0      2   5472  0-9, 20, 10923-16383\n" in cluster.run("group list")
-    assert "group 1: databases 1-2; 5,451 slots of database 0\n" in cluster.run("status")
-    assert cluster.run("move --db 0 --to 1") == "database 0 is in group 1\n"
-    assert cluster.run("move --db 1 --to 3 --yes") == "database 1 is in group 3\n"
+    assert "shard 1: databases 1-2; 5,451 slots of database 0\n" in cluster.run("status")
+    assert cluster.run("move --db 0 --to 1") == "database 0 is in shard 1\n"
+    assert cluster.run("move --db 1 --to 3 --yes") == "database 1 is in shard 3\n"
     assert cluster.asked == [
         "MOVE 0 2 SLOTS 8192 16383",
         "MOVE 0 3 SLOTS 5462 10922",
@@ -139,24 +139,24 @@ def test_a_database_is_spread_shown_and_made_whole(cluster):
 
 
 def test_prefixes_are_placed_shown_and_merged(cluster):
-    cluster.run("spread --db 0 --prefix cache: --groups 1,2")
+    cluster.run("spread --db 0 --prefix cache: --shards 1,2")
     assert cluster.run("move --db 0 --prefix [b]:key: --to 3").splitlines() == [
-        "prefix '[b]:key:' of database 0 is in group 3",
-        "prefix 'cache:' of database 0 is spread, with 8,192 slots in group 1 and 8,192 slots in group 2",
-        "the rest of database 0 is in group 1",
+        "prefix '[b]:key:' of database 0 is in shard 3",
+        "prefix 'cache:' of database 0 is sharded, with 8,192 slots in shard 1 and 8,192 slots in shard 2",
+        "the rest of database 0 is in shard 1",
     ]
     shown = cluster.run("status")
-    assert "group 1: databases 1-2; the rest of database 0; 8,192 slots of prefix 'cache:' of database 0\n" in shown
-    assert "group 3: prefix '[b]:key:' of database 0\n" in shown
+    assert "shard 1: databases 1-2; the rest of database 0; 8,192 slots of prefix 'cache:' of database 0\n" in shown
+    assert "shard 3: prefix '[b]:key:' of database 0\n" in shown
     assert "0 'cache:'      2   8192  8192-16383\n" in cluster.run("group list")
-    assert cluster.run("move --db 0 --to 2") == "database 0 is in group 2\n"
+    assert cluster.run("move --db 0 --to 2") == "database 0 is in shard 2\n"
     assert cluster.owners[0].group == 2
 
 
 def test_a_forgotten_prefix_does_not_shard_the_rest_of_the_database(cluster):
-    cluster.run("spread --db 0 --prefix cache: --groups 1,2")
+    cluster.run("spread --db 0 --prefix cache: --shards 1,2")
     assert "add --prefix=cache:\nNothing was moved" in cluster.run("spread --db 0")
-    assert "the rest of database 0 is spread" in cluster.run("spread --db 0 --prefix=")
+    assert "the rest of database 0 is sharded" in cluster.run("spread --db 0 --prefix=")
 
 
 def test_a_prefix_that_is_not_recorded_gets_a_warning(cluster):
@@ -172,9 +172,9 @@ def test_clients_are_watched_for_each_new_prefix(cluster):
 def test_spread_suggests_the_largest_prefixes_that_no_script_uses(cluster, monkeypatch):
     cluster.keys = [b"cache:\xff"] * 40 + [b":1:page", b"a b:c", b"bull:1", b"\xff:", b"jobs:1"] * 11 + [b"rare:1"]
     monkeypatch.setattr(move, "watch", lambda *_: move.Findings(script_prefixes={b"jobs:"}))
-    said = cluster.run("spread --db 0 --groups 2,3", watch_s=1)
+    said = cluster.run("spread --db 0 --shards 2,3", watch_s=1)
     assert "about 64% of the keys" in said
-    assert "raftkv spread --db 0 --groups 2,3 --prefix=cache: --prefix=:1: --prefix='a b:' --at 127" in said
+    assert "raftkv spread --db 0 --shards 2,3 --prefix=cache: --prefix=:1: --prefix='a b:' --at 127" in said
 
 
 def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):
@@ -182,12 +182,12 @@ def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):
     cluster.locks = {1: lock | {"lock_age_ms": 5000}, 2: lock | {"lock_age_ms": 9000, "role": "follower"}}
     assert "lock" not in cluster.run("status")
     cluster.locks[1]["lock_age_ms"] = 72_000
-    warning = "old lock: it has waited for group 3 for 1m12s; 1 transaction with locks, 2 requests waiting"
-    assert f"warning: group 1 has an {warning}\n" in cluster.run("status")
+    warning = "old lock: it has waited for shard 3 for 1m12s; 1 transaction with locks, 2 requests waiting"
+    assert f"warning: shard 1 has an {warning}\n" in cluster.run("status")
 
 
 def test_many_ranges_go_in_several_commands(cluster):
-    assert "600 slots in group 2" in cluster.run(f"move --db 0 --to 2 --slots {','.join(map(str, range(0, 1200, 2)))}")
+    assert "600 slots in shard 2" in cluster.run(f"move --db 0 --to 2 --slots {','.join(map(str, range(0, 1200, 2)))}")
     assert [len(command.split()) for command in cluster.asked] == [1004, 204]
 
 
@@ -195,8 +195,8 @@ def test_many_ranges_go_in_several_commands(cluster):
 def test_bad_input_moves_nothing(cluster):
     for line, said in {
         "move --db 3 --to 2": "no database 3. This cluster has 0-2",
-        "move --db 0 --to 4": "no group 4",
-        "spread --db 0 --groups 2,4": "no group 4",
+        "move --db 0 --to 4": "no shard 4",
+        "spread --db 0 --shards 2,4": "no shard 4",
         "move --db 0 --to 2 --slots 9-1": "reversed",
         "move --db 0 --to 2 --slots 1 --slots 2": "exit 2",
         "move --db 0 --to 2 --prefix cache:*": "not a pattern",
@@ -212,15 +212,19 @@ def test_bad_input_moves_nothing(cluster):
 def test_all_doubts_are_told_at_once_and_need_yes(cluster):
     cluster.voters[3], cluster.stream = 1, "changes *"
     cluster.run("move --db 1 --to 2 --yes")
-    doubts = ["Group 3 has 1 voter, and group 1 has 3", "notify-stream is set", "Group 3 would have no whole database"]
+    doubts = [
+        "Shard 3 has 1 voter, and shard 1 has 3",
+        "notify-stream is set",
+        "Shard 3 would have no unsharded database",
+    ]
     doubts += [f"Not all clients were watched: {address}: NOPERM" for address in cluster.addresses.values()]
     refused = cluster.run("spread --db 0", watch_s=60)
     assert refused.endswith("Nothing was moved. To move all the same, add --yes")
-    assert "Group 2" not in refused
+    assert "Shard 2" not in refused
     assert cluster.asked == ["MOVE 1 2 FORCE"]
     done = cluster.run("spread --db 0 --yes", watch_s=60)
     assert [doubt for doubt in doubts if doubt not in refused or doubt not in done] == []
-    assert "is spread" in done
+    assert "is sharded" in done
     assert "watch" not in cluster.run("move --db 0 --slots 0 --to 2 --yes", watch_s=60)
 
 
@@ -228,31 +232,31 @@ def test_all_doubts_are_told_at_once_and_need_yes(cluster):
 @pytest.mark.parametrize(
     ("info", "doubt"),
     [
-        ("backup_enabled:0", "Group 2 has no archive"),
-        ("backup_enabled:1\r\nbackup_problem:access denied", "The archive of group 2 fails: access denied"),
-        (Exception("NOPERM no info"), "The archive of group 2 could not be checked"),
+        ("backup_enabled:0", "Shard 2 has no archive"),
+        ("backup_enabled:1\r\nbackup_problem:access denied", "The archive of shard 2 fails: access denied"),
+        (Exception("NOPERM no info"), "The archive of shard 2 could not be checked"),
     ],
 )
 def test_a_move_away_from_an_archive_needs_yes(cluster, info, doubt):
     cluster.info = {1: "backup_enabled:1", 2: info, 3: "backup_enabled:1\r\nbackup_problem:"}
     assert doubt in cluster.run("spread --db 0")
     assert not cluster.asked
-    assert cluster.run("move --db 1 --to 3") == "database 1 is in group 3\n"
-    assert "is spread" in cluster.run("spread --db 0 --yes")
+    assert cluster.run("move --db 1 --to 3") == "database 1 is in shard 3\n"
+    assert "is sharded" in cluster.run("spread --db 0 --yes")
 
 
 def test_who_is_asked_for_yes_hears_that_it_permits_eviction(cluster):
     cluster.info[2] = "maxmemory:1000\r\nmaxmemory_policy:allkeys-lru"
-    assert cluster.run("move --db 1 --to 2") == "database 1 is in group 2\n"
+    assert cluster.run("move --db 1 --to 2") == "database 1 is in shard 2\n"
     cluster.voters[2] = 1
-    assert "group 2 evicts keys" in cluster.run("move --db 0 --to 2")
+    assert "shard 2 evicts keys" in cluster.run("move --db 0 --to 2")
 
 
 def test_a_move_tells_where_the_change_streams_are(cluster):
     cluster.stream, cluster.locks = "changes *", {1: {"stream_db": 1}, 2: {"stream_db": 1}, 4: {"stream_db": None}}
     told = cluster.run("move --db 0 --to 2 --yes")
-    assert "the change stream of group 1 is in database 1\nthe change stream of group 2 is in database 0\n" in told
-    assert "group 3" not in told
+    assert "the change stream of shard 1 is in database 1\nthe change stream of shard 2 is in database 0\n" in told
+    assert "shard 3" not in told
 
 
 def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
@@ -262,7 +266,7 @@ def test_the_command_outlasts_timeouts_failovers_and_its_member(cluster):
 
     errors = (MOVE_UNFINISHED.format(database=0).text, OUTCOME_UNKNOWN.text, NO_LEADER.text)
     cluster.replies += [die, *map(Exception, errors)]
-    assert "5,461 slots in group 3" in cluster.run("spread --db 0")
+    assert "5,461 slots in shard 3" in cluster.run("spread --db 0")
 
 
 def test_a_failure_after_a_first_part_does_not_claim_that_nothing_was_done(cluster, monkeypatch):
@@ -276,7 +280,7 @@ def test_a_move_that_stops_says_why_and_where_the_keys_are(cluster):
     stopped = MOVE_STOPPED.format(database=0, cause="the key 'k' changes all the time. With FORCE, it goes on")
     cluster.replies.append(Exception(stopped.text))
     told = stopped.text.removeprefix("MOVESTOPPED ")
-    assert cluster.run("move --db 0 --to 2").endswith(f"{told}. For FORCE, add --yes\ndatabase 0 is in group 1")
+    assert cluster.run("move --db 0 --to 2").endswith(f"{told}. For FORCE, add --yes\ndatabase 0 is in shard 1")
 
 
 def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
@@ -292,14 +296,14 @@ def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
     monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
     cluster.replies += [Exception(NO_LEADER.text), copy]
     output = cluster.run("move --db 0 --to 2")
-    assert "0 %: waiting for the leaders of the groups\n" in output
-    assert "25 %: database 0 moves from group 1 to group 2; 1,000 of 4,000 keys\n" in output
+    assert "0 %: waiting for the leaders of the shards\n" in output
+    assert "25 %: database 0 moves from shard 1 to shard 2; 1,000 of 4,000 keys\n" in output
 
 
 def test_a_move_whose_command_is_gone_is_stopped(cluster):
     assert cluster.run("move --stop") == "no move is under way\n"
     cluster.moving = MOVING
-    assert cluster.run("move --stop") == "the move has ended: database 0 is in group 1\n"
+    assert cluster.run("move --stop") == "the move has ended: database 0 is in shard 1\n"
     assert cluster.asked == ["STOP"]
 
 

@@ -42,7 +42,7 @@ def test_slots_and_groups_are_read_in_any_order():
         (read_slots, "0-99,50-200", "slot 50 twice"),
         (read_slots, "0-16384", "no slot 16384"),
         *((read_slots, text, "is neither") for text in ("", "1,", "-1", "1-2-3", "1 2", "a", "\u0663", "9" * 5000)),
-        (read_groups, "2,3,2", "group 2 twice"),
+        (read_groups, "2,3,2", "shard 2 twice"),
         *((read_groups, text, "such as 2,3") for text in ("", "2,", "2-3", "2 3", "-1")),
     ],
     ids=lambda each: each[:20] if isinstance(each, str) else "",

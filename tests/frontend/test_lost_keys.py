@@ -105,7 +105,7 @@ def test_a_partial_backup_says_so_and_lists_its_keys(cluster, recording, prepare
         for show in (check_backup, list_keys):
             show(source)
             output = capsys.readouterr()
-            assert "the keys of group 1 are missing, and the keys of group 2 are missing" in output.err
+            assert "the keys of shard 1 are missing, and the keys of shard 2 are missing" in output.err
     assert {"0\ta", "0\t" + r"{a}\n\\\x1b\xff"} < {*output.out.splitlines()}
 
 
@@ -115,7 +115,7 @@ def test_keys_that_came_after_the_end_of_the_archive_are_taken_from_their_source
     assert run(cluster, f"RAFT.GROUP MOVE 0 2 {HALF}") == OK
     recording.write(1, 3, safe_ms=2 * DATE_MS)
     assert sorted(values_of(restore(recording, 2))) == UPPER
-    with pytest.raises(YourFault, match="no archive of group 2"):
+    with pytest.raises(YourFault, match="no archive of shard 2"):
         restore(recording, 2, "another")
 
 

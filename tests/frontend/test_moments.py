@@ -305,7 +305,7 @@ def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp
     for pattern in ("*.log", "*.safe"):
         next(Path(recording.archives[short].directory).glob(pattern)).unlink()
     if short == 5:
-        with pytest.raises(YourFault, match=r"8,?192 slots of database 0 had moved to group 2.* reach --until"):
+        with pytest.raises(YourFault, match=r"8,?192 slots of database 0 had moved to shard 2.* reach --until"):
             state(tmp_path)
     else:
         assert numbers(state(tmp_path)).keys() == KEYS

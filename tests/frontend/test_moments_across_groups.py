@@ -121,10 +121,10 @@ def test_each_group_alone_asks_the_decider(gate, client, recording, tmp_path, ca
     gate.run_until(stop, client, *COUNT)
     recording.finish()
     assert [values(state(tmp_path, group=group)) for group in (1, 2, 3)] == [{key: number} for key in "bca"]
-    assert "only group 3 knows" not in capsys.readouterr().err
+    assert "only shard 3 knows" not in capsys.readouterr().err
     shutil.rmtree(Path(recording.archives[7].directory).parent)
     assert values(state(tmp_path, group=1)) == {"b": 0}
-    assert "only group 3 knows" in capsys.readouterr().err
+    assert "only shard 3 knows" in capsys.readouterr().err
 
 
 @pytest.mark.long
@@ -132,7 +132,7 @@ def test_a_file_of_one_group_keeps_no_lock(three, gate, client, tmp_path, capsys
     gate.run_until(Commit, client, *COUNT)
     file = Source(Recording(three, tmp_path, MEMBERS).archives[2].backups[0].path, Fetcher(), False)
     assert values(state_at(file, "", "", machine_maker("", None), group=1)) == {"b": 0}
-    assert "only group 3 knows" in capsys.readouterr().err
+    assert "only shard 3 knows" in capsys.readouterr().err
 
 
 @pytest.mark.long
@@ -189,10 +189,10 @@ def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recordi
     assert pipeline(client, *COUNT)[-1] == [2] * 3
     recording.write(*{*MEMBERS} - {short})
     assert values(state(tmp_path)) == all_at(1)
-    assert "All groups are restored to this moment" in capsys.readouterr().err
+    assert "All shards are restored to this moment" in capsys.readouterr().err
     three.advance(61_000, 200)
     recording.write(*{*MEMBERS} - {short})
-    with pytest.raises(YourFault, match=r"later transactions across groups.* --until '(.*)' leaves") as refusal:
+    with pytest.raises(YourFault, match=r"later transactions across shards.* --until '(.*)' leaves") as refusal:
         state(tmp_path)
     assert values(state(tmp_path, re.findall("'(.*)'", str(refusal.value))[0])) == all_at(1)
 
@@ -208,7 +208,7 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
     recording.write(2, 5)
     assert pipeline(client, *COUNT)[-1] == [1] * 3
     recording.write(7)
-    with pytest.raises(YourFault, match="archive of group 1 ends before this moment"):
+    with pytest.raises(YourFault, match="archive of shard 1 ends before this moment"):
         state_at(source(tmp_path), "2200-01-01", "", machine_maker("", None), wait)
 
 

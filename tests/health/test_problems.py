@@ -108,7 +108,7 @@ def test_each_problem_is_reported_once_with_its_group(kind) -> None:
     health = assess(CASES[kind])
     [problem] = health.problems
     assert (problem.kind, problem.group) == (kind, 2)
-    assert problem.text.startswith("group 2 ")
+    assert problem.text.startswith("shard 2 ")
     assert health.verdict == {"critical": "critical", "warning": "degraded"}[problem.severity]
 
 
@@ -120,8 +120,8 @@ def test_what_is_no_problem(case) -> None:
 def test_the_next_step_depends_on_whether_a_member_is_left() -> None:
     assert "raftkv recover" in assess(CASES["no_quorum"]).problems[0].next_step
     cause, effect = assess(everybody(without=(4, 5, 6), second={"leader": None}, moving=MOVE)).problems
-    assert "raftkv group remove 2 --lost" in cause.next_step
-    assert effect.text == "group 2 is stuck moving database 0 to group 1: group 2 has no leader"
+    assert "raftkv shard remove 2 --lost" in cause.next_step
+    assert effect.text == "shard 2 is stuck moving database 0 to shard 1: shard 2 has no leader"
 
 
 def test_nobody_is_told_to_replace_or_recover_a_member_with_another_history() -> None:
@@ -159,5 +159,5 @@ def test_top_keys_add_reads_but_not_writes_and_name_their_gaps() -> None:
     [hot], [big] = found.hot, found.big
     assert (hot.group, hot.reads_per_s, hot.writes_per_s) == (2, 10, 2)
     assert hot.key == big.key == r"\x1b[2J\n\xff\\"
-    for gap in ("NOPERM", "group 1 was not scanned", "older than 0.5.0", "only 1 of 3 keys of group 2"):
+    for gap in ("NOPERM", "shard 1 was not scanned", "older than 0.5.0", "only 1 of 3 keys of shard 2"):
         assert gap in str(found.gaps)

@@ -52,7 +52,7 @@ def test_a_full_group_is_named_at_a_member_of_another_group(watched) -> None:
     memory = watched.frontends[4].memory
     memory.look, memory.excess_bytes = lambda *_: False, 1
     watched.pass_seconds(1)
-    assert "group 2 is out of memory" in str(watched.client.ask("MEMORY DOCTOR"))
+    assert "shard 2 is out of memory" in str(watched.client.ask("MEMORY DOCTOR"))
     assert ask(watched.client, "SET a 1") == MEMORY_FULL.in_group(2)
     assert watched.logged == []
     watched.pass_seconds()

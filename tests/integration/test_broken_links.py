@@ -63,7 +63,7 @@ def test_all_traffic_passes_while_the_link_between_two_leaders_is_broken(start, 
         with counting(first, 1, clients=1) as go_on, counting(second, 0, clients=1):
             network.broken.append({1, 2})
             wait_route(first, second, 3)
-            wait_for(first, "status", "broken link: member 1 to member 2 of group 2 (relayed by member 3)")
+            wait_for(first, "status", "broken link: member 1 to member 2 of shard 2 (relayed by member 3)")
             go_on()
             assert client("ACL", "DELUSER", "old") == 1
             with pytest.raises(ReplyError, match="WRONGPASS"):

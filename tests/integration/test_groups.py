@@ -94,20 +94,20 @@ def run_long_script(member, database, rounds):
 def test_the_life_of_a_second_group(tmp_path):
     with GroupedCluster(tmp_path, (1, 3), *PATIENT) as cluster:
         first, second = cluster.members[1], cluster.groups[2]
-        assert run(first, "move", "--db", 1, "--to", 2) == "database 1 is in group 2\n"
+        assert run(first, "move", "--db", 1, "--to", 2) == "database 1 is in shard 2\n"
         with counting(first, 1) as go_on:
             victim = second.wait_leader()
             victim.kill()
             go_on()
             run_long_script(first, 1, 5_000_000)
         shown = wait_until("both groups have leaders", lambda: status(first), PATIENCE_S)
-        assert "group 1: databases 0, 2-15\n" in shown
+        assert "shard 1: databases 0, 2-15\n" in shown
         assert "\ngroup 2: database 1\n" in shown
-        assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("group 2")[2]
+        assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("shard 2")[2]
         assert "has keys of 1 database (1): move them first" in run(first, "group", "remove", 2)
-        assert "Group 1 has 1 voter, and group 2 has 3" in run(first, "move", "--db", 1, "--to", 1)
-        assert "database 1 is in group 1\n" in run(first, "move", "--db", 1, "--to", 1, "--yes")
-        assert "group 2 was removed" in run(first, "group", "remove", 2)
+        assert "Shard 1 has 1 voter, and shard 2 has 3" in run(first, "move", "--db", 1, "--to", 1)
+        assert "database 1 is in shard 1\n" in run(first, "move", "--db", 1, "--to", 1, "--yes")
+        assert "shard 2 was removed" in run(first, "group", "remove", 2)
         victim.start()  # it was away, and has to be told
         assert [member.wait_exit(PATIENCE_S) for member in second] == [3, 3, 3]
         assert status(first).split("\n\n")[2].startswith("address ")
@@ -138,22 +138,22 @@ def test_commands_for_members_see_one_cluster(tmp_path):
         assert run(first, "member", "demote", 5) == "member 5 is a learner\n"
         assert roles() == [(1, "voter"), (1, "voter"), (2, "voter"), (2, "voter"), (2, "learner")]
         assert "is a voter" in run(first, "member", "add", 5, f":{cluster.members[5].peer_port}")
-        assert "Say with --group" in run(first, "member", "add", 6, ":1")
+        assert "Say with --shard" in run(first, "member", "add", 6, ":1")
         assert "member 5 is in group 2" in run(first, "member", "add", 5, ":1", "--group", 1)
         with first.client() as client:
             client("CONFIG", "SET", "notify-stream", "changes *")
         assert "notify-stream is set" in run(other, "move", "--db", 1, "--to", 2)
-        assert "there is no group 3" in run(other, "move", "--db", 1, "--to", 3)
+        assert "there is no shard 3" in run(other, "move", "--db", 1, "--to", 3)
         for _ in range(2):
             assert "member 5 was removed" in run(first, "member", "remove", 5)
             wait_until("member 5 is not listed", lambda: len(roles()) == 4, PATIENCE_S)
         assert "there is no member 9" in run(first, "member", "remove", 9)
         for member in cluster.groups[2]:
             member.kill()
-        wait_until("group 2 has no leader", lambda: "none" in run(first, "group", "list"), PATIENCE_S)
+        wait_until("shard 2 has no leader", lambda: "none" in run(first, "group", "list"), PATIENCE_S)
         assert roles()[2:] == [(2, "unknown")] * 2
         assert not status(first)
-        assert run(first, "member", "verify").startswith("error: group 2: nothing was done")
+        assert run(first, "member", "verify").startswith("error: shard 2: nothing was done")
 
 
 @pytest.mark.long

@@ -173,7 +173,7 @@ def test_shard_2_is_given_up_and_returns(drill, tmp_path):
         ("export", tmp_path / "dump.rdb", "--backup", file),
         ("restore", file, "--data", tmp_path / "restored"),
     ):
-        assert "partial backup: the keys of group 2 are missing" in raftkv(*words)
+        assert "partial backup: the keys of shard 2 are missing" in raftkv(*words)
     listed = {line.removeprefix("0\t").encode() for line in raftkv("backup", "--list", file).splitlines()}
     assert written - listed == gone
     assert "LOST: all keys in these slots" in raftkv(*remove, "--at", drill.at, code=2)
@@ -231,7 +231,7 @@ def test_a_new_cluster_replaces_one_without_shard_1(drill, tmp_path):
     drill.load.wait_for_more()
     drill.load.stop()
     output = drill.run("backup", tmp_path / "all", "--partial", "--from", drill.archive)
-    assert "the writes of group 1 after" in output
+    assert "the writes of shard 1 after" in output
     with restored(tmp_path / "new", tmp_path / "all") as client:
         keys = {*client("KEYS", "*")}
         assert b"app" in client("ACL", "USERS")

@@ -60,11 +60,11 @@ def test_a_database_is_watched_at_all_members_spread_and_made_whole(tmp_path, mo
                 client("SORT", "[red]a", "BY", "\x1b[2Jb*")
         assert "SORT     a pattern reaches other slots  SORT [red]a BY \\x1b[2Jb*\n" in refused.result().output
         assert str(refused.result().exception).endswith("add --yes")
-        assert "8,192 slots in group 2" in run(first, "spread", "--db", 0, "--watch-seconds", 0)
+        assert "8,192 slots in shard 2" in run(first, "spread", "--db", 0, "--watch-seconds", 0)
         with pytest.raises(ReplyError, match="CROSSSLOT"):
             client("SORT", "a", "BY", "b*")
-        assert "group 2: 8,192 slots of database 0\n" in wait_until("leaders", lambda: status(first), PATIENCE_S)
-        assert run(first, "move", "--db", 0, "--to", 2) == "database 0 is in group 2\n"
+        assert "shard 2: 8,192 slots of database 0\n" in wait_until("leaders", lambda: status(first), PATIENCE_S)
+        assert run(first, "move", "--db", 0, "--to", 2) == "database 0 is in shard 2\n"
         assert count_keys(first) == 2000
 
 
@@ -90,5 +90,5 @@ def test_a_move_is_interrupted_loses_its_command_and_its_member_and_ends(tmp_pat
             with start(asked, "spread", "--db", 0) as command:
                 wait_until("it moves", lambda: is_moving(other), PATIENCE_S)
                 asked.kill()
-                assert command.communicate()[0].endswith("8,192 slots in group 1 and 8,192 slots in group 2\n")
+                assert command.communicate()[0].endswith("8,192 slots in shard 1 and 8,192 slots in shard 2\n")
         assert count_keys(other) == 400_003

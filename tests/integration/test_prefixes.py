@@ -43,6 +43,6 @@ def test_prefixes_survive_a_lost_shard_and_a_drained_one(tmp_path):
         assert client("EVAL", "return redis.call('GET', 'q:1')", 1, "q:2") == b"q:1"
 
         assert "--prefix" in raftkv("group", "remove", 3, *at, code=2)
-        assert place("move --to 1").endswith("database 0 is in group 1\n")
+        assert place("move --to 1").endswith("database 0 is in shard 1\n")
         raftkv("group", "remove", 3, *at)
         assert client("MGET", *KEYS) == KEYS

@@ -339,19 +339,19 @@ def test_members_with_different_lists_refuse_each_other(tmp_path: Path) -> None:
     leads or follows."""
     with Cluster(tmp_path) as cluster:
         cluster.wait_leader()
-        unauthenticated = cluster.members[3]
-        assert unauthenticated.terminate() == 0
+        stranger = cluster.members[3]
+        assert stranger.terminate() == 0
         table = ",".join(f"{m.id}=127.0.0.1:{m.peer_port}" for m in cluster)
-        unauthenticated.start("--members", f"{table},4=127.0.0.1:1", "--data", str(tmp_path / "other"))
+        stranger.start("--members", f"{table},4=127.0.0.1:1", "--data", str(tmp_path / "other"))
         agreeing = [cluster.members[1], cluster.members[2]]
         for member in agreeing:
             wait_until("it is told", lambda m=member: "the member lists differ" in m.log_text())
-        for member in (*agreeing, unauthenticated):
+        for member in (*agreeing, stranger):
             wait_until("both sides say so", lambda m=member: "differ" in m.log_text())
         cluster.wait_leader(agreeing)
         with agreeing[0].client() as client:
             assert client("SET", "a", "1") == b"OK"
-        view = unauthenticated.status()
+        view = stranger.status()
         assert view is not None
         assert view["leader"] in (None, 0)
         assert view["role"] != "leader"
@@ -361,11 +361,11 @@ def test_members_with_different_lists_refuse_each_other(tmp_path: Path) -> None:
 def test_another_cluster_name(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.wait_leader()
-        unauthenticated = cluster.members[3]
-        assert unauthenticated.terminate() == 0
-        unauthenticated.start("--cluster-name", "other", "--data", str(tmp_path / "other"))
+        stranger = cluster.members[3]
+        assert stranger.terminate() == 0
+        stranger.start("--cluster-name", "other", "--data", str(tmp_path / "other"))
         # Members 1 and 2 connect to the other cluster's member. So it refuses them, and they log the reason.
-        wait_until("it refuses", lambda: "but this member belongs to" in unauthenticated.log_text())
+        wait_until("it refuses", lambda: "but this member belongs to" in stranger.log_text())
         wait_until("they hear why", lambda: "refused: cluster" in cluster.members[1].log_text())
         cluster.wait_leader([cluster.members[1], cluster.members[2]])
 

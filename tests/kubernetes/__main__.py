@@ -146,7 +146,7 @@ def second_group(db, writer):
     second.lose_volumes(1, 2)
     wait("its log names the way on", lambda: "begin --this-member" in second.log(3))
     assert (second.ready(), db.ready()) == (set(), {1, 2, 3})
-    assert "other groups" in second.exec(3, "kubernetes", "begin", "--empty", "--yes", check=False).stderr
+    assert "other shards" in second.exec(3, "kubernetes", "begin", "--empty", "--yes", check=False).stderr
     second.exec(3, "kubernetes", "begin", "--this-member", "--yes")
     second.wait_whole()
     with db.client(1, db=1) as client:
@@ -154,7 +154,7 @@ def second_group(db, writer):
         client.flushdb()
     print(f"  it loses two volumes, and its survivor goes on, database 0: {writer.report()}", flush=True)
 
-    with pytest.raises(AssertionError, match="the cluster has group 2"):
+    with pytest.raises(AssertionError, match="the cluster has shard 2"):
         db.helm("upgrade", groups=1)
     db.exec(1, "move", "--db", 1, "--to", 1, "--at", "localhost:6379")
     db.exec(1, "group", "remove", 2, "--at", "localhost:6379")

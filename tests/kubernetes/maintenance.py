@@ -128,7 +128,7 @@ def rollback(db, writer):
     db.exec(1, "move", "--db", 0, "--to", 2, "--at", "localhost:6379")
     wait("the group is noted", lambda: get("configmap", db.name)["data"].get("groups") == "1 2")
     before = _uids(second)
-    with pytest.raises(AssertionError, match="the cluster has group 2"):
+    with pytest.raises(AssertionError, match="the cluster has shard 2"):
         run("helm", "rollback", db.name, one_group, "--wait")
     run("helm", "rollback", db.name, two_groups, "--wait")
     assert _uids(second) == before

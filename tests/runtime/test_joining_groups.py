@@ -116,12 +116,12 @@ async def test_settings_that_do_not_fit_the_group_are_refused(members, number):
     assert "needs machine.class = redis" in await members.refusal(2, machine="register", node_id=number)
     origin.store(Files(), str(members.directory / "2"), BEGUN)
     for group in (1, 3):
-        assert "has the data of group 2" in await members.refusal(2, cluster_group=group, node_id=number)
+        assert "has the data of shard 2" in await members.refusal(2, cluster_group=group, node_id=number)
 
 
 async def test_only_group_1_begins_without_the_others(members):
     assert "needs cluster.join" in await members.refusal(2, cluster_join="")
-    with pytest.raises(ConfigError, match="only group 1 begins with"):
+    with pytest.raises(ConfigError, match="only shard 1 begins with"):
         members.settings(2, cluster_members=members.peers)
 
 

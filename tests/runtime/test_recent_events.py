@@ -55,4 +55,4 @@ def test_each_sentence_belongs_to_an_event_with_its_fields() -> None:
 def test_a_move_names_its_prefix() -> None:
     log = library_log(1)
     log.info("move_started", db=0, prefix="{q}:", source=1, target=2)
-    assert texts(log) == ["Database 0 (prefix '{q}:') starts to move from group 1 to group 2"]
+    assert texts(log) == ["Database 0 (prefix '{q}:') starts to move from shard 1 to shard 2"]

@@ -284,7 +284,7 @@ async def test_a_triggered_election_begins_a_new_term(opened: Callable[..., Any]
         assert await server.read("TAKE", "a") == b"1"
 
 
-async def test_adding_a_member_and_removing_a_unauthenticated_returns_at_once(opened: Callable[..., Any]) -> None:
+async def test_adding_a_member_and_removing_a_stranger_returns_at_once(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         await server.write("PUT", "a", 1)
         await server.add_server(1, server.members[1])

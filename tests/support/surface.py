@@ -14,6 +14,7 @@ import ast
 import enum
 import importlib
 import inspect
+import re
 import sys
 import tempfile
 import urllib.error
@@ -148,10 +149,15 @@ def program() -> Iterator[str]:
     app = importlib.import_module("raftkv.cli.commands")
     if not hasattr(app, "app"):
         app = importlib.import_module("raftkv.cli.main")
-    yield from command_line("raftkv", typer.main.get_command(app.app))
+    lines = list(command_line("raftkv", typer.main.get_command(app.app)))
     serve = importlib.import_module("raftkv.cli.serve")
     if hasattr(serve, "command"):
-        yield from command_line("raftkv serve", serve.command())
+        lines += command_line("raftkv serve", serve.command())
+    yield from lines
+    if normalize := (app.app.info.context_settings or {}).get("token_normalize_func"):
+        for old in importlib.import_module("raftkv.old_names").COMMAND_LINE:
+            new = re.compile(rf"(?:(?<= )|(?<= --)){normalize(old)}(?= |$)")
+            yield from (new.sub(old, line) for line in lines if new.search(line))
 
 
 def command_line(name: str, command: Any) -> Iterator[str]:

@@ -119,7 +119,7 @@ def test_a_new_group_needs_group_1_only_once(three: Cluster) -> None:
     three.add_group(2, [4])
     state = shard_state(three.replicas[4].system_machine)
     table, state.groups = state.groups, None
-    assert problem(three, 4) == "this member's group has not got the users and settings from group 1 yet"
+    assert problem(three, 4) == "this member's shard has not got the users and settings from shard 1 yet"
     state.groups = table
     three.cut_off.update((1, 2, 3))
     three.advance(3000)

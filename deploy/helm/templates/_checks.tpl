@@ -14,7 +14,7 @@
 {{- end }}
 
 {{- define "raftkv.droppedGroup" -}}
-groups: the cluster has group {{ .group }}, and its keys would be out of reach. First move them away, and run: kubectl --namespace {{ .Release.Namespace }} exec {{ include "raftkv.release" . }}-1 -- raftkv group remove {{ .group }} --at localhost:6379
+groups: the cluster has shard {{ .group }}, and its keys would be out of reach. First move them away, and run: kubectl --namespace {{ .Release.Namespace }} exec {{ include "raftkv.release" . }}-1 -- raftkv shard remove {{ .group }} --at localhost:6379
 {{- end }}
 
 {{/* Group 1's leader notes the cluster's groups in its ConfigMap. */}}

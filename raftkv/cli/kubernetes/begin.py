@@ -68,8 +68,8 @@ def anew(address: str, until: str, key_file: Path | None, yes: bool) -> None:
     pod = Pod()
     if not pod.is_in_first_group or len(pod.api.record().groups) > 1:
         raise YourFault(
-            "this would begin a new cluster, to which the other groups do not belong. Nothing was changed. Use"
-            " --this-member, or install a new release with one group, and run the command there"
+            "this would begin a new cluster, to which the other shards do not belong. Nothing was changed. Use"
+            " --this-member, or install a new release with one shard, and run the command there"
         )
     statuses = _statuses_without_leader(pod)
     with ExitStack() as stack:

@@ -75,7 +75,7 @@ class _Connection:
             raise ConnectionResetError("closed by the other member")
         for message in self._parser.feed(data):
             if type(message) is not LivenessHeartbeat:
-                raise ProtocolError("only pulses belong here")
+                raise ProtocolError("only liveness heartbeats belong here")
             self.heard = HeardLiveness(self.peer_id, self.instance, message.term, message.leads, now_ms)
 
     def send(self, frame: bytes) -> None:
@@ -85,7 +85,7 @@ class _Connection:
         except BlockingIOError:
             return
         if sent < len(frame):
-            raise ConnectionResetError("half a pulse was sent")
+            raise ConnectionResetError("half a liveness heartbeat was sent")
 
 
 class LivenessThread:
@@ -136,7 +136,7 @@ class LivenessThread:
             self._drop(peer_id)
             self._connections[peer_id] = _Connection(peer_id, instance, sock)
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="pulses", daemon=True)
+            self._thread = threading.Thread(target=self._run, name="liveness", daemon=True)
             self._thread.start()
 
     def forget(self, peer_id: int) -> None:
