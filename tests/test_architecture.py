@@ -58,7 +58,7 @@ LAYERS = {
 }
 INTERFACE = "replica request read_index status events views"
 GROUP_MODULES = {
-    "frontend": INTERFACE,
+    "frontend": f"{INTERFACE} abandoned",
     "web": "",
     "server": "replica events settings",
     "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",

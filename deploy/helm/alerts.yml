@@ -301,6 +301,14 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a gap in its archive"
           description: "It resumes with a new backup. Times within the gap cannot be restored."
 
+      - alert: RaftkvOverloaded
+        expr: max by (job, group) (raftkv_problem{kind="overloaded"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is overloaded, and its clients time out"
+          description: "Reduce the load, check SLOWLOG, or add a shard. Let clients retry with backoff."
+
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})
         labels: {severity: critical}

@@ -544,6 +544,20 @@ tests:
               summary: "Shard 2 has a gap in its archive"
               description: "It resumes with a new backup. Times within the gap cannot be restored."
 
+  - name: a shard is overloaded, and its clients time out
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="overloaded", severity="warning"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvOverloaded}
+      - eval_time: 2m
+        alertname: RaftkvOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 is overloaded, and its clients time out"
+              description: "Reduce the load, check SLOWLOG, or add a shard. Let clients retry with backoff."
+
   - name: all members die, and then their targets disappear
     interval: 1m
     input_series:

@@ -140,6 +140,11 @@ OVERLOADED: Final = _define(
     "TRYAGAIN The leader is overloaded: the command timed out in its queue (raft.request_timeout_ms), and was not"
     " carried out. Reduce the load, or try again later",
 )
+SHED: Final = _define(
+    Reason.OVERLOADED,
+    "TRYAGAIN The server is overloaded, and this connection's input has ended: the command was not carried out. Keep"
+    " the connection open until all replies have arrived",
+)
 VIEW_LOADING: Final = _define(
     Reason.LIMIT, "LOADING '{name}' is still being built after {timeout_ms:d} ms; nothing was read, try again later"
 )

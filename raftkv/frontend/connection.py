@@ -31,11 +31,11 @@ from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import may_be_for_other_group, moved, redirects_to_groups
-from raftkv.frontend.client_batch import FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
-from raftkv.frontend.dispatcher import Dispatcher, ReplySlots, cut_pipeline
+from raftkv.frontend.dispatcher import HIDDEN, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
+from raftkv.frontend.shedding import SheddableConnection
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
 from raftkv.group.request import Request
@@ -51,7 +51,7 @@ TURNS_AT_ONCE_MAX: Final = 4
 """The most groups that `_commands_max` counts. Other clients wait while this member splits a pipeline."""
 
 
-class ClientConnection(FastPathClient):
+class ClientConnection(SheddableConnection):
     remote = False
 
     __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread")
@@ -72,6 +72,7 @@ class ClientConnection(FastPathClient):
         """Whether the event loop is about to call `go_on`."""
 
         self._slots: ReplySlots | None = None
+        self.is_shed = False
 
     # ---- bytes in
 
@@ -204,7 +205,10 @@ class ClientConnection(FastPathClient):
                 size_bytes += self.transaction.size_bytes
             if size_bytes > self.frontend.commands.bytes_max and len(commands) > 1:
                 commands, self.queued = commands[:1], commands[1:]  # together they would not fit into one frame
-            self._run(commands)
+            if self.is_shed:
+                self.shed_later_pipeline(commands)
+            else:
+                self._run(commands)
         else:
             self._keep_input()
         if not self.busy:
@@ -365,6 +369,14 @@ class ClientConnection(FastPathClient):
                 translate(errors[position])  # it may write to the audit log, or release watches
             self._slots.translations.clear()
         return self.on_encoded([encode(error, self.resp3) for error in errors])
+
+    # ---- load shedding (`SheddableClient`)
+
+    @property
+    def has_left(self) -> bool:
+        if not (self.ending or self.closed) or self.hidden_replies:
+            return False
+        return not any(slot is HIDDEN for slot in self._slots or ())  # CLIENT REPLY ON may end the pipeline
 
     # ---- all replies to a pipeline, in order, and out
 

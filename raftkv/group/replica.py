@@ -71,6 +71,7 @@ from raftkv.group.parts.finalization import Finalization, is_finalize
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
+from raftkv.group.parts.shedding import Shedding
 from raftkv.group.parts.stalls import Stalls
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.parts.view_upkeep import ViewUpkeep
@@ -267,6 +268,7 @@ class Replica:
             self._router,
             sync_receiver,  # after `waiting` and `_router`, which first see what an entry or a snapshot has settled
             proposer,
+            Shedding(group, self.follower_reads.waiting),
             self._timeouts,  # last, because other parts hand back requests that may be late
         )
         for part in group.parts:
@@ -363,6 +365,7 @@ class Replica:
         """
         now_ms, pending = self.node.now_ms, self.group.pending
         request.since_ms, kind = now_ms, request.kind
+        request.since_work_ns = self.meter.work_ns
         if (request.weight if request.cost else request.size_bytes) <= LONG_WEIGHT:
             self._timeouts.short_ms = now_ms
         if request.system:

@@ -194,6 +194,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     responder: gets the result of all commands, once.
     senders: the clients, in the order of their commands. Their permissions are checked again if the request waits.
     since_ms: when the request arrived, by the member's monotonic clock. `Replica.submit` sets it.
+    since_work_ns: the same by `Meter.work_ns` (`parts/shedding.py`).
     size_bytes: about how much room it takes in an entry of the log.
     system: whether any command is for raftkv's own state (`group/system/machine.py`).
     refusals: position of a command that the leader does not let into the log -> the error for the client. None: all
@@ -220,6 +221,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     route: Route | None = None
     may_redirect: bool = True
     has_client: bool = True
+    since_work_ns: int | None = None
 
     @property
     def share(self) -> bytes:
@@ -305,6 +307,7 @@ def apart(request: Request) -> list[Request]:
     for number, (responder, count) in enumerate(cast(SharedResponder, request.responder).each()):
         part = part_of(request, start, start + count)
         part.responder, part.senders = responder, request.senders[number : number + 1]
+        part.since_work_ns = request.since_work_ns
         parts.append(part)
         start += count
     return parts

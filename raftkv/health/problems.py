@@ -22,6 +22,7 @@ OLD_ARCHIVE_S: Final = 300
 STALLED_MOVE_S: Final = 300
 ARCHIVE_GAP_S: Final = 3600
 STALLED_MS: Final = 5000
+OVERLOAD_S: Final = 10
 OLD_LOCK_MS: Final = 5000
 STUCK_CODE_S: Final = 3
 RECENT_PARTIAL_WRITE_S: Final = 24 * 3600
@@ -94,6 +95,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
     ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
+    "overloaded": (WARNING, f"Reduce the load, check SLOWLOG, or add a shard: see {_TROUBLESHOOTING}#overload"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
@@ -238,6 +240,11 @@ def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
 
 def _is_low_on_memory(resources: Resources) -> bool:
     return not resources.evicts and 0 < resources.memory_limit_bytes * NEARLY_FULL < resources.memory_bytes
+
+
+def _overload(group: Group, _groups: Groups) -> Iterator[Problem]:
+    shedding = _members_with(group, lambda each: each.last_shed_age_s is not None and each.last_shed_age_s < OVERLOAD_S)
+    yield from _at_members("overloaded", group, "sheds the commands of clients that have given up at {}", shedding)
 
 
 def _indexes(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -458,6 +465,7 @@ _RULES: Final = (
     _commits,
     _ownership,
     _memory,
+    _overload,
     _indexes,
     _disks,
     _damage,

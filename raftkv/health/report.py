@@ -72,6 +72,7 @@ class Resources(msgspec.Struct, frozen=True):
     certificate_days_left: int | None = None
     unresolved_errors: tuple[str, ...] = ()
     move_stalled_s: int = 0
+    last_shed_age_s: int | None = None
     settings: dict[str, str] = {}
     divergence: ReportedDivergence | None = None
     code_versions: str = ""
@@ -210,6 +211,7 @@ def _resources(info: Info) -> Resources:
         certificate_days_left=_number(info, "tls_certificate_days_left"),
         unresolved_errors=tuple(info.get("unresolved_errors", "").replace(",", " ").split()),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
+        last_shed_age_s=_number(info, "last_shed_age_seconds"),
         settings=values_in(info),
         code_versions=info.get("code_versions", ""),
         source_hash=info.get("code_source_hash", ""),

@@ -225,6 +225,7 @@ class Meter:
     partial_writes, last_partial_write: how many there were, and the newest. on_partial_write: called with each.
     key_sampler: while hot keys are sampled, it gets commands, their databases, and whether they are in the log.
     longest_ns: the longest time that commands have taken together, since somebody set this to 0.
+    work_ns: how long all commands have taken. Those that are executed together count `work_step_ns_max` at most.
     errors: first word of an error reply -> how often it was sent.
     expired_keys, evicted_keys: how many keys were removed because their time was over, or to make room.
     expired_fields: how many fields of hashes were removed because their time was over.
@@ -241,7 +242,8 @@ class Meter:
         self._inside: tuple[list[list[bytes]], list[Reply]] = [], []
         """The commands of transactions that are still to be counted, and their replies."""
 
-        self._inside_ns = self.longest_ns = 0
+        self._inside_ns = self.longest_ns = self.work_ns = 0
+        self.work_step_ns_max = NEVER_NS
         self.events = {name: Durations() for name in EVENTS}
         self.on_long_event: Callable[[str, int], None] = lambda _event, _duration_ns: None
         self.long_event_ns_min = NEVER_NS
@@ -351,6 +353,8 @@ class Meter:
         duration_ns = self._clock_ns() - mark[1]
         if duration_ns > self.longest_ns:
             self.longest_ns = duration_ns
+        if mark[0] is None:  # otherwise the outer commands include this time
+            self.work_ns += min(duration_ns, self.work_step_ns_max)
         if among:
             duration_ns = duration_ns * len(commands) // among
         long, self._long = self._long, mark[0]

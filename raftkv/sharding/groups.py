@@ -45,6 +45,7 @@ from raftkv.wire.peer import (
     PROTOCOL_VERSION,
     ChangesWanted,
     Forward,
+    ForwardsAbandoned,
     GroupOutcome,
     GroupState,
     KnownMoment,
@@ -59,7 +60,18 @@ from raftkv.wire.peer import (
 )
 
 _FOR_OWN_GROUP: Final = frozenset(
-    {Forward, WaitReport, UsersKnown, ChangesWanted, SharedWanted, SharedState, SlowCommand, KnownMoment, MachineOffer}
+    {
+        Forward,
+        ForwardsAbandoned,
+        WaitReport,
+        UsersKnown,
+        ChangesWanted,
+        SharedWanted,
+        SharedState,
+        SlowCommand,
+        KnownMoment,
+        MachineOffer,
+    }
 )
 """What a foreign member may send to this group. All else that it may send is about its own."""
 

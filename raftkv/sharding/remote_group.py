@@ -222,6 +222,7 @@ class RemoteGroup:
         if leader_id is not None:
             self._led_ms = self._links.heard_ms[leader_id]
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
+            self.forwarder.tell_abandoned(self._links, leader_id, tick.now_ms)
         since_ms = self.timed_out_ms(tick)
         self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
         context.pending.requeue(self.forwarder.give_up_older_than(since_ms))

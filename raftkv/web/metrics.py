@@ -102,6 +102,7 @@ _COUNTERS: Final = """
     expired_keys keys_expired_total  Keys that were removed because their time was over
     evicted_keys keys_evicted_total  Keys that were removed to make room
     commands_not_done commands_not_done_total  Commands that the cluster could not carry out
+    commands_shed commands_shed_total  Commands that were refused in an overload, because their clients had left
     commands_outcome_unknown commands_unknown_total  Commands of which nobody knows whether they were carried out
     effects_succeeded effects_succeeded_total  Effects that this member has run successfully
     effects_failed effects_failed_total  Attempts to run an effect that raised an exception or timed out

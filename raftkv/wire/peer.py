@@ -64,6 +64,9 @@ CHAINS_PROTOCOL: Final = 10
 CALLS_PROTOCOL: Final = 10
 """The version that has `PeerCall` and `PeerCallReply`."""
 
+ABANDONED_PROTOCOL: Final = 11
+"""The version that has `ForwardsAbandoned`."""
+
 _HEADER: Final = struct.Struct("<III")
 HEADER_BYTES: Final = _HEADER.size
 _ALL_BITS: Final = 0xFFFFFFFF
@@ -274,6 +277,12 @@ class ForwardUnknown(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
 
     request_id: int
     reason: str
+
+
+class ForwardsAbandoned(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=83):
+    """All clients of these Forwards have left, so an overloaded leader may refuse them (`group/parts/shedding.py`)."""
+
+    request_ids: list[int]
 
 
 class StateDigest(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True, tag=22):
@@ -615,6 +624,7 @@ PeerMessage = (
     | ForwardReply
     | ForwardRefused
     | ForwardUnknown
+    | ForwardsAbandoned
     | StateDigest
     | ChainQuery
     | ChainReply

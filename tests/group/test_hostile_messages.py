@@ -104,6 +104,7 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
         peer.ForwardReply, u63, st.lists(st.binary(max_size=3), max_size=2), st.booleans(), st.booleans()
     ),
     peer.ForwardRefused: st.builds(peer.ForwardRefused, u63, st.none() | u63),
+    peer.ForwardsAbandoned: st.builds(peer.ForwardsAbandoned, st.lists(u63, max_size=3)),
     peer.ForwardUnknown: st.builds(peer.ForwardUnknown, u63, st.text(max_size=3)),
     peer.StateDigest: st.builds(peer.StateDigest, number, number, st.binary(max_size=3)),
     peer.ChainQuery: st.builds(peer.ChainQuery, st.lists(number, max_size=3)),

@@ -43,6 +43,7 @@ MESSAGES: list[PeerMessage] = [
     peer.ForwardReply(1, [b"+OK\r\n", b"$-1\r\n"]),
     peer.ForwardRefused(1, 3),
     peer.ForwardRefused(2, None),
+    peer.ForwardsAbandoned([1, 2]),
     peer.ForwardUnknown(1, "leadership was lost"),
     peer.StateDigest(5, 9, b"\xff" * 32),
     peer.PeerCall("procedure", [[b"FT._LIST"]], b"default", 0, False),

@@ -307,6 +307,12 @@ NO_KEYS: Final = dict.fromkeys(("expired_keys", "evicted_keys", "keyspace_hits",
 _DENIALS: Final = {"cmd": "command", "key": "key", "channel": "channel", "db": "database"}
 
 
+def _shedding(frontend: Frontend) -> Fields:
+    stats = frontend.stats
+    age = {} if stats.shed_ms is None else {"last_shed_age_seconds": (frontend.now_ms() - stats.shed_ms) // 1000}
+    return {"commands_shed": stats.commands_shed, **age}
+
+
 def _stats(frontend: Frontend) -> Fields:
     stats, memory = frontend.stats, frontend.memory
     full_ms, rates = memory.full_for_ms(frontend.now_ms()), stats.rates(frontend.now_ms())
@@ -325,6 +331,7 @@ def _stats(frontend: Frontend) -> Fields:
         "rejected_connections": stats.rejected_connections,
         "commands_not_done": stats.commands_not_done,
         "commands_outcome_unknown": stats.commands_unknown,
+        **_shedding(frontend),
         "client_query_buffer_limit_disconnections": stats.query_buffer_limit_disconnections,
         "client_output_buffer_limit_disconnections": stats.output_buffer_limit_disconnections,
         **NO_KEYS,
@@ -578,6 +585,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **_backups(frontend, status),
         **_histories(frontend),
         **_damage(frontend),
+        **_shedding(frontend),
         **_verified(status),
         **_settings(frontend),
         **frontend.user_code.fields(frontend.now_ms()),

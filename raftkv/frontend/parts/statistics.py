@@ -61,6 +61,10 @@ class Stats(FrontendPart[PartClient]):
         self.reads = 0
         """How often bytes were read from a client."""
 
+        self.commands_shed = 0
+        self.shed_ms: int | None = None
+        """When a command was last shed (`group/parts/shedding.py`)."""
+
         self.commands_not_done = 0
         self.commands_unknown = 0
         self.output_buffer_limit_disconnections = 0

@@ -48,11 +48,21 @@ from raftkv.commands.failures import CHANGE_UNKNOWN, OUTCOME_UNKNOWN, OVERLOADED
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
+from raftkv.group.abandoned import SHED_AFTER_MS, is_abandoned, shed
 from raftkv.group.deferral import continued
+from raftkv.group.outbound import Outbound
 from raftkv.group.reads import Question
 from raftkv.group.request import Request, Submit, answer, join, with_errors
 from raftkv.machine.interface import Origin
-from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown, LeaderSync
+from raftkv.wire.peer import (
+    ABANDONED_PROTOCOL,
+    Forward,
+    ForwardRefused,
+    ForwardReply,
+    ForwardsAbandoned,
+    ForwardUnknown,
+    LeaderSync,
+)
 from raftkv.wire.resp_encode import encode
 
 SHORT_WEIGHT_MAX: Final = 64 * 1024
@@ -67,6 +77,7 @@ class _Forwarded(msgspec.Struct, eq=False):
 
     leader_sync: the leader sync that they follow.
     is_certain: whether they were certainly not executed if no entry names them that is applied here.
+    is_abandoned: whether the leader was told that all their clients have left.
     known: the replies, once the entry is applied and while the leader has not answered yet.
     replies: what the leader has answered so far. unfinished: the part of its next reply that has arrived.
     """
@@ -77,6 +88,7 @@ class _Forwarded(msgspec.Struct, eq=False):
     leader_sync: LeaderSync
     since_ms: int
     is_certain: bool
+    is_abandoned: bool = False
     known: list[Reply] | None = None
     replies: list[bytes] = []
     unfinished: bytearray = msgspec.field(default_factory=bytearray)
@@ -198,6 +210,19 @@ class Forwarder:
             self.in_flight[self._last_id] = forwarded
         return messages
 
+    def tell_abandoned(self, links: Outbound, leader_id: int, now_ms: int) -> None:
+        """Only the leader knows whether they are in the log by now, so it decides."""
+        if links.protocols.get(leader_id, 0) < ABANDONED_PROTOCOL:
+            return
+        numbers = []
+        for number, each in self.in_flight.items():
+            has_waited = each.leader_id == leader_id and each.since_ms <= now_ms - SHED_AFTER_MS
+            if has_waited and not each.is_abandoned and all(map(is_abandoned, each.requests)):
+                each.is_abandoned = True
+                numbers.append(number)
+        if numbers:
+            links.send(leader_id, ForwardsAbandoned(numbers))
+
     # ---- entries that are applied here
 
     def named_by(self, origins: Iterable[Origin]) -> list[tuple[_Forwarded, Origin]]:
@@ -298,7 +323,10 @@ class Forwarder:
         if not message.is_overloaded:
             return requests
         for request in requests:
-            request.responder.on_not_done(self._named(OVERLOADED))
+            if is_abandoned(request):
+                shed(request)
+            else:
+                request.responder.on_not_done(self._named(OVERLOADED))
         return []
 
     def on_unknown(self, sender: int, message: ForwardUnknown) -> None:

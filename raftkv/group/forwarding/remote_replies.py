@@ -23,6 +23,8 @@ class RemoteResponder:
 
     remote = True
     readonly = False
+    is_abandoned = False
+    """Whether its sender has said that all its clients have left."""
 
     def __init__(self, group: ReplicaContext, member: int, forward: Forward) -> None:
         self.member = member

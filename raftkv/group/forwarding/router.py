@@ -81,6 +81,7 @@ class Router(Part):
         leader_id = self.group.node.leader_id
         if leader_id is not None and leader_id in self.group.links.connected:
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
+            self.forwarder.tell_abandoned(self.group.links, leader_id, tick.now_ms)
         self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
         if not self.group.gets_entries:  # these reads may wait for an entry that does not come
             self.group.pending.requeue(self._follower_reads.give_up_older_than(tick.now_ms + 1))

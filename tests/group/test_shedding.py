@@ -1,0 +1,129 @@
+"""Which queued requests an overloaded leader refuses. Member 1 leads, 2 follows, and 4 is in another shard."""
+
+import socket
+from contextlib import contextmanager
+
+import pytest
+
+from raftkv.commands.failures import OVERLOADED, SHED
+from raftkv.commands.replies import OK
+from raftkv.frontend.health_watch import own_report
+from raftkv.group.proposer import Proposer
+from raftkv.raft.messages import AppendReply
+from raftkv.wire.peer import ABANDONED_PROTOCOL, ForwardsAbandoned
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    return make_cluster(voters=3, newest=True, client_turn_commands_max="3")
+
+
+@contextmanager
+def queueing(cluster):
+    """Writes wait at the leader, as if others filled every entry."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Proposer, "has_room", False)
+        yield
+        cluster.advance(400)
+    cluster.advance(100)
+
+
+def work(cluster, ms, at=1):
+    """Let the member's meter see commands that took so long."""
+    meter = cluster.replicas[at].meter
+    outer, began_ns = meter.begin()
+    meter.end((outer, began_ns - ms * 1_000_000), [])
+
+
+def send_and_leave(client, *lines):
+    client.send(*(line.encode().split() for line in lines))
+    client._socket.shutdown(socket.SHUT_WR)
+
+
+@pytest.mark.parametrize("at", [1, 2, 4])
+def test_a_client_that_has_left_loses_its_waiting_request_and_all_later_ones(cluster, at):
+    if at == 4:
+        cluster.add_group(2, [4])
+    leaving, staying = cluster.connect(at=at), cluster.connect(at=at)
+    with queueing(cluster):
+        send_and_leave(leaving, *["INCR n"] * 5)
+        staying.send([b"INCR", b"n"])
+        work(cluster, 200)
+    assert [leaving.receive() for _ in range(5)] == [SHED] * 5
+    assert (staying.receive(), staying.ask("GET n")) == (1, b"1")
+    assert "commands_shed:5" in str(staying.ask("INFO stats"))
+    assert own_report(staying.connection.frontend).resources.last_shed_age_s == 0
+
+
+@pytest.mark.parametrize("lines", [["INCR n"], ["MULTI", "INCR n", "EXEC"]], ids=["commands", "transactions"])
+def test_a_batch_of_several_clients_is_split(cluster, lines):
+    leaving, staying = clients = cluster.connect(), cluster.connect()
+    for client in clients:
+        client.ask("GET n")
+    with queueing(cluster):
+        staying.post(*(line.encode().split() for line in lines))
+        send_and_leave(leaving, *lines)
+        assert [each.clients for each in cluster.replicas[1].group.pending.writes] == [2]
+        work(cluster, 200)
+    assert [leaving.receive() for _ in lines][-1] == SHED
+    assert [staying.receive() for _ in lines][-1] in (1, [1])
+
+
+@pytest.mark.parametrize("at", [1, 2])
+def test_neither_earlier_work_nor_idle_waiting_counts(cluster, at):
+    client = cluster.connect(at=at)
+    work(cluster, 1000)
+    with queueing(cluster):
+        send_and_leave(client, "SET a 1")
+        work(cluster, 199)
+    assert client.receive() == OK
+
+
+@pytest.mark.parametrize("last", ["PING", "CLIENT REPLY ON"])
+def test_a_client_without_replies_loses_nothing(cluster, last):
+    with queueing(cluster):
+        send_and_leave(cluster.connect(), "CLIENT REPLY OFF", "SET a 1", last)
+        work(cluster, 1000)
+    assert cluster.connect().ask("GET a") == b"1"
+
+
+def test_work_during_an_election_does_not_count(cluster):
+    client = cluster.connect()
+    with queueing(cluster):
+        send_and_leave(client, "SET a 1")
+        cluster.replicas[1].trigger_election()
+        work(cluster, 1000)
+    assert client.receive() == OK
+
+
+@pytest.mark.parametrize("at", [1, 2])
+def test_a_request_in_the_log_is_answered(cluster, monkeypatch, at):
+    client, deliver = cluster.connect(at=at), cluster.deliver
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            cluster, "deliver", lambda at, sends: deliver(at, [s for s in sends if type(s[1]) is not AppendReply])
+        )
+        send_and_leave(client, "SET a 1")
+        work(cluster, 1000)
+        cluster.advance(400)
+        assert client.is_silent
+    cluster.advance(400)
+    assert client.receive() == OK
+
+
+@pytest.mark.parametrize(("scripts", "reply"), [(1, OK), (3, OVERLOADED)])
+def test_a_forwarded_request_outlasts_one_long_script_but_not_many(cluster, scripts, reply):
+    client = cluster.connect(at=2)
+    with queueing(cluster):
+        client.send([b"SET", b"a", b"1"])
+        for _ in range(scripts):
+            work(cluster, 60_000)
+    assert client.receive() == reply
+
+
+def test_an_older_leader_is_not_told(cluster):
+    told = cluster.noted(1, ForwardsAbandoned)
+    cluster.replicas[2].group.links.protocols[1] = ABANDONED_PROTOCOL - 1
+    with queueing(cluster):
+        send_and_leave(cluster.connect(at=2), "SET a 1")
+    assert told == []
