@@ -346,6 +346,33 @@ class Runtime:
     free_decoding_steps: the tables from this many more steps of decoding are not counted. They stand for the input.
     """
 
+    __slots__ = (
+        "_counts_stored_after",
+        "_first_depth",
+        "_first_place",
+        "_has_ended",
+        "_needs_reset",
+        "_slice",
+        "_sliced",
+        "bytes_left",
+        "bytes_max",
+        "counts_stored",
+        "depth",
+        "field_bytes",
+        "free_decoding_steps",
+        "kept",
+        "on_long_run",
+        "on_read",
+        "random",
+        "rules",
+        "spend_newly",
+        "spend_slow",
+        "steps",
+        "steps_max",
+        "text_meta",
+        "unreported_steps",
+    )
+
     def __init__(self) -> None:
         self.depth = 0
         self.random = 0
@@ -362,6 +389,7 @@ class Runtime:
         self.rules = rules
         self.spend_newly = self.spend if rules.counts_all else _spend_nothing
         self.spend_slow = self.spend if rules.is_for_long_scripts else _spend_nothing
+        self._first_depth = CALL_DEPTH_MAX - _FIRST_CALL_DEPTH_MAX if rules.is_first else 0
         self.counts_stored = False
         self.field_bytes = FIELD_BYTES
         self.free_decoding_steps = 0
@@ -377,6 +405,8 @@ class Runtime:
         self._sliced = min(steps_max, FIRST_SLICE_STEPS)
         """The steps of all slices so far."""
 
+        self._first_place = FIRST_SLICE_STEPS - self._sliced
+
     def begin(self, steps_max: int, seed: int, rules: Rules = RULES) -> None:
         """Begin the run of a script. Hot."""
         if self._needs_reset or rules is not self.rules:
@@ -384,10 +414,10 @@ class Runtime:
             self._set_limits(steps_max)
         elif steps_max != self.steps_max:
             self._set_limits(steps_max)
-        self._slice.__setstate__(FIRST_SLICE_STEPS - self._sliced)
+        self._slice.__setstate__(self._first_place)
         self.bytes_left = self.bytes_max
         self.unreported_steps = UNREPORTED_STEPS
-        self.depth = CALL_DEPTH_MAX - _FIRST_CALL_DEPTH_MAX if rules.is_first else 0
+        self.depth = self._first_depth
         if self.kept:
             self.kept.clear()
         self.random = seed
@@ -409,8 +439,7 @@ class Runtime:
         return self._slice if count else None
 
     def steps_used(self) -> int:
-        unused: int = self._slice.__length_hint__()
-        return self._sliced - unused
+        return self._sliced - self._slice.__length_hint__()  # type: ignore[no-any-return]
 
     def steps_left(self) -> int:
         return self.steps_max - self._sliced + length_hint(self._slice)

@@ -108,11 +108,14 @@ def evalsha(db: Database, argv: list[bytes]) -> Reply:
     """Run a script that the cluster knows. Hot: applications call most of their scripts this way."""
     host: ScriptHost = db.keyspace.host
     script = host.scripts.get(argv[1])
-    sha = argv[1].lower() if script is None else script.name
+    store, end = db.keyspace.scripts, _ENDS_OF_KEYS.get(argv[2])
+    if script is not None and end and end <= len(argv) and (script.name in store.loaded or store.use(script.name)):
+        return host.runner.run(db, script, argv[3:end], argv[end:])
+    sha = argv[1].lower()
     if len(sha) != _SHA_LENGTH:
         return _NO_SCRIPT
     keys, arguments = split_keys(argv)
-    text = db.keyspace.scripts.use(sha)
+    text = store.use(sha)
     if text is None:
         return _NO_SCRIPT
     return host.runner.run(db, script or host.translate(sha, text), keys, arguments)

@@ -96,7 +96,7 @@ class Runner:
         self.speculated: list[bytes] | None = None
         self._limits = ScriptLimits(self.caller)
         self._old_limits = OldScriptLimits(self.runtime)
-        self._use: tuple[int, bool, bool] | None = None
+        self._version, self._is_counted, self._is_observed = -1, False, False
         """The arguments for which `caller.commands` was made."""
 
     def run(
@@ -127,9 +127,10 @@ class Runner:
         may_write = script.may_write and not is_read and not caller.is_at_replica
         caller.is_read_only = not may_write
         caller.is_speculative = is_speculative
-        use = version, keyspace.meter.counts_script, keyspace.observers is not None
-        if use != self._use:
-            self._use, caller.commands = use, caller.commands_of(*use)
+        is_counted, is_observed = keyspace.meter.counts_script, keyspace.observers is not None
+        if version != self._version or is_counted is not self._is_counted or is_observed is not self._is_observed:
+            self._version, self._is_counted, self._is_observed = version, is_counted, is_observed
+            caller.commands = caller.commands_of(version, is_counted, is_observed)
         caller.refuses_growth = memory_is_full and script.flags is None
         is_unrestricted = may_write and caller.rights is None and reach is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING
