@@ -583,7 +583,7 @@ class RaftSection:
     stall_ms_max: int = _setting(
         30_000,
         "How long one command may block a member before the others treat it as failed. Until then, a busy leader"
-        " keeps its leadership. Raise it for longer commands, and whenever you raise script-steps-max.",
+        " keeps its leadership. Raise it for longer commands. A script may take longer while it makes progress.",
         "milliseconds",
         ge=100,
         same_in="shard",

@@ -44,6 +44,16 @@ SCRIPTS: Final = {
     "gsub": "return ('a'):rep(1e6):gsub('a-', '%0%0%0%0%0%0%0%0%0')",
     "commands": "while true do redis.call('SUNIONSTORE', '{k}copy', '{k}set') end",
 }
+_READ: Final = "local t, s = redis.call('SMEMBERS', '{k}large'), 'x' for i = 1, math.huge do %s end"
+EARNING_SCRIPTS: Final = {
+    "counting after a large read": _READ % "",
+    "rereading": _READ % "redis.call('SMEMBERS', '{k}large')",
+    "appending": _READ % "t[#t + 1] = s:rep(5000)",
+    "a doubling string": _READ % "s = s .. s",
+    "reading its own data": "local s = ('x'):rep(1e4) while true do redis.call('RPUSH', '{k}own', s)"
+    " redis.call('LPOP', '{k}own') end",
+}
+"""They try to earn steps and memory."""
 THRESHOLDS: Final = tuple(name.replace("_", "-") for name in Thresholds.__struct_fields__)
 GROWING: Final[dict[str, tuple[Callable[[int], tuple[object, ...]], list[tuple[object, ...]]]]] = {
     "ZADD": (lambda number: (-number, number), [*[("ZSCAN", 0)] * 20, ("ZREMRANGEBYRANK", 0, -2)]),
@@ -131,6 +141,8 @@ def rushes() -> Iterator[tuple[str, Callable[[Client], None]]]:
         yield name, sent(commands)
     for name, script in SCRIPTS.items():
         yield f"2 {OF_SCRIPTS}: {name}", sent([("EVAL", script, 0)] * 2)
+    for name, script in EARNING_SCRIPTS.items():
+        yield f"{OF_SCRIPTS}: {name}", sent([("EVAL", script, 0)])
     yield f"3 {OF_SCRIPTS} that have always been short", turn_long
     yield "5 RESTORE of 1.2 MB that unpack to 106 MB", restore
     yield "2 FUNCTION RESTORE of 12 MB that unpack to 1 GB", restore_functions

@@ -358,10 +358,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EVAL, EVALSHA, FCALL",
-        "a script is aborted, keeping its writes, after 5000000 steps (`script-steps-max`, about five seconds) or "
-        "after allocating 512 MiB, even if it has freed some. A step is a short loop iteration or about a microsecond "
-        "of other work, including commands. Scripts in a transaction share the limit. In Redis, the script continues "
-        "and clients get BUSY until SCRIPT KILL",
+        "a script is aborted, keeping its writes, if its work or memory is [out of proportion](limits.md#scripts) to "
+        "its input and data. In Redis, the script continues and clients get BUSY until SCRIPT KILL",
         "every member runs every script, so an infinite loop would stall them all",
     ),
     KeyDifference(

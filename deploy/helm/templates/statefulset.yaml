@@ -110,7 +110,8 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: peer, containerPort: 8001}
             - {name: http, containerPort: 9001}
-          # A member answers nothing during a long script. Both probes fail only after raft.stall_ms_max.
+          # A member answers nothing during a long command, so both probes fail only after raft.stall_ms_max.
+          # /livez passes for as long as a script makes progress.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
