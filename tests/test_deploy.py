@@ -101,3 +101,8 @@ def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member()
     assert {line.partition("=")[0] for line in plain - template} == own
     assert all("%i" in line for line in template - plain)
     assert "Environment=RAFTKV_CLUSTER_GROUP=%i" in template
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_the_example_members_never_bootstrap_without_each_other(number: int) -> None:
+    assert config.load(DEPLOY.parent / f"conf/node{number}.toml", {}, {}).cluster.bootstrap_timeout_ms == 0

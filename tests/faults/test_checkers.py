@@ -97,6 +97,14 @@ def test_members_with_different_data_are_found(tmp_path):
         run(tmp_path, [parse_workload("dataset:keys=300")], Topology(release=release), [])
 
 
+def test_a_false_report_of_different_histories_is_found(tmp_path):
+    source = shutil.copytree(ROOT / "raftkv", tmp_path / "copy/raftkv") / "runtime/peers/histories.py"
+    right = "self._said[link.peer_id] = said"
+    source.write_text(source.read_text().replace(right, f"{right}; self._log.error('data_differs')"))
+    with pytest.raises(AssertionError, match="different histories"):
+        run(tmp_path, [parse_workload("dataset:keys=300")], Topology(release=str(tmp_path / "copy")), [])
+
+
 def test_a_restore_that_ends_a_millisecond_early_is_found(tmp_path, monkeypatch):
     def early(directory, archive, flag, until):
         return restored(directory, archive, flag, f"@{float(until[1:]) - 0.001:.3f}")
