@@ -7,6 +7,7 @@ from typing import Final
 
 from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.deferral import continued
+from raftkv.group.entry_limit import ENTRY_NS
 from raftkv.group.events import KeysChanged, Published
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.part import Applied, Part, ReplicaContext
@@ -65,16 +66,23 @@ class Applier:
         node, state = self._group.node, self._group.state
         budget = self._group.settings.apply_commands_max
         began_ns, bytes_before, taken_ns = state.meter.begin_long(), state.applied_bytes, 0
+        work_before_ns, proposals, limit = state.meter.work_ns, self._proposals.waiting, self._proposals.limit
         while state.applied < node.log.commit and budget > 0 and taken_ns < APPLY_NS_MAX:
             for entry in node.log.slice(state.applied + 1, node.log.commit, 256, 1024 * 1024):
+                requests = proposals[0].requests if proposals and proposals[0].index == entry.index else ()
                 budget -= self._apply_entry(entry)
-                taken_ns = state.meter.taken_ns(began_ns)
+                entry_ns = state.meter.taken_ns(began_ns) - taken_ns
+                taken_ns += entry_ns
+                if (entry_ns >= ENTRY_NS or limit.weight) and requests:
+                    limit.on_applied(requests, entry_ns, self._group.settings.entry_bytes_max)
                 if budget <= 0 or taken_ns >= APPLY_NS_MAX:
                     break
             self.applying.end(min(state.applied, node.log.synced))
         replayed_bytes = taken_ns * REPLAYED_BYTES_PER_S // 1_000_000_000
         state.applied_bytes = max(state.applied_bytes, bytes_before + replayed_bytes)
-        if taken_ns > state.meter.longest_ns:  # the meter counts only entries with clients of this member
+        # By itself, the meter counts only entries with clients of this member.
+        state.meter.work_ns = work_before_ns + min(taken_ns, state.meter.work_step_ns_max)
+        if taken_ns > state.meter.longest_ns:
             state.meter.longest_ns = taken_ns
         if taken_ns >= STALL_MS_MIN * 1_000_000:
             self._rests_until_ms = node.now_ms + (1 + REST) * taken_ns // 1_000_000

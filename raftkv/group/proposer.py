@@ -26,6 +26,7 @@ import msgspec
 
 from raftkv.commands.failures import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Failure
 from raftkv.group.deferral import estimated_cost
+from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.guards import Guards
 from raftkv.group.pace import Pace
@@ -138,7 +139,7 @@ class Proposer(Part):
         while writes.is_ready and self.has_room:
             if writes.holds_long:
                 writes.add_all(part for request in writes.take_all() for part in self._estimated_anew(request))
-            requests = writes.take(self.group.settings.entry_bytes_max)
+            requests = writes.take(self.proposals.limit.weight or self.group.settings.entry_bytes_max)
             if not requests:
                 return
             self.propose_requests(requests)
@@ -344,6 +345,7 @@ class Proposals:
     def __init__(self, node: Node, pace: Pace) -> None:
         self._node = node
         self._pace = pace
+        self.limit = EntryLimit()
         self.waiting: deque[Proposal] = deque()
         """Oldest first."""
 

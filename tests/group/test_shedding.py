@@ -127,3 +127,21 @@ def test_an_older_leader_is_not_told(cluster):
     with queueing(cluster):
         send_and_leave(cluster.connect(at=2), "SET a 1")
     assert told == []
+
+
+def test_slow_forwarded_commands_count_as_work_and_shorten_the_next_entries(cluster, monkeypatch):
+    leader, clients = cluster.replicas[1], [cluster.connect(at=2) for _ in range(4)]
+
+    def entries_for_one_write_each():
+        before = leader.applied
+        with queueing(cluster):
+            for client in clients:
+                client.send([b"SET", b"a", b"1"])
+        assert [client.receive() for client in clients] == [OK] * 4
+        return leader.applied - before
+
+    with monkeypatch.context() as patch:
+        patch.setattr(leader.meter, "taken_ns", lambda _began_ns: 250_000_000)
+        assert entries_for_one_write_each() == 1
+    assert leader.meter.work_ns >= 250_000_000
+    assert [entries_for_one_write_each() for _ in range(2)] == [2, 1]

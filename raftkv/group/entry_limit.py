@@ -1,0 +1,30 @@
+"""Keeps entries short if commands take longer than their weight says, as those of user code may.
+
+An entry takes all requests that have arrived during the one before. In an overload, each would be longer than the last,
+and the backlog would be in the log, where it cannot be shed (`parts/shedding.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftkv.group.request import Request
+
+ENTRY_NS: Final = 200_000_000
+
+
+class EntryLimit:
+    def __init__(self) -> None:
+        self.weight = 0
+        """The weight that takes about ENTRY_NS. 0: only the usual limit applies."""
+
+    def on_applied(self, requests: Sequence[Request], taken_ns: int, usual_weight: int) -> None:
+        """An entry has taken at least ENTRY_NS, or there is a limit."""
+        if not self.weight and sum(len(request.commands) for request in requests) < 2:
+            return
+        weight = sum(request.weight for request in requests)
+        limit = 2 * max(self.weight, weight)  # one quick entry says little about the requests that still wait
+        if 4 * taken_ns >= ENTRY_NS:
+            limit = min(limit, weight * ENTRY_NS // taken_ns + 1)
+        self.weight = limit if limit < usual_weight else 0
