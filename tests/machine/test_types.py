@@ -66,7 +66,7 @@ class Line:
         (UUID, b"\xff", "UTF-8"),
         (Line, "{", "not valid JSON"),
         (Line, b'{"\xff":1}', "not valid JSON"),
-        pytest.param(Line, '{"]]]\\"":' * 50_000, "32 levels", id="nested"),
+        pytest.param(Line, '{"]]]\\"":' * 10_000, "32 levels", id="nested"),
         (Line, '{"cost":1}', "lacks the field id"),
         (Line, '{"cost":1,"id":null,"cuont":2}', "the fields are cost, count, id"),
         (Line, '{"cost":1,"id":7}', r"invalid value at '\$.id'"),

@@ -24,7 +24,9 @@ from raftkv.machine.schemas.declarations import removed_names
 from raftkv.machine.schemas.factories import has_constant_default
 from raftkv.machine.schemas.layouts import ClassLayout, classes_in, layout_of
 
-JSON_BYTES_MAX: Final = 1024 * 1024
+JSON_BYTES_MAX: Final = 128 * 1024
+"""Every member checks each item in Python."""
+
 JSON_DEPTH_MAX: Final = 32
 DECIMAL_DIGITS_MAX: Final = 1000
 """On each side of the point. `int(Decimal("1E+999999"))` would block every member for seconds."""

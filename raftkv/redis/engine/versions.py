@@ -135,5 +135,8 @@ COUNTED_WORK_SINCE: Final = 15
 UNORDERED_CHANGES_SINCE: Final = 15
 """The change digest of an extension ignores the order of members and fields (`extensions/changes.py`)."""
 
+STANDARD_TYPES_SINCE: Final = 15
+"""Extensions follow `machine/declared/standard_types.py` and `decimals.py` in their replies and values."""
+
 NEWEST: Final = 15
 """Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""

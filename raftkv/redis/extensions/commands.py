@@ -20,10 +20,10 @@ from raftkv.machine.schemas.codec import FieldInUse
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import Budget
-from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE
+from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE, STANDARD_TYPES_SINCE
 from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
-from raftkv.redis.extensions.value_types import STANDARD_TYPES_SINCE, ExtensionFailed, ValueType
+from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
 from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.types.module.value import MODULE, processed_bytes
 

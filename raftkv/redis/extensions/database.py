@@ -13,9 +13,10 @@ from raftkv.commands.refusals import WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, printable, wrong_arity
 from raftkv.machine.declared.standard_types import check_offsets
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.versions import STANDARD_TYPES_SINCE
 from raftkv.redis.extensions.calls import as_bytes, callable_commands, plain
 from raftkv.redis.extensions.changes import Change, change_of_call, change_of_put
-from raftkv.redis.extensions.value_types import STANDARD_TYPES_SINCE, ValueType
+from raftkv.redis.extensions.value_types import ValueType
 from raftkv.redis.notifications import publishing_events
 from raftkv.redis.types.module.value import ModuleValue
 

@@ -18,8 +18,6 @@ from raftkv.redis.rdb import Malformed
 from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
 from raftkv.redis.types.module.value import ModuleValue
 
-STANDARD_TYPES_SINCE: Final = 15
-
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
