@@ -66,15 +66,11 @@ class Applier:
         node, state = self._group.node, self._group.state
         budget = self._group.settings.apply_commands_max
         began_ns, bytes_before, taken_ns = state.meter.begin_long(), state.applied_bytes, 0
-        work_before_ns, proposals, limit = state.meter.work_ns, self._proposals.waiting, self._proposals.limit
+        work_before_ns = state.meter.work_ns
         while state.applied < node.log.commit and budget > 0 and taken_ns < APPLY_NS_MAX:
             for entry in node.log.slice(state.applied + 1, node.log.commit, 256, 1024 * 1024):
-                requests = proposals[0].requests if proposals and proposals[0].index == entry.index else ()
                 budget -= self._apply_entry(entry)
-                entry_ns = state.meter.taken_ns(began_ns) - taken_ns
-                taken_ns += entry_ns
-                if (entry_ns >= ENTRY_NS or limit.weight) and requests:
-                    limit.on_applied(requests, entry_ns, self._group.settings.entry_bytes_max)
+                taken_ns = state.meter.taken_ns(began_ns)
                 if budget <= 0 or taken_ns >= APPLY_NS_MAX:
                     break
             self.applying.end(min(state.applied, node.log.synced))
@@ -117,6 +113,7 @@ class Applier:
             self._recorder.answered = entry.index
         if named:
             shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
+        began_ns = group.state.meter.begin_long()
         if group.other_groups is None:
             replies, context = group.state.apply(entry, batch, shares)
         else:
@@ -131,6 +128,10 @@ class Applier:
             replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
             group.executing = group.state.meter.parts = ()
             group.other_groups.on_entry(batch, context, replies)
+        taken_ns = group.state.meter.taken_ns(began_ns)
+        if (taken_ns >= ENTRY_NS or group.entry_limit.weight) and (requests or named):
+            known = requests or [request for forwarded, _ in named for request in forwarded.requests]
+            group.entry_limit.on_applied(known, taken_ns, group.settings.entry_bytes_max)
         if requests:
             group.pending.writes.on_answered(requests)
         if not shares:

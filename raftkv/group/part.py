@@ -20,6 +20,7 @@ import msgspec
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.group.admission import Admission
+from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.events import Event
 from raftkv.group.hooks import OtherGroups, OwnerCheck
 from raftkv.group.log_time import Report
@@ -70,6 +71,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     links: Outbound
     moments: MomentClock
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
+    entry_limit: EntryLimit = msgspec.field(default_factory=EntryLimit)
     events: list[Event] = []
     parts: list[Part] = []
     awake: dict[Part, None] = {}

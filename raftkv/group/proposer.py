@@ -26,7 +26,6 @@ import msgspec
 
 from raftkv.commands.failures import OUTCOME_UNKNOWN, TIMED_OUT_UNKNOWN, Failure
 from raftkv.group.deferral import estimated_cost
-from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.guards import Guards
 from raftkv.group.pace import Pace
@@ -68,6 +67,7 @@ class Proposer(Part):
         self._state = group.state
         self._time = group.state.time
         self._pending = group.pending
+        self._limit = group.entry_limit
         self._admission = group.admission
         self._opens_session = group.state.system_machine.opens_session
         self._eviction = eviction
@@ -113,6 +113,8 @@ class Proposer(Part):
         back with the next requests."""
         if self._state.applied != self._node.log.commit or self._eviction.delays_writes or self.group.views_are_behind:
             return False
+        if self._limit.weight and 2 * self.proposals.weight > self._limit.weight:
+            return False
         in_flight, in_flight_max = len(self.proposals.waiting), self.group.settings.proposals_inflight_max
         if in_flight_max or not in_flight:
             return in_flight < (in_flight_max or 1)
@@ -139,7 +141,9 @@ class Proposer(Part):
         while writes.is_ready and self.has_room:
             if writes.holds_long:
                 writes.add_all(part for request in writes.take_all() for part in self._estimated_anew(request))
-            requests = writes.take(self.proposals.limit.weight or self.group.settings.entry_bytes_max)
+            if self._limit.weight:
+                writes.add_all(self._limit.split(writes.take_all()))
+            requests = writes.take(self._limit.weight or self.group.settings.entry_bytes_max)
             if not requests:
                 return
             self.propose_requests(requests)
@@ -345,9 +349,12 @@ class Proposals:
     def __init__(self, node: Node, pace: Pace) -> None:
         self._node = node
         self._pace = pace
-        self.limit = EntryLimit()
         self.waiting: deque[Proposal] = deque()
         """Oldest first."""
+
+    @property
+    def weight(self) -> int:
+        return sum(request.weight for proposal in self.waiting for request in proposal.requests)
 
     def on_applying(self, index: int, term: int) -> tuple[Proposal | None, list[Request]]:
         """The entry (`index`, `term`) is about to be applied. Returns our proposal for it, if it is ours, and the

@@ -10,7 +10,7 @@ from raftkv.commands.replies import OK
 from raftkv.frontend.health_watch import own_report
 from raftkv.group.proposer import Proposer
 from raftkv.raft.messages import AppendReply
-from raftkv.wire.peer import ABANDONED_PROTOCOL, ForwardsAbandoned
+from raftkv.wire.peer import ABANDONED_PROTOCOL, Forward, ForwardsAbandoned
 
 
 @pytest.fixture
@@ -145,3 +145,17 @@ def test_slow_forwarded_commands_count_as_work_and_shorten_the_next_entries(clus
         assert entries_for_one_write_each() == 1
     assert leader.meter.work_ns >= 250_000_000
     assert [entries_for_one_write_each() for _ in range(2)] == [2, 1]
+
+
+def test_after_a_slow_entry_a_follower_forwards_a_batch_in_parts(cluster, monkeypatch):
+    clients = [cluster.connect(at=2) for _ in range(4)]
+    for client in clients:
+        client.ask("GET a")
+    forwards = cluster.noted(1, Forward)
+    monkeypatch.setattr(cluster.replicas[2].meter, "taken_ns", lambda _began_ns: 250_000_000)
+    for _ in range(2):
+        for client in clients:
+            client.post([b"SET", b"a", b"1"])
+        cluster.advance(100)
+        assert [client.receive() for client in clients] == [OK] * 4
+    assert [len(each.commands) for each in forwards] == [4, 3, 1]

@@ -115,13 +115,15 @@ class Router(Part):
         if leader_id is None or not may_ask or not self._sync_receiver.is_current:
             pending.requeue(mine)
             return
+        if group.entry_limit.weight:
+            mine = group.entry_limit.split(mine)
         mine = group.admission.admit_for(leader_id, mine)
         if self._users.index < self._users_needed:
             pending.requeue([request for request in mine if request.commands])
             mine = [request for request in mine if not request.commands]
         leader_sync = self._sync_receiver.leader_sync
         wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
-        weight_max, has_data = group.settings.entry_bytes_max, not node.is_blank
+        weight_max, has_data = group.entry_limit.weight or group.settings.entry_bytes_max, not node.is_blank
         for message in self.forwarder.forward(
             mine, leader_id, leader_sync, node.now_ms, weight_max, wants_replies=wants_replies, has_data=has_data
         ):
