@@ -265,6 +265,14 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has an index that does not fit into maxmemory"
           description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
 
+      - alert: RaftkvMemoryExhausted
+        expr: max by (job, group) (raftkv_problem{kind="memory_exhausted"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that may be killed for lack of memory"
+          description: "raftkv status names it. Restart it with more memory, or delete keys."
+
       - alert: RaftkvIndexBuilding
         expr: max by (job, group) (raftkv_problem{kind="index_building"})
         for: 30m

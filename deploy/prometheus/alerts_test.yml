@@ -410,6 +410,20 @@ tests:
               summary: "Shard 2 has inconsistent settings"
               description: "raftkv status shows the values. Correct them, and restart those members one by one."
 
+  - name: available memory
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="memory_exhausted", severity="warning"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvMemoryExhausted}
+      - eval_time: 2m
+        alertname: RaftkvMemoryExhausted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a member that may be killed for lack of memory"
+              description: "raftkv status names it. Restart it with more memory, or delete keys."
+
   - name: index builds
     interval: 1m
     input_series:

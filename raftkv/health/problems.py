@@ -38,6 +38,7 @@ WARNING: Final = "warning"
 
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
 _STALLED_DISK: Final = f"{_TROUBLESHOOTING}#stalled-disk"
+_MEMORY: Final = "docs/operations/memory.md"
 _LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
 _REBUILD: Final = "`raftkv serve --rebuild yes --join HOST:PORT`"
@@ -96,6 +97,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
     "overloaded": (WARNING, f"Reduce the load, check SLOWLOG, or add a shard: see {_TROUBLESHOOTING}#overload"),
+    "memory_exhausted": (WARNING, f"Restart them one by one with more memory, or delete keys: see {_MEMORY}"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
@@ -228,6 +230,9 @@ def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
 
 def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
     """The leader decides whether writes are refused. A cache that evicts keys is meant to be full."""
+    exhausted = _members_with(group, lambda each: 0 < each.available_bytes * NEARLY_FULL < each.resident_bytes)
+    text = f"uses over {NEARLY_FULL:.0%} of the machine's or container's memory at {{}}, which may be killed"
+    yield from _at_members("memory_exhausted", group, text, exhausted)
     leading = group.resources
     if leading is not None and leading.memory_is_full:
         usage = f"{as_size(leading.memory_bytes)} of {as_size(leading.memory_limit_bytes)}"
@@ -235,7 +240,7 @@ def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem("memory_full", group, f"is out of memory ({usage}), so its writes get -OOM", full)
         return
     low = _members_with(group, _is_low_on_memory)
-    yield from _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of maxmemory at {{}}", low)
+    yield from _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of its memory limit at {{}}", low)
 
 
 def _is_low_on_memory(resources: Resources) -> bool:

@@ -57,6 +57,8 @@ class Resources(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     memory_limit_bytes: int = 0
     memory_is_full: bool = False
+    resident_bytes: int = 0
+    available_bytes: int = 0
     evicts: bool = False
     disk_free_bytes: int = 0
     disk_reserve_bytes: int = 0
@@ -183,7 +185,7 @@ def read_info(text: str) -> dict[str, str]:
 
 
 def _resources(info: Info) -> Resources:
-    evicts = info.get("maxmemory_policy", "noeviction") != "noeviction"
+    evicts = info.get("maxmemory") != "0" and info.get("maxmemory_policy", "noeviction") != "noeviction"
     if "shard_memory_is_full" in info:
         memory_is_full = info["shard_memory_is_full"] == "1"
     else:  # a member before 0.5.0
@@ -193,7 +195,9 @@ def _resources(info: Info) -> Resources:
         commands_per_s=_number(info, "shard_ops_per_sec"),
         cpu_percent=_number(info, "shard_cpu_percent"),
         memory_bytes=_number(info, "used_memory") or 0,
-        memory_limit_bytes=_number(info, "maxmemory") or 0,
+        memory_limit_bytes=_number(info, "maxmemory_effective") or _number(info, "maxmemory") or 0,
+        resident_bytes=_number(info, "used_memory_rss") or 0,
+        available_bytes=_number(info, "total_system_memory") or 0,
         memory_is_full=memory_is_full,
         evicts=evicts,
         disk_free_bytes=_number(info, "disk_free_bytes") or 0,

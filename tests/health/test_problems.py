@@ -81,6 +81,7 @@ CASES = {
     "partial_write": with_info(partial_write_last="script {name}", partial_write_age_seconds="5"),
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "overloaded": with_info(last_shed_age_seconds="0"),
+    "memory_exhausted": everybody(report(5, INFO | {"used_memory_rss": "91", "total_system_memory": "100"})),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
@@ -163,3 +164,8 @@ def test_top_keys_add_reads_but_not_writes_and_name_their_gaps() -> None:
     assert hot.key == big.key == r"\x1b[2J\n\xff\\"
     for gap in ("NOPERM", "shard 1 was not scanned", "older than 0.5.0", "only 1 of 3 keys of shard 2"):
         assert gap in str(found.gaps)
+
+
+def test_an_eviction_policy_does_not_excuse_a_member_near_its_automatic_limit() -> None:
+    reports = with_info(used_memory="91", maxmemory="0", maxmemory_effective="100", maxmemory_policy="allkeys-lru")
+    assert [problem.kind for problem in assess(reports).problems] == ["memory_low"]

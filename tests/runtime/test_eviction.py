@@ -233,3 +233,13 @@ def test_large_writes_wait_for_the_deletion_of_small_keys(make_cluster, monkeypa
     for number in range(15):
         assert client.call(b"SET", b"large:%d" % number, b"x" * 5000) == OK
         assert data_bytes(cluster.replicas[1]) < DATA_BYTES_MAX + 10_000
+
+
+def test_fragmentation_evicts_nothing_while_a_snapshot_would_keep_the_values(make_cluster, monkeypatch) -> None:
+    cluster = cache(make_cluster)
+    fill(cluster, 200)
+    own, withheld_bytes = cluster.replicas[1].eviction, DATA_BYTES_MAX // 2
+    for held_bytes in (DATA_BYTES_MAX // 10, 0):
+        monkeypatch.setattr(eviction.Eviction, "held_bytes", held_bytes)
+        eviction.Eviction.on_measured(own, withheld_bytes // 2, DATA_BYTES_MAX - withheld_bytes, withheld_bytes)
+        assert (own.next_deletion is None) is bool(held_bytes)
