@@ -19,7 +19,7 @@ image:
 # True: a new image can be undone with `helm rollback`, until you run `raftkv upgrade finalize`.
 holdUpgrade: false
 
-# maxmemory is half of the memory limit. The rest is for snapshots, scripts and clients.
+# maxmemory is half of the memory limit, by the sizing rule in docs/operations/memory.md.
 resources:
   requests: {cpu: 100m, memory: 1Gi}
   limits: {memory: 1Gi}
