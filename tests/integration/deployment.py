@@ -41,6 +41,7 @@ class Deployment(Cluster):
         """`code`: the flags that load it. `write` and `read`: of the counter. `pause_s`: between a client's writes."""
         super().__init__(directory, 3, "--snapshot-idle-bytes-max", "0", *flags)
         self.code = code
+        self.addresses = ",".join(f"{member.id}=127.0.0.1:{member.peer_port}" for member in self)
         self.acknowledged: list[int] = []
         self._directory, self._first_source = directory, source
         self._write, self._read, self._pause_s = write, read, pause_s
@@ -74,8 +75,8 @@ class Deployment(Cluster):
                 while not self._load_ends.wait(self._pause_s):
                     self.acknowledged.append(client(*self._write.split()))
 
-    def wait_writes(self) -> None:
-        wanted = len(self.acknowledged) + 10
+    def wait_writes(self, count: int = 10) -> None:
+        wanted = len(self.acknowledged) + count
         wait_until("writes are acknowledged", lambda: len(self.acknowledged) >= wanted)
 
     def stop_load(self) -> None:

@@ -176,6 +176,9 @@ class ChainComparison(Part):
             has_progressed |= self._compare(sender, sample)
         if has_progressed and peer.difference is not None and not peer.difference.is_found:
             self._ask(sender)
+        if peer.is_outvoted and peer.difference is not None:
+            # Its rebuild needs a snapshot. With nondeterministic code, a replay would differ again.
+            self.group.node.unreadable = max(self.group.node.unreadable, peer.difference.high)
         self._judge()
 
     def _compare(self, member: int, sample: ChainSample) -> bool:
