@@ -467,13 +467,13 @@ tests:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="code_differs", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="timer_stuck", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="effect_stuck", severity="warning"}', values: "1x20"}
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="migration_failed", severity="warning"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="migration_failed", severity="warning"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 0m, alertname: RaftkvMigrationFailed}
       - eval_time: 2m
         alertname: RaftkvMigrationFailed
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
               summary: "A migration has failed, so the previous version keeps serving"
               description: "raftkv status shows the exception. Deploy a corrected migration or the previous code."

@@ -43,8 +43,8 @@ _LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
 _REBUILD: Final = "`raftkv serve --rebuild yes --join HOST:PORT`"
 _KEEP_ONE: Final = (
-    "Restart all members with the same deterministic code. Transfer leadership to the one whose data you keep, and"
-    f" rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
+    "Restart the members one by one, with the same deterministic code. Transfer leadership to the one whose data you"
+    f" keep, and rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
 )
 _MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
 _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"

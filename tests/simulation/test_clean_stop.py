@@ -8,6 +8,7 @@ from itertools import permutations, product
 import pytest
 
 from raftkv.group.changes.recorder import ChangeRecorder
+from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave, without_new_entries
 from raftkv.runtime.early_snapshots import SETTLE_MS_MAX
 from raftkv.testing.failure import RuleBroken
@@ -31,6 +32,12 @@ class Edited(Original):
         self.fees += 1000
 
 
+@pytest.fixture(autouse=True)
+def the_log_stays(monkeypatch):
+    """As if the archive lacked the entries. Otherwise a member that lags would need a snapshot anyway."""
+    monkeypatch.setattr(Snapshots, "_cut_log", lambda _self: None)
+
+
 class CleanStop:
     def __init__(self, seed):
         self.code = Original
@@ -47,10 +54,11 @@ class CleanStop:
             while node.transferring:
                 yield True
         node.is_stopping = True
-        due_us = None
+        due_us, last = None, (node.log.last_term, node.log.last_index)
         while due_us is None or schedule.now_us < due_us:
             yield True
             due_us = (due_us or schedule.now_us + 5000) if may_leave(node, connected) else None
+        assert node.log.last_term > last[0] or node.log.last_index == last[1], "it has taken new entries"
         assert not has_entries_in_doubt(node)
         replica.on_message = lambda *_: None
         while replica.snapshots.newest_index < node.log.commit:
