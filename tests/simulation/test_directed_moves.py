@@ -245,8 +245,9 @@ def test_a_step_that_comes_late_is_refused() -> None:
     simulation.members[4].set_memory(False)
     begin_move(simulation, 2, 2, ((1, 16383),))
     step_until(simulation, lambda: hidden_at(simulation, 4))
-    simulation.members[1].replica.on_quiet()  # if the flush waited for other clients, the portion would move first
-    send(simulation, 1, 2, "FLUSHDB", *(f"SET {key} 1" for key in "abcdef"))
+    simulation.network.cut(4, 1)  # otherwise the portion may move before the flush
+    replies(simulation, send(simulation, 1, 2, "FLUSHDB", *(f"SET {key} 1" for key in "abcdef")))
+    simulation.network.heal(4, 1)
     assert not finish(simulation)
     assert answers
     assert [change for error, change in answers if error is None] == []
@@ -325,6 +326,8 @@ def test_an_operator_stops_a_move_between_two_portions() -> None:
 def needs_force(limits: MoveLimits, slots, lines_of, text: str) -> None:
     simulation = grouped(moves=limits)
     replies(simulation, send(simulation, 1, 2, *lines_of(0)))
+    for member in (4, 5, 6):
+        simulation.members[member].disk.slow_factor = 20  # so that keys change during every round
     for is_forced in (False, True):
         begin_move(simulation, 2, 2, slots, is_forced=is_forced)
         keep_writing(simulation, 1, 2, lines_of)

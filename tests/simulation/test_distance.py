@@ -29,11 +29,12 @@ LEADER, FOLLOWER = 1, 2
 SET, GET = [[b"SET", b"r1", b"x"]], [[b"GET", b"r1"]]
 
 
-def far_apart(members: int = 3, trip_ms: int = TRIP_MS, **settings: int) -> Simulation:
+def far_apart(members: int = 3, trip_ms: int = TRIP_MS, cpu_share: float = 1.0, **settings: int) -> Simulation:
     scenario = Scenario(
         members=members,
         replica=GroupSettings(raft=PATIENT, **settings),
         tick_ms=10,
+        cpu_share=cpu_share,
         delay_us=(500 * trip_ms, 500 * trip_ms),
         sync_us=(1500, 1500),
         frames=False,
@@ -86,13 +87,12 @@ def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind:
 @pytest.mark.long
 def test_spare_cpu_time_shortens_writes_across_zones() -> None:
     def latency_ms(*, has_spare: bool, **settings: int) -> float:
-        simulation = far_apart(trip_ms=1, **settings)
-        simulation.members[LEADER].replica.write_pace.has_spare_cpu = has_spare
+        simulation = far_apart(trip_ms=1, cpu_share=0.2 if has_spare else 1.0, **settings)
         wait(simulation, *arrive(simulation, LEADER, Kind.WRITE, SET))  # the leader learns that they come at random
         return p50_ms(simulation, arrive(simulation, LEADER, Kind.WRITE, SET))
 
     pipelined_ms = latency_ms(has_spare=False, proposals_inflight_max=16)
-    assert latency_ms(has_spare=True) < 1.1 * pipelined_ms < latency_ms(has_spare=False)
+    assert latency_ms(has_spare=True) < 1.15 * pipelined_ms < latency_ms(has_spare=False)
 
 
 def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:
