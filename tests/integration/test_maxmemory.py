@@ -22,6 +22,9 @@ FRAGMENTED_BYTES_MIN = 2 * MB
 """A few small objects keep Python's arenas resident. Nine tenths of the room for data are then withheld
 (`WITHHELD_SHARE_MAX`), and without eviction the log takes a part of the rest."""
 
+SNAPSHOT_BYTES = 12 * MB
+"""What a snapshot adds to a full cache: 4 MB of unwritten slices, and the values evicted before writes slow down."""
+
 
 @pytest.fixture
 def member(tmp_path):
@@ -33,12 +36,12 @@ def peak_bytes(member) -> int:
     return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{member.pid}/status").read_text())[1])
 
 
-def assert_peak_is_near_the_limit(member) -> None:
+def assert_peak_is_near_the_limit(member, extra_bytes: int = 0) -> None:
     """This is stricter than the sizing rule, because a leader slows writes down for its own snapshots. With eviction,
     fragmented memory settles at about 190 MB: RESIDENT_RATIO times the limit, 16 MB of cached log, and the 8 MB of
     excess at which most memory is withheld."""
     print(f"peak RSS: {peak_bytes(member) // MB} MB")
-    assert 0.9 * LIMIT_BYTES < peak_bytes(member) <= 1.25 * LIMIT_BYTES
+    assert 0.9 * LIMIT_BYTES < peak_bytes(member) <= 1.25 * LIMIT_BYTES + extra_bytes
 
 
 def used_bytes(client: Client) -> int:
@@ -91,7 +94,7 @@ def test_alternating_sizes_with_eviction(member, policy) -> None:
         client("CONFIG", "SET", "maxmemory-policy", policy)
         for phase, size in enumerate([SMALL, LARGE] * 2):
             written = len(write(client, phase, size, KEYS[size]))
-            assert_peak_is_near_the_limit(member)
+            assert_peak_is_near_the_limit(member, SNAPSHOT_BYTES)
             assert written == KEYS[size]
             assert client("DBSIZE") * size > (FRAGMENTED_BYTES_MIN if size == LARGE else 20 * MB)
 
