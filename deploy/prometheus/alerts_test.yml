@@ -217,7 +217,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, db: db3, from: "1", to: "2"}
             exp_annotations:
               summary: "The move of db3 from shard 1 to shard 2 makes no progress"
-              description: &stuck "It goes on by itself when these groups and group 1 have leaders. See raftkv status. Other moves wait for it."
+              description: &stuck "It goes on by itself when these shards and shard 1 have leaders. See raftkv status. Other moves wait for it."
 
   - name: a long move copies keys, then gives slots, and then stands still
     interval: 1m

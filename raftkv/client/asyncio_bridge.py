@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from functools import partial, wraps
+from types import TracebackType
 from typing import Any, TypeVar, cast
 
 import trio
@@ -72,8 +73,10 @@ class _Running(AbstractAsyncContextManager[T]):
                 self._exits = stack.pop_all()
         return thread.value
 
-    async def __aexit__(self, *exception: object) -> None:
-        await self._exits.__aexit__(*exception)
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self._exits.__aexit__(kind, error, traceback)
 
     async def _end_thread(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         thread = self._thread

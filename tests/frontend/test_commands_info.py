@@ -347,7 +347,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"machine_version": RedisMachine.version,
         b"machine_version_effective": 1,
         b"versions_active": [
-            b"data format 1",
+            b"data format 2",
             b"machine redis version 1",
             b"extension json version 1",
             b"extension search version 1",
