@@ -231,8 +231,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "HELLO with another protocol in a transaction",
-        "on a follower that lags far behind, or whose leader runs 0.2.0, data replies use the protocol from before "
-        "EXEC",
+        "on a follower that lags far behind, data replies use the protocol from before EXEC",
         "the leader encodes these replies",
     ),
     KeyDifference(
@@ -467,6 +466,11 @@ DIFFERENCES: Final = (
         "shows commands from this member's clients, but not from scripts. Arguments are truncated at 64 KiB, or "
         "earlier if there are many",
         "members do not share client activity, scripts run on every member, and quoting is expensive",
+    ),
+    KeyDifference(
+        "CLIENT LIST, CLIENT KILL",
+        "cover only this member's clients",
+        "connections are not replicated",
     ),
     KeyDifference(
         "CLIENT PAUSE",

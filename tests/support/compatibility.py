@@ -20,6 +20,27 @@ from tests.redis_machine.differences import DIFFERENCES, NEWER_DIFFERENCES, NEWE
 LIST = Path(__file__).with_name("redis_commands.txt")
 DOCUMENT = Path(__file__).parents[2] / "docs" / "reference/redis-compatibility.md"
 
+MAIN_DIFFERENCES = """\
+## What applications notice
+
+- **Without a quorum, commands fail.** After `-CLUSTERDOWN` or `-TRYAGAIN`, a command was not executed. After
+  `-UNKNOWN`, it may have been. See [Errors](../operations/troubleshooting.md#errors).
+- **Each write waits for the disks of a majority,** whatever `appendfsync` says. Use pipelines or several connections
+  for [throughput](performance.md).
+- **`CLIENT LIST` shows one member's clients.** `CLIENT KILL`, `CLIENT PAUSE`, `MONITOR` and `SLOWLOG` also cover only
+  the member that you ask.
+- **Followers report that they are replicas,** although they accept writes. Some clients need
+  [a setting](../guides/clients.md#load-balancers).
+- **Memory is [limited by default](../operations/memory.md),** and `maxmemory` counts the whole process.
+- **A script cannot be killed.** It is aborted, and keeps its writes, if its work is
+  [out of proportion](limits.md#scripts) to its input and data.
+- **Commands and transactions have [limits of size and work](limits.md#commands-and-values),** and `WATCH` expires.
+- **Unordered replies come in another order,** such as those of `KEYS`, `SCAN`, `SMEMBERS` and Lua's `pairs()`.
+- **Variables of a function library are reset for each `FCALL`.** Store lasting values in keys.
+- **Users and [many settings](../operations/cluster.md#settings) are cluster-wide and persistent.**
+- **There are no C modules.** [JSON and search](#json-and-search) are built in.
+"""
+
 
 class Entry(NamedTuple):
     """A command. `reason`: why it is refused."""
@@ -90,7 +111,7 @@ def _extension_commands() -> list[str]:
         "",
         "## JSON and search",
         "",
-        "[Their guide](../guides/json-and-search.md) lists options and differences.",
+        "[Their reference](json-and-search.md) lists options and differences.",
         "",
     ]
     for extension in default_extensions():
@@ -110,6 +131,9 @@ def document() -> str:
         "# Redis compatibility",
         "",
         "raftkv reports itself as Redis 7.4. `make fix` generates this page from the command table.",
+        "",
+        MAIN_DIFFERENCES,
+        "## Coverage",
         "",
         f"Of the {len(every)} commands and subcommands of Redis 7.0, the baseline of the tests: {counts}.",
         "Those of Redis 7.2, 7.4, 8 and Valkey 9 are under [Newer commands](#newer-commands). raftkv also has",
@@ -133,7 +157,7 @@ def document() -> str:
         lines += [f"| {each.about} | {each.here} | {each.reason} |" for each in table]
     lines += [
         "",
-        "[Sharding](../operations/sharding.md) adds further differences.",
+        "[Sharding](../guides/sharded-databases.md) adds further differences.",
     ]
     return "\n".join(lines) + "\n"
 
