@@ -609,7 +609,7 @@ def test_the_number_of_watched_keys_is_limited(client: Client, monkeypatch: pyte
 def test_transactions_when_memory_is_full(make_cluster: MakeCluster) -> None:
     """A member that knows that memory is full refuses the command while it is queued. If only the leader knows, it
     refuses the whole EXEC if any command may need memory."""
-    three = make_cluster(voters=3, at=2)
+    three = make_cluster(voters=3, at=2, redis_memory_bytes_max=1 << 40)
     client = three.connect()
     three.replicas[1].admission.memory_is_full = True
     assert client.pipeline("MULTI", "DEL a", "SET a 1", "EXEC")[-1] == aborted(OOM.text)

@@ -41,6 +41,7 @@ OTHER_VALUES = {
     "redis.eviction_samples": "1",
     "redis.lfu_decay_minutes": "0",
     "redis.lfu_log_factor": "0",
+    "redis.memory_percent_max": "1",
     "redis.memory_bytes_max": "1",
     "redis.notify_keyspace_events": "KEAmn",
     "redis.search_default_dialect": "3",
