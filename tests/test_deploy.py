@@ -85,7 +85,7 @@ def test_systemd_starts_a_member_again_if_that_can_help() -> None:
 
 def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
     docs = DEPLOY.parent / "docs"
-    text = (docs / "getting-started/install.md").read_text() + (docs / "operations/security.md").read_text()
+    text = (docs / "operations/production.md").read_text() + (docs / "operations/security.md").read_text()
     files = set(re.findall(r'\b(?:data_dir|users_file|file) = "(/.+?)"', text))
     assert files == {"/var/lib/raftkv", "/etc/raftkv/users.acl", "/var/log/raftkv/audit.log"}
     writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", UNIT["ReadWritePaths"])
