@@ -96,6 +96,17 @@ def test_edits_that_the_first_dry_run_skips_still_decide(harness):
     assert not errors_in(execute(harness, f"SREM s {LARGE}", *["SUNIONSTORE d s"] * 100))
 
 
+@pytest.mark.parametrize("line", ["SUNIONSTORE d s", "COPY s d{}", "SORT l STORE d", "SETRANGE d{} 500000000 x"])
+def test_work_that_is_certain_is_refused_without_a_dry_run(harness, line):
+    assert execute(harness, *map(line.format, range(1000))) == TRANSACTION_TOO_LONG
+    assert harness._machine.keyspace.budget.units == 1000
+
+
+@pytest.mark.parametrize("shrinking", ["SINTERSTORE s s few", "COPY few s REPLACE", "FLUSHDB"])
+def test_the_size_of_a_key_is_not_certain_after_a_write(harness, shrinking):
+    assert not errors_in(execute(harness, *[shrinking] * 100, *["SUNIONSTORE d s"] * 100))
+
+
 def test_a_member_that_does_not_reply_runs_no_read():
     extension, calls = Extension("x", cost_bound=lambda *_: None), []
 

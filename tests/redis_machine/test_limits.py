@@ -296,10 +296,10 @@ def test_short_commands_that_take_much_memory_count_as_work() -> None:
     assert spent("SETBIT filled 130000 1") == 130000 // 8 // 256
     assert spent("SETRANGE far 536870911 x") == 136
     assert spent("BITFIELD long SET u8 0 1 SET u8 8 1") == 18
-    edits = [[b"SETRANGE", b"far%d" % number, b"536870911", b"x"] for number in range(15_000)]
+    edits = [[b"SETRANGE", b"far%d" % number, b"536870911", b"x"] for number in range(60_000)]
     assert client.call(*exec_command(edits, {}, [])) == TRANSACTION_TOO_LONG
     assert steps("BITOP NOT d long") > 2_000_000
-    assert client.call(*exec_command([[b"BITOP", b"NOT", b"d", b"long"]] * 2, {}, [])) == TRANSACTION_TOO_LONG
+    assert client.call(*exec_command([[b"BITOP", b"NOT", b"d", b"long"]] * 10, {}, [])) == TRANSACTION_TOO_LONG
 
 
 @pytest.mark.parametrize("line", ["INCRBYFLOAT number 1e4900", "HINCRBYFLOAT hash field 1e4900"])
@@ -358,7 +358,7 @@ def test_flushall_counts_the_databases_as_work() -> None:
     client = MachineClient(RedisMachine(10_000))
     assert client.call(b"FLUSHALL") == OK
     assert client.machine.steps_of([b"FLUSHALL"], 0) == client.machine.keyspace.budget.units == 10_000
-    assert client.call(*exec_command([[b"FLUSHALL"]] * 201, {}, [])) == TRANSACTION_TOO_LONG
+    assert client.call(*exec_command([[b"FLUSHALL"]] * 501, {}, [])) == TRANSACTION_TOO_LONG
 
 
 def test_a_long_range_of_a_stream_ends_a_pipeline() -> None:

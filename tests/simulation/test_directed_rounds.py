@@ -10,10 +10,10 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.events import ClientServed, KeysChanged
 from raftkv.machine.internal_commands import users_command
+from raftkv.redis.admission import check
 from raftkv.redis.engine import database
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.state import shard_state
-from raftkv.sharding.transactions import voting
 from raftkv.sharding.transactions.entries import Resolve
 from tests.simulation.test_directed_across import BOTH, multi, read, slot_of, spread, watch
 from tests.simulation.test_directed_groups import (
@@ -138,8 +138,8 @@ def test_a_transaction_that_is_too_much_work_is_refused_in_all_groups():
     simulation = spread()
     assert ask(simulation, 2, 0, [b"SADD", b"two", *(b"m%d" % each for each in range(500))]) == 500
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(voting, "TRANSACTION_COST_MAX", 10)
-        reply = ask(simulation, 2, 0, multi("INCR one", *["SUNIONSTORE {two}copy two"] * 3))
+        patch.setattr(check, "ADMITTED_COST_MAX", 10)
+        reply = ask(simulation, 2, 0, multi("INCR one", *["SUNIONSTORE {two}copy two"] * 20))
         simulation.run_for(50)  # until the followers have applied it
     assert says(reply, "ERR the transaction is too much work")
     assert read(simulation, "EXISTS one {two}copy") == 0

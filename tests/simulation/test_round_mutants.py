@@ -47,7 +47,7 @@ MUTANTS = {
     "watches are not checked": (voting._Voter.refusal_of, "if not transactions", "if False and transactions", ALONE),
     "memory is not checked": (voting.admit_rounds, "if refusals:", "if False:", ALONE),
     "work is not checked": (
-        voting._Voter.refusal_of,
+        voting._Voter._admission_refusal,
         "return TRANSACTION_TOO_LONG.text",
         "return None",
         directed.test_a_transaction_that_is_too_much_work_is_refused_in_all_groups,

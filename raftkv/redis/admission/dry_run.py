@@ -12,6 +12,7 @@ from typing import Final
 
 from raftkv.redis.admission.allowance import WriteAllowance
 from raftkv.redis.admission.calls import QueuedCall, relevant_calls
+from raftkv.redis.admission.certain_work import exceeds_allowance
 from raftkv.redis.admission.view import KeyspaceView, is_slow_to_copy
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, Budget
@@ -23,6 +24,8 @@ _EDITING_GROUPS: Final = frozenset({"geo", "hash", "set", "sorted-set"})
 def fits(keyspace: Keyspace, writes: list[QueuedCall], base: int) -> bool:
     """Whether these writes stay within their allowance. The work of finding out counts for the present entry."""
     calls = relevant_calls(writes)
+    if exceeds_allowance(keyspace, calls, base):
+        return False
     first = _DryRun(keyspace, skips_edits=True)
     if first.fits(calls, base):
         return True
