@@ -126,7 +126,7 @@ test-deep: SEED = $(shell date -u +%Y%m%d)00000
 test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
 	for part in test-{long,timed}" DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
-		applications "applications ARGS=--"{groups,spread,prefix} fuzz sanitize; do \
+		applications "applications ARGS=--"{groups,spread,prefix,backlog} fuzz sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 

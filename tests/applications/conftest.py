@@ -4,6 +4,7 @@ With the option `--groups`, the data is in group 2, whose leader is killed, and 
 `--spread` is the same, but the database is spread over both groups. The tests with the mark `whole` then give way to
 those with the mark `spread`, which show how their libraries are refused.
 `--prefix` is like `--groups`, beside a spread prefix whose slots are moving when the leader is killed.
+`--backlog` runs test_backlogs.py instead of the other tests, and can be combined with these options.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--groups", action="store_true", help="keep the data in group 2, and connect to group 1")
     parser.addoption("--spread", action="store_true", help="spread the data over two groups, and connect to group 1")
     parser.addoption("--prefix", action="store_true", help="like --groups, beside a spread prefix whose slots move")
+    parser.addoption("--backlog", action="store_true", help="compare library calls on long queues with redis-server")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -35,6 +37,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     unfit = "whole" if layout == "spread" else "spread"
 
     def fits(item: pytest.Item) -> bool:
+        if bool(item.get_closest_marker("backlog")) != config.getoption("--backlog", default=False):
+            return False
         fits_groups = _own_server_lives(item) and not item.get_closest_marker("own_cluster")
         return not item.get_closest_marker(unfit) and (not layout or fits_groups)
 
@@ -55,6 +59,7 @@ def _own_server_lives(item: pytest.Item) -> bool:
 def pytest_configure(config: pytest.Config) -> None:
     """The warnings of the libraries are not ours."""
     config.addinivalue_line("filterwarnings", "ignore")
+    config.addinivalue_line("markers", "backlog: runs only with --backlog")
     config.addinivalue_line("markers", "whole: needs a whole database")
     config.addinivalue_line("markers", "spread: needs a spread database")
     config.addinivalue_line("markers", "own_cluster: is the same with every option, so it runs only without one")
