@@ -16,17 +16,20 @@ SEEDS = (*range(1, 61), *range(201, 441))
 numbers changes which seeds these are."""
 
 TRIED_FIRST = {
-    "reads_before_its_first_entry-changing_leaders": 10,
-    "takes_lost_leadership_for_lost_writes-draw_scenario": 4,
-    "goes_by_the_last_four_samples-with_long_delays": 6,
-    "keeps_samples_of_earlier_terms-with_long_delays": 38,
-    "takes_with_the_members_of_the_logs_end-with_changes": 15,
-    "overwrites_what_is_not_written_yet-with_many_sessions": 29,
-    "goes_by_a_membership_that_was_cut-with_changes": 4,
+    "reads_before_its_first_entry-changing_leaders": 6,
+    "leads_without_a_no_op-changing_leaders": 4,
+    "takes_lost_leadership_for_lost_writes-draw_scenario": 7,
+    "matches_proposals_by_index_alone-with_snapshots": 4,
     "expires_by_the_wall_clock-draw_scenario": 4,
-    "joins_a_question_that_was_asked_before-reading_locally": 7,
-    "answers_questions_before_its_first_commit-far_apart": 55,
+    "stamps_with_an_old_clock-with_long_delays": 15,
+    "goes_by_the_last_four_samples-with_long_delays": 10,
+    "takes_chunks_of_any_place-with_repeated_chunks": 8,
+    "goes_by_a_membership_that_was_cut-with_changes": 7,
+    "joins_a_question_that_was_asked_before-reading_locally": 20,
+    "forgets_the_outgoing_voters-changing_far_apart": 5,
+    "answers_questions_before_its_first_commit-far_apart": 45,
     "believes_old_requests-with_failovers": 4,
+    "believes_old_requests-with_waiting_clients": 6,
     "has_one_incarnation-with_failovers": 4,
 }
 """For bugs that the first seeds miss: a seed that finds the bug. If it does not, the test only takes longer."""
