@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.errors import ReplayDiffers, WrongMachine
+from raftkv.errors import ReplayDiffers
 from raftkv.group.events import StateDifference
 from raftkv.group.snapshots.manager import Snapshots
 from raftkv.health.problems import assess
@@ -128,10 +128,11 @@ def test_renamed_and_added_fields_pass_a_rolling_restart(start):
         assert cluster.problems() == cluster.unready() == []
 
 
-def test_a_changed_first_value_is_refused(start):
+def test_a_changed_first_value_leaves_the_recorded_one(start):
     cluster = start("Shop")
-    with pytest.raises(WrongMachine):
-        cluster.restart_with(1, "OtherFirstValue")
+    cluster.restart_with(1, "OtherFirstValue")
+    cluster.settle()
+    assert cluster.replicas[1].machine.fees == 0
 
 
 def test_accepting_needs_the_index_and_discards_new_effects(start):
