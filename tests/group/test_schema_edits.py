@@ -93,9 +93,12 @@ def test_a_clock_can_stay_or_be_removed(code, default):
 @pytest.mark.long
 @with_both
 def test_members_agree_on_a_default_that_varies_between_imports(code):
-    with serving(code(), voters=3) as cluster:
-        for member in (3, 2, 1, 2):
+    with serving(code(), voters=3, cluster_upgrade="manual") as cluster:
+        for member in (3, 2, 1):
             restart(cluster, code(CLOCK), member)
+        assert len({name for each in cluster.replicas.values() for name in each.machine_view.pending_versions()}) == 1
+        assert ask(cluster, "RAFT.UPGRADE FINALIZE") == OK
+        restart(cluster, code(CLOCK), 2)
         assert not any(each.machine_view.pending_versions() for each in cluster.replicas.values())
         assert len({ask(cluster, "ROW.GET old at", member) for member in (1, 2, 3)}) == 1
         assert_equal_states(cluster)

@@ -111,17 +111,22 @@ class LoadedSchemas:
 
 
 def active_schemas(record: MachineRecord | None) -> list[str]:
-    """The names are those of `LoadedSchemas.pending`."""
-    return [_name(each) for each in record.all_schemas if _is_in_force(each, record)] if record else []
+    """The names are those of `LoadedSchemas.pending`, or of release 0.6.0 while members may still run it."""
+    if record is None:
+        return []
+    in_force = (each for each in record.all_schemas if _is_in_force(each, record))
+    return [_name(each, with_defaults=record.format < FORMAT_0_7) for each in in_force]
 
 
 def _of_machine(record: MachineRecord | None) -> CodeSchema | None:
     return next((each for each in record.all_schemas if not each.extension), None) if record else None
 
 
-def _name(schema: CodeSchema) -> str:
+def _name(schema: CodeSchema, *, with_defaults: bool = False) -> str:
+    """Members with equal code need equal names, because `raftkv upgrade finalize` compares them."""
+    checksum = schema.checksum() if with_defaults else schema.checksum_without_defaults()
     owner = f"extension {schema.extension}" if schema.extension else "machine"
-    return f"{owner} removal" if schema.is_removed else f"{owner} schema {schema.checksum():08x}"
+    return f"{owner} removal" if schema.is_removed else f"{owner} schema {checksum:08x}"
 
 
 def _is_in_force(schema: CodeSchema, record: MachineRecord) -> bool:
