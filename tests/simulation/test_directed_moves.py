@@ -220,7 +220,11 @@ def test_a_step_that_comes_late_is_refused() -> None:
     seen = {number: len(group.observed.committed) for number, group in simulation.groups.items()}
     steps, old, answers = [], [], []
 
+    def accepted() -> list:
+        return [change for error, change in answers if error is None]
+
     def repeat_old_steps() -> None:
+        assert not accepted()  # at once, because the move may then begin again for ever
         for number, group in simulation.groups.items():
             batches = filter(None, map(commands_of, group.observed.committed[seen[number] :]))
             seen[number] = len(group.observed.committed)
@@ -250,7 +254,7 @@ def test_a_step_that_comes_late_is_refused() -> None:
     simulation.network.heal(4, 1)
     assert not finish(simulation)
     assert answers
-    assert [change for error, change in answers if error is None] == []
+    assert not accepted()
 
 
 @pytest.mark.long
