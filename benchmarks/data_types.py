@@ -93,7 +93,7 @@ class Run:
     size: int
 
     @contextmanager
-    def servers(self, member_count: int) -> Iterator[list[Peer]]:
+    def servers(self, member_count: int, *flags: str) -> Iterator[list[Peer]]:
         """Start redis-server, and raftkv of each checkout."""
         peers: list[Peer] = []
         with tempfile.TemporaryDirectory(prefix="raftkv-collections-") as scratch:
@@ -101,7 +101,7 @@ class Run:
                 peers.append(Redis(Path(tempfile.mkdtemp(dir=scratch))))
                 for checkout in self.checkouts:
                     peers.append(cluster := Raftkv(Path(tempfile.mkdtemp(dir=scratch)), checkout))
-                    cluster.member_count = member_count
+                    cluster.member_count, cluster.flags = member_count, flags
                 for peer in peers:
                     peer.start()
                 if len({b"raftkv_compiled:yes" in ask(peer.main_port, "INFO") for peer in peers[1:]}) > 1:
@@ -124,13 +124,10 @@ class Run:
                 prepare = partial(self._begin_again, filling.commands[:number], able)
                 print_rounds(peers, command, f"for new {filling.name}, one member", fill, prepare)
 
-    def warm_rss_bytes(self, peer: Peer) -> int:
-        """Return the memory of a new server once the cache of its log is full, and grows no more."""
-        self._fill(peer.main_port, "SET warm " + "x" * 1000, 24_000)
-        return peer.processes[0].rss_bytes()
-
     def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int:
-        port, before = peer.main_port, self.warm_rss_bytes(peer)
+        port = peer.main_port
+        self._fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
+        before = peer.processes[0].rss_bytes()
         for command in commands:
             self._fill(port, command, count)
         return peer.processes[0].rss_bytes() - before

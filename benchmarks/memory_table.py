@@ -1,7 +1,7 @@
 """``python -m benchmarks.memory_table [OLD]``: bytes per element of collections, by type and size, beside redis-server.
 
-Each cell is the growth of resident memory directly after filling a new server, keys included. raftkv has one member.
-With ``--publish``, the table replaces that of the manual. This needs Redis 8 as the first redis-server on PATH.
+Each cell is the growth of resident memory directly after adding ELEMENTS elements, keys included. Each row has new
+servers. raftkv has one member, with FLAGS. The table for the manual needs Redis 8 as the first redis-server on PATH.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import re
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
-from itertools import islice
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -21,8 +20,14 @@ from benchmarks.data_types import SECONDS_MAX, Run
 from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.peers.base import CHECKOUT, Peer
 from benchmarks.resp import RespClient, pack
+from benchmarks.samples import Result, Sample
 
-ELEMENTS: Final = 500_000
+PUBLISHED: Final = Path("benchmarks/published_memory.json")
+
+FLAGS: Final = ("--storage-log-cache-bytes-max=100000", f"--snapshot-log-bytes-max={2**40}")
+"""The log cache and the buffers of a snapshot do not grow with the data, but would distort so small a measurement."""
+
+ELEMENTS: Final = 200_000
 SIZES: Final = (10, 100, 500, 5000, ELEMENTS)
 ELEMENTS_PER_COMMAND: Final = 100
 PIPELINE: Final = 100
@@ -42,46 +47,60 @@ def commands(row: str, size: int) -> Iterator[bytes]:
     name, element = TYPES[row]
     together = 1 if name == "XADD" else min(size, ELEMENTS_PER_COMMAND)
     for first in range(0, ELEMENTS, together):
-        yield pack(name, f"key:{first // size:08}", *" ".join(map(element, range(first, first + together))).split())
+        yield pack(name, f"{size}:{first // size:08}", *" ".join(map(element, range(first, first + together))).split())
 
 
-def bytes_per_element(run: Run, peer: Peer, filling: Iterator[bytes]) -> float:
-    before = run.warm_rss_bytes(peer)
+def growth_bytes(peer: Peer, filling: list[bytes]) -> int:
     with RespClient(peer.main_port, SECONDS_MAX) as client:
-        while batch := list(islice(filling, PIPELINE)):
+        before = peer.processes[0].rss_bytes()
+        for start in range(0, len(filling), PIPELINE):
+            batch = filling[start : start + PIPELINE]
             client.send_packed(b"".join(batch))
             for _ in batch:
                 if isinstance(reply := client.reply(), Exception):
                     raise GeneratorFailed(f"{peer.name} has replied {reply}")
-    return (peer.processes[0].rss_bytes() - before) / ELEMENTS
+        return peer.processes[0].rss_bytes() - before
 
 
-def cell(run: Run, row: str, size: int) -> str:
-    with run.servers(member_count=1) as peers:
-        theirs, *ours = (bytes_per_element(run, peer, commands(row, size)) for peer in peers)
-    text = " → ".join(f"{each:.0f}" for each in ours) + f" ({theirs:.0f})"
-    typer.echo(f"{row} of {size:,}: {text}", err=True)
-    return text
+def measure(run: Run, row: str) -> Iterator[Sample]:
+    names = ["redis", *("raftkv" if checkout is CHECKOUT else "old" for checkout in run.checkouts)]
+    with run.servers(1, *FLAGS) as peers:
+        for size in SIZES:
+            filling = list(commands(row, size))
+            figures = [round(growth_bytes(peer, filling) / ELEMENTS, 1) for peer in peers]
+            yield Sample(row, str(size), 0, dict(zip(names, figures, strict=True)))
+
+
+def table(result: Result, name: str) -> str:
+    cells = {(each.row, each.load): f"{each.values[name]:.0f} ({each.values['redis']:.0f})" for each in result.samples}
+    lines = [[row, *(cells[row, str(size)] for size in SIZES)] for row in TYPES]
+    return pages.markdown(["Elements per key", *(f"{size:,}" for size in SIZES)], lines)
+
+
+def blocks(result: Result) -> dict[str, str]:
+    title = f"Bytes per element, with those of Redis {result.conditions['Redis']} in parentheses:"
+    return {"memory": f"{title}\n\n{table(result, 'raftkv')}"}
 
 
 def main(
     old: Annotated[
         Path | None, typer.Argument(help="A checkout of another version.", exists=True, file_okay=False)
     ] = None,
-    publish: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
+    update_docs: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
 ) -> None:
     """Measure the memory of collections."""
     version = re.findall(r"v=(\S+)", subprocess.check_output(["redis-server", "--version"], text=True))[0]
-    if publish and (old is not None or not version.startswith("8.")):
-        raise typer.BadParameter(f"--publish needs Redis 8 on PATH, and no OLD. The one on PATH is {version}")
+    if update_docs and not version.startswith("8."):
+        raise typer.BadParameter(f"--update-docs needs Redis 8, but the first redis-server on PATH is {version}")
     with tempfile.TemporaryDirectory() as scratch:
         run = Run(Generator(build(Path(scratch))), [old.resolve(), CHECKOUT] if old else [CHECKOUT], ELEMENTS)
-        lines = [[row, *(cell(run, row, size) for size in SIZES)] for row in TYPES]
-    table = pages.markdown(["Elements per key", *(f"{size:,}" for size in SIZES)], lines)
-    text = f"Bytes per element, with those of Redis {version} in parentheses:\n\n{table}"
-    typer.echo(text)
-    if publish:
-        pages.write_blocks({"memory": text})
+        result = Result({"Redis": version}, [sample for row in TYPES for sample in measure(run, row)])
+    typer.echo(blocks(result)["memory"])
+    if old is not None:
+        typer.echo(f"\nOLD:\n\n{table(result, 'old')}")
+    if update_docs:
+        pages.write_blocks(blocks(result))
+        result.write(CHECKOUT / PUBLISHED)
 
 
 if __name__ == "__main__":
