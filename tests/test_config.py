@@ -55,13 +55,13 @@ def test_spellings_are_unique() -> None:
     assert sorted(aliases) == [
         "data",
         "extension",
-        "group",
         "id",
         "join",
         "machine",
         "members",
         "port",
         "rebuild",
+        "shard",
         "wait",
     ]
     assert not {setting.dashed for setting in SETTINGS} & set(aliases)

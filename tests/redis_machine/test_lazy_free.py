@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 
 from raftkv.commands.replies import Error
@@ -24,6 +26,18 @@ LOOPS = {
 def little_growth(monkeypatch) -> None:
     monkeypatch.setattr(lazy_free, "GROWTH_BYTES_MIN", 100_000)
     monkeypatch.setattr(lazy_free, "GROWTH_SHARE", 1 << 40)
+
+
+@pytest.fixture(autouse=True)
+def no_garbage_of_other_tests():
+    """Their machines would join the list when they are collected."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    while lazy_free.free_some():
+        pass
+    yield
+    if was_enabled:
+        gc.enable()
 
 
 @pytest.fixture(params=["measured", "counted"])
