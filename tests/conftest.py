@@ -106,3 +106,15 @@ def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
 @pytest.fixture
 def client(cluster: Cluster) -> Client:
     return cluster.connect()
+
+
+@pytest.fixture
+def no_garbage_of_other_tests():
+    """Their machines would join `lazy_free.waiting` when they are collected."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    while lazy_free.free_some():
+        pass
+    yield
+    if was_enabled:
+        gc.enable()

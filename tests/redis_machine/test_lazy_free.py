@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import gc
-
 import pytest
 
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.engine import lazy_free, tables
 from tests.redis_machine.casework import MachineClient
+
+pytestmark = pytest.mark.usefixtures("no_garbage_of_other_tests")
 
 MEMBERS, ROUNDS = 10_000, 20
 NAMES = [b"%d:" % number for number in range(MEMBERS)]
@@ -26,18 +26,6 @@ LOOPS = {
 def little_growth(monkeypatch) -> None:
     monkeypatch.setattr(lazy_free, "GROWTH_BYTES_MIN", 100_000)
     monkeypatch.setattr(lazy_free, "GROWTH_SHARE", 1 << 40)
-
-
-@pytest.fixture(autouse=True)
-def no_garbage_of_other_tests():
-    """Their machines would join the list when they are collected."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    while lazy_free.free_some():
-        pass
-    yield
-    if was_enabled:
-        gc.enable()
 
 
 @pytest.fixture(params=["measured", "counted"])

@@ -568,6 +568,7 @@ def test_the_bytes_of_an_element_of_a_hyperloglog_count_as_work() -> None:
 # Many keys that expire
 
 
+@pytest.mark.usefixtures("no_garbage_of_other_tests")
 def test_to_remove_a_deadline_is_never_much_work() -> None:
     client = MachineClient()
     for number in range(5000):

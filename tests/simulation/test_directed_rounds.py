@@ -376,14 +376,14 @@ def test_a_silent_group_delays_others_only_once():
         simulation.members[member].pause()
     needing = send(simulation, 2, 0, multi("INCR one", "INCR three"))
     assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=300) == [[1, 1]]
-    for number in range(2, 6):
+    for number in range(2, 21):  # long enough for `needing` to be sent again
         assert replies(simulation, send(simulation, 2, 0, COUNT), within_ms=60) == [[number] * 2]
     # A retry of `needing` may lock `one`.
     healthy, _ = in_one_batch(simulation, 3, "MGET {one}free two", "MGET {one}free three", kind=Kind.READ)
-    assert replies(simulation, healthy, within_ms=300) == [[None, b"5"]]
+    assert replies(simulation, healthy, within_ms=300) == [[None, b"20"]]
     for member in (7, 8, 9):
         simulation.members[member].resume()
-    assert replies(simulation, needing) == [[6, 1]]
+    assert replies(simulation, needing) == [[21, 1]]
     assert_all_over(simulation)
 
 
