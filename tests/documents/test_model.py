@@ -8,12 +8,19 @@ from tests.documents.model import run
 
 @pytest.mark.long
 def test_random_commands_agree_with_the_model():
-    digest = "e61f2f133f422aab88096e2abc24e8e4e66c4e0425c252faad018f18310dbede"
+    digest = "9a43902f4d60db26769bc76687d5b116275d55c0ae96fb7b1cc2f3325a53d1a5"
     assert run(500) == digest, "log entries would replay differently: make a new version of the extension"
 
 
 @pytest.mark.long
+def test_random_commands_of_0_6_0_replay_as_they_ran(monkeypatch):
+    monkeypatch.setattr(limits, "ROOT_IS_NOT_READ_SINCE", float("inf"))
+    assert run(500) == "e61f2f133f422aab88096e2abc24e8e4e66c4e0425c252faad018f18310dbede"
+
+
+@pytest.mark.long
 def test_random_commands_of_0_5_0_replay_as_they_ran(monkeypatch):
+    monkeypatch.setattr(limits, "ROOT_IS_NOT_READ_SINCE", float("inf"))
     monkeypatch.setattr(limits, "ERROR_POSITIONS_SINCE", float("inf"))
     monkeypatch.setattr(limits, "REVISED_SINCE", float("inf"))
     assert run(500) == "13f36a91469cf4e189bfc9536908bd3971fd60202fd682a6cbd6bd5d7b4faef0"

@@ -63,13 +63,15 @@ def lines_run(function: Callable[..., Any], lines_max: int) -> tuple[Any, int]:
         return trace
 
     before = sys.gettrace()
+    was_enabled = gc.isenabled()
     gc.disable()  # otherwise it may run the finalizers of earlier tests now, and their lines would count
     sys.settrace(trace)
     try:
         return function(), lines
     finally:
         sys.settrace(before)
-        gc.enable()
+        if was_enabled:
+            gc.enable()
 
 
 @pytest.fixture
