@@ -51,7 +51,7 @@ def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | Non
         if spec is None or spec.group == "scripting":
             return None
         if spec.cost is None:
-            if spec.name in FIRST_OPTION and has_metered_option(spec, argv):
+            if spec.name in FIRST_OPTION and len(argv) > FIRST_OPTION[spec.name] and has_metered_option(spec, argv):
                 return None
         elif spec.cost_use == "spent by handler" and fits(spec.arity, len(argv)):
             units += _edit_bound(spec.cost(EMPTY, argv).units, argv)
