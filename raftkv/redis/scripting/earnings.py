@@ -125,15 +125,17 @@ class Earnings:
     def before_command(self, db: Database, argv: list[bytes]) -> bool:
         """Find the account of a command, and return whether it needs `after_command`. Hot in long scripts."""
         command = self._command = self._traits.get(argv[0]) or self._traits_of(argv[0])
-        self._db, self._argv = db, argv
         self._stored_bytes = 0
         if command.has_one_key:
             account = self._accounts[db.number].get(argv[1])
             if account is None or account.successor is not None:
                 account = self._account_of(db, argv[1], command.writes)
+        elif argv == self._argv and db is self._db:  # finding several keys takes longer than many commands
+            account = self._account
         else:
+            self._db, self._argv = db, argv
             account = self._shared_account()
-        self._account = account
+        self._db, self._argv, self._account = db, argv, account
         if command.stores:
             count = len(argv) - 2
             size_bytes = len(argv[2]) if count == 1 else sum(map(len, argv[2:]))

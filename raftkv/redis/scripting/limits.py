@@ -44,17 +44,20 @@ class _StepBudget(Budget, kw_only=True, gc=True):
         if not units and not repeated:  # hot
             return
         steps = units - self.take_free(units - repeated)
-        if self.units and steps > self.runtime.steps_left():
-            raise Refused(COMMAND_TOO_LATE)
-        self._count(max(0, units), repeated, steps)
+        left = self.runtime.steps_left()
+        if steps > left:
+            if self.units:
+                raise Refused(COMMAND_TOO_LATE)
+            steps = left
+        Budget.add(self, max(0, units), repeated)
+        self.runtime.spend(steps)
 
     def add(self, units: int, repeated: int = 0) -> None:
-        self._count(units, repeated, units - self.take_free(units - repeated))
-
-    def _count(self, units: int, repeated: int, steps: int) -> None:
+        if not units and not repeated:  # hot
+            return
+        steps = units - self.take_free(units - repeated)
         Budget.add(self, units, repeated)
-        if steps:
-            self.runtime.spend(min(steps, self.runtime.steps_left()))
+        self.runtime.spend(min(steps, self.runtime.steps_left()))
 
 
 class ScriptLimits:
