@@ -102,7 +102,7 @@ def test_the_life_of_a_second_group(tmp_path):
             run_long_script(first, 1, 5_000_000)
         shown = wait_until("both groups have leaders", lambda: status(first), PATIENCE_S)
         assert "shard 1: databases 0, 2-15\n" in shown
-        assert "\ngroup 2: database 1\n" in shown
+        assert "\nshard 2: database 1\n" in shown
         assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("shard 2")[2]
         assert "has keys of 1 database (1): move them first" in run(first, "group", "remove", 2)
         assert "Shard 1 has 1 voter, and shard 2 has 3" in run(first, "move", "--db", 1, "--to", 1)

@@ -55,7 +55,7 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
         wait_for(first, "status", *problems)
         wait_for(first, "group list", *problems, "1.0 MiB")
         wait_for(first, "top-keys --seconds 1", "3300  b\n", "member 2 of shard 2 was not sampled: it is older")
-        wait_for(first, "call MEMORY DOCTOR", "memory usage of group 2 is unknown")
+        wait_for(first, "call MEMORY DOCTOR", "memory usage of shard 2 is unknown")
         assert "bad frame" not in second.log_text()
 
         upgrade(cluster, second)
