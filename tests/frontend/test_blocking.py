@@ -348,7 +348,9 @@ def test_clients_with_very_many_keys_take_turns(cluster: Cluster, monkeypatch: p
     clients, other = [cluster.connect() for _ in range(4)], cluster.connect()
     for number, client in enumerate(clients):
         client.post([b"BLPOP", *(b"%d:%d" % (number, key) for key in range(2100)), b"0"])
-    counts = set()
+    counts, reporter = set(), cluster.frontend.replica
+    turn = reporter.turn  # a step has several
+    monkeypatch.setattr(reporter, "turn", lambda: counts.add(len(leader._queue.clients)) or turn())
     for _ in range(50):
         cluster.step()
         counts.add(len(leader._queue.clients))

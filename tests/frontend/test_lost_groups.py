@@ -168,6 +168,8 @@ def test_wrong_commands_change_nothing(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize(("source", "slots", "is_taken"), [(1, "", False), (3, HALF, False), (3, "", True)])
 def test_the_source_takes_back_what_it_gave_to_a_lost_target(cluster, source, slots, is_taken):
+    deliver = cluster.deliver  # the target dies before it confirms that it has the keys
+    cluster.deliver = lambda sender, sends: deliver(sender, [] if sender == 2 and keys_at(cluster, 2, 0) else sends)
     interrupt(cluster, source, 2, slots, is_taken)
     lose(cluster, 2)
     assert_serves(cluster, KEYS, 1, 3)

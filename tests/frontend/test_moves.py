@@ -258,7 +258,17 @@ def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> N
     client = groups.connect()
     fill(client)
     before, operator = contents(groups), begin(groups, move)
+    deliver = groups.deliver
+
+    def deliver_no_confirmation(sender, sends):
+        """With one, the source might hand over its portion, and then the move cannot stop."""
+        confirms = sender > 3 and len(keyspace_at(groups, 4).hidden.values) > 2
+        deliver(sender, [send for send in sends if not confirms or send[0] > 3])
+
+    if trouble == "gone":
+        groups.deliver = deliver_no_confirmation
     step_until(groups, lambda: STEPS["copying"](groups))
+    groups.deliver = deliver
     if trouble == "gone":
         kill(groups, 4, 5, 6)
         groups.advance(28_000, step_ms=100)
