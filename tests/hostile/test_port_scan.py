@@ -126,7 +126,9 @@ def test_the_peer_port_tells_nothing(plain: Target) -> None:
     assert plain.told(challenge) == set()
 
 
-def test_with_tls_a_unauthenticated_sees_only_the_certificate(encrypted: Target, ca: CertificateAuthority) -> None:
+def test_with_tls_an_unauthenticated_client_sees_only_the_certificate(
+    encrypted: Target, ca: CertificateAuthority
+) -> None:
     member, unauthenticated = encrypted.member, ca.client_context(has_certificate=False)
     for said in (WEB, GARBAGE, b"PING\r\n"):
         assert b"only clients with TLS" in hear(member.port, said)
