@@ -253,8 +253,9 @@ push: ## build and publish the image and the chart: make push REGISTRY=registry.
 	$(DOCKER) buildx build --platform "$(PLATFORMS)" --tag "$(REGISTRY)/raftkv:$(VERSION)" --file deploy/Dockerfile --push .
 	helm push "$(DIST)/chart/raftkv-$(VERSION).tgz" "oci://$(REGISTRY)/charts"
 
-bench: env ## measure raftkv beside redis-server and etcd; to publish the result: make bench ARGS=--update-docs
+bench: compiler env ## measure raftkv beside Redis and etcd; to publish the result: make bench ARGS=--update-docs
 	@.ci/make-env "$(PYTHON)" "$(VENV)" bench
+	@$(PROVIDE) redis etcd || echo "Continuing: these systems will not be measured." >&2
 	@"$(VENV)/bin/python" -m benchmarks $(ARGS)
 
 sim: env ## simulate one cluster with faults: make sim SEED=42

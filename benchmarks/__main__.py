@@ -22,11 +22,13 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from benchmarks import pages
-from benchmarks.conditions import conditions, is_in_memory, python_build
+from benchmarks.conditions import conditions, first_line, is_in_memory, python_build, version_in
+from benchmarks.jobs import libraries
 from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
-from benchmarks.peers import DEFAULT_PEERS, PEERS
+from benchmarks.peers import DEFAULT_PEERS, PEERS, Unavailable
 from benchmarks.peers.raftkv import of_checkout
+from benchmarks.peers.redis import RedisReplicas, redis8
 from benchmarks.report import print_report
 from benchmarks.runner import Runner, Visit, chosen_peers, schedule
 from benchmarks.samples import Result, summarize
@@ -73,7 +75,9 @@ def main(
     if update_docs:
         try:
             pages.check_method(python_build(), plan.load_s, wanted)
-        except pages.Unpublishable as problem:
+            for system in systems:
+                system.check_available()
+        except (pages.Unpublishable, Unavailable) as problem:
             raise typer.BadParameter(str(problem), param_hint="--update-docs") from None
     file = out / time.strftime("benchmark-%Y%m%d-%H%M%S.json")
     if exit_code := _run(console, plan, wanted, schedule(systems, wanted, plan), file):
@@ -83,7 +87,7 @@ def main(
 
 
 def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], file: Path) -> int:
-    """Exit code: 0, 1 when a peer failed or the generator cannot be built, 130 when interrupted."""
+    """Exit code: 0, 1 when a peer failed or a program or library is missing, 130 when interrupted."""
     out = file.parent
     try:
         out.mkdir(parents=True, exist_ok=True)
@@ -98,10 +102,11 @@ def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], fi
         return 1
     try:
         generator = Generator(build(out / "cache"))
-    except GeneratorFailed as failure:
+        versions = _versions(wanted, visits)
+    except (GeneratorFailed, Unavailable) as failure:
         console.print(str(failure), style="red", markup=False)
         return 1
-    about = conditions(out)
+    about = conditions(out) | versions
     about["Rounds"] = f"{plan.rounds}, with {plan.load_s:g} s per workload after a warm-up of {plan.warmup_s:g} s"
     for peer in dict.fromkeys(visit.peer for visit in visits):
         console.print(f"{peer.name}: {peer.about}", highlight=False)
@@ -112,6 +117,16 @@ def _run(console: Console, plan: Plan, wanted: set[str], visits: list[Visit], fi
         about["Steal time"] = f"median {steal.median:.0%}, at most {steal.high:.0%}"
     _show(console, runner, about, file)
     return 130 if interrupted else int(bool(runner.failures))
+
+
+def _versions(wanted: set[str], visits: list[Visit]) -> dict[str, str]:
+    """Provide Redis 8 and the libraries if the run needs them, and return their versions. Raises Unavailable."""
+    versions = {}
+    if any(issubclass(visit.peer, RedisReplicas) for visit in visits):
+        versions["Redis"] = version_in(first_line(redis8(), "--version"))
+    if used := libraries.prepare(wanted):
+        versions["Libraries"] = ", ".join(used)
+    return versions
 
 
 def _measure(

@@ -64,6 +64,7 @@ STEPS = {
     "transaction": [Step(["MULTI", "INCR visits:__client__", "EXPIRE visits:__client__ 60", "EXEC"])],
     "watch": _watch_loop("account:__client__"),
     "watch-new": _watch_loop("order:__client__:__number__"),
+    "xread": [Step(["XREAD STREAMS feed:1 feed:2 0 0"], writes=False)],
 }
 
 CACHE_KEYS = 10_000
@@ -73,6 +74,12 @@ _CACHE_SET = Step([f"SET cache:__number__ {'x' * 1024} EX 3600"])
 
 APPLICATIONS = {kind: Workload(steps=steps) for kind, steps in STEPS.items()}
 APPLICATIONS["mix"] = Workload(steps=[_CACHE_GET] * 9 + [_CACHE_SET], is_mix=True, login="AUTH app secret")
+APPLICATIONS["publish"] = Workload(f"PUBLISH news {JOB_DATA}")
+
+
+def prepare_xread(port: int) -> None:
+    for stream in ("feed:1", "feed:2") * 5:
+        ask(port, "XADD", stream, "*", "field", "value", timeout_s=60)
 
 
 def prepare_mix(generator: Generator, port: int, keys: int = CACHE_KEYS) -> None:

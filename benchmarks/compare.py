@@ -46,7 +46,7 @@ QUEUE = Load("blpop", "rpush", 10, 1, "RPUSH, 10 clients, to 50 clients in BLPOP
 """Far more clients pop than push, so that a client waits for each element. An RPUSH and its BLPOP count as one."""
 
 ALL_LOADS = [
-    *(load for load in LOADS if load.kind != "mix"),  # the mix needs its own user and keys
+    *(load for load in LOADS if load.kind not in ("mix", "xread", "job")),  # these need preparation
     Load("eval", "eval", CLIENTS, 1, "EVAL of one GET and one SET, 50 clients"),
     QUEUE,
     Load("set-pause", "set", 1, 1, "SET, 1 client that pauses 3 ms", pause_s=0.003),

@@ -73,8 +73,8 @@ class LoadResult:
     """The result of one run. Operations that were answered with an error are not part of `ops`."""
 
     ops_per_second: float
-    p50_us: float
-    p99_us: float
+    p50_us: float = 0.0
+    p99_us: float = 0.0
     ops: int = 0
     total_ops: int = 0
     errors: int = 0

@@ -14,7 +14,7 @@ import typer
 
 from benchmarks.applications import APPLICATIONS
 from benchmarks.conditions import OPTIMIZED
-from benchmarks.loads import LOADS, ROUND_S_MIN, ROUNDS_MIN
+from benchmarks.loads import DEFAULT_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.plot import Chart, write_svg
 from benchmarks.samples import Result, Samples, Summary, rounded
@@ -27,7 +27,7 @@ BLOCK = re.compile(r"(?s)<!-- benchmark: (\w+) -->.*?<!-- end -->")
 TITLES = {load.name: load.about.replace(", 50 clients", "") for load in LOADS}
 BASIC = ("set", "set-p16", "get", "get-p16")
 ONE_CLIENT = ("set-c1", "get-c1")
-APPLICATION_LOADS = tuple(load.name for load in LOADS if load.kind in APPLICATIONS)
+APPLICATION_LOADS = tuple(load.name for load in DEFAULT_LOADS if load.kind in APPLICATIONS)
 THROUGHPUT = (*BASIC, *APPLICATION_LOADS)
 
 SYSTEMS = {OURS: "raftkv", "redis-wait": "Redis + 2 replicas", "etcd": "etcd", "redis": "Single Redis"}

@@ -95,6 +95,12 @@ class ServerProcess:
         # The number of the process's own clock, as clock_getcpuclockid(3) computes it. /proc counts in steps of 10 ms.
         return time.clock_gettime(~self.pid << 3 | 2)
 
+    def main_thread_seconds(self) -> float:
+        """Return the user and system time of the thread that executes the commands."""
+        fields = Path(f"/proc/{self.pid}/task/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        user_ticks, system_ticks = map(int, fields[11:13])
+        return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+
     def rss_bytes(self) -> int:
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * PAGE_BYTES
 

@@ -36,7 +36,6 @@ def load_rows(samples: Samples, load: str) -> list[list[str]]:
     lines: list[list[str]] = []
     for row in samples.rows(load):
         ratio = None if row == OURS else samples.ratio(OURS, row, load, "ops_per_second")
-        cpu_ratio = None if row == OURS else samples.ratio(OURS, row, load, "cpu_us")
         lines.append(
             [
                 row,
@@ -44,8 +43,6 @@ def load_rows(samples: Samples, load: str) -> list[list[str]]:
                 ratio_text(ratio),
                 median_text(samples.summary(row, load, "p50_us"), 3, 1e-3),
                 median_text(samples.summary(row, load, "p99_us"), 3, 1e-3),
-                median_text(samples.summary(row, load, "cpu_us"), 1),
-                ratio_text(cpu_ratio),
                 median_text(samples.summary(row, load, "entries_per_op"), 3),
                 median_text(samples.summary(row, load, "read_rounds_per_op"), 3),
                 median_text(samples.summary(row, load, "steal_share"), 0, 100),
@@ -72,12 +69,29 @@ def remarks(samples: Samples, row: str, load: str) -> str:
 
 def loads_table(samples: Samples) -> Table:
     table = Table(title="Loads: median (min - max) of the rounds", title_justify="left")
-    speed = ("ops/s", "raftkv : it", "p50 ms", "p99 ms", "CPU us/op", "raftkv : it")
+    speed = ("ops/s", "raftkv : it", "p50 ms", "p99 ms")
     for heading in ("load", "peer", *speed, "entries/op", "read rounds/op", "steal %", "remarks"):
         table.add_column(heading, justify="left" if heading in ("load", "peer", "remarks") else "right")
     for load in LOADS:
         for at, line in enumerate(load_rows(samples, load.name)):
             table.add_row("" if at else load.about, *line, style="bold" if line[0] == OURS else "")
+        table.add_section()
+    return table
+
+
+def cpu_table(samples: Samples) -> Table:
+    columns = {"leader": "leader_cpu_us", "its main thread": "main_thread_us", "all servers": "cpu_us"}
+    table = Table("load", "peer", title="CPU time per operation, us", title_justify="left")
+    for heading in columns:
+        table.add_column(heading, justify="right")
+        table.add_column("raftkv : it", justify="right")
+    for load in LOADS:
+        for at, row in enumerate(samples.rows(load.name)):
+            cells: list[str] = []
+            for value in columns.values():
+                ratio = None if row == OURS else samples.ratio(OURS, row, load.name, value)
+                cells += [median_text(samples.summary(row, load.name, value), 1), ratio_text(ratio)]
+            table.add_row("" if at else load.about, row, *cells, style="bold" if row == OURS else "")
         table.add_section()
     return table
 
@@ -150,7 +164,8 @@ def print_report(
     failures: dict[str, str],
     warnings: Sequence[str] = (),
 ) -> None:
-    for table in (loads_table(samples), commands_table(samples), others_table(samples), targets_table(verdicts)):
+    measured = (loads_table(samples), cpu_table(samples), commands_table(samples), others_table(samples))
+    for table in (*measured, targets_table(verdicts)):
         if table.row_count:
             console.print(table)
     about = Table(title="Conditions", title_justify="left", show_header=False)

@@ -18,10 +18,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from benchmarks.applications import CACHE_KEYS, prepare_mix
-from benchmarks.conditions import CpuTicks
+from benchmarks.applications import CACHE_KEYS, prepare_mix, prepare_xread
 from benchmarks.failover import measure_failover
 from benchmarks.footprint import measure_memory, measure_restart
+from benchmarks.jobs import JOBS
+from benchmarks.jobs.clients import Round
 from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_benchmark_set
 from benchmarks.loads import (
     CLIENTS,
@@ -35,6 +36,7 @@ from benchmarks.loads import (
     Plan,
     command_load,
 )
+from benchmarks.meter import Meter
 from benchmarks.peers import PEERS, Peer, Unavailable
 from benchmarks.processes import PeerFailed
 from benchmarks.resp import RespClient
@@ -123,7 +125,8 @@ class Runner:
             peer.start()
             yield peer
         finally:
-            peer.stop()
+            for process in peer.processes:
+                process.kill()  # a clean shutdown would spend time on data that is removed next
             shutil.rmtree(directory, ignore_errors=True)
 
     # ---- loads
@@ -134,9 +137,14 @@ class Runner:
         rows = peer.rows()
         for row, port in rows.items():
             if row == peer.main_row or load.kind in ("set", "get", "script"):  # to keep a run short
-                result, cpu_s, more = self._measure(peer, load, peer.tls_port if load.with_tls else port, keyspace, at)
-                sample = sample_of(row, load.name, at, result, cpu_s)
-                sample.values.update(more)
+                meter = Meter(peer)
+                round_ = Round(peer.tls_port if load.with_tls else port, self.plan, self.generator, meter.start)
+                if load.name in JOBS:
+                    result = JOBS[load.name](round_)
+                else:
+                    result = self._generate(peer, load, round_, keyspace, seed=at + 1)
+                sample = sample_of(row, load.name, at, result, meter.spent())
+                sample.values.update(seconds=self.plan.load_s, steal_share=meter.steal_share())
                 self.samples.add(sample)
         if peer.rows() != rows:
             # Then some figures in the leader's row are those of a follower.
@@ -144,6 +152,10 @@ class Runner:
 
     def _prepare(self, peer: Peer, load: Load) -> int:
         """Write the data that a load needs. Returns the size of its key space."""
+        if load.name in JOBS:
+            return 0
+        if load.kind == "xread":
+            prepare_xread(peer.main_port)
         if load.kind == "mix":
             prepare_mix(self.generator, peer.main_port)
             return CACHE_KEYS
@@ -154,32 +166,23 @@ class Runner:
         keys = self._prefill(peer)
         return KEYSPACE if load.kind in ("set", "watch-new") else keys
 
-    def _measure(
-        self, peer: Peer, load: Load, port: int, keyspace: int, at: int
-    ) -> tuple[LoadResult, float, dict[str, float]]:
-        """Return the generator's result, the servers' CPU time, and further values for the sample."""
+    def _generate(self, peer: Peer, load: Load, round_: Round, keyspace: int, seed: int) -> LoadResult:
         generator = self.generator.with_tls() if load.with_tls else self.generator
         workload = peer.workload(load.kind)
         assert workload is not None
         # raftkv treats a script as expensive until it has run, and would throttle 50 first calls.
-        generator.run(port, workload, clients=1, pipeline=1, seconds=10, keyspace=keyspace, requests=5)
-        counted, ticks, before_s = peer.counters(), CpuTicks.read(), peer.cpu_seconds()
-        result = generator.run(
-            port,
+        generator.run(round_.port, workload, clients=1, pipeline=1, seconds=10, keyspace=keyspace, requests=5)
+        round_.start_meter()
+        return generator.run(
+            round_.port,
             workload,
             clients=load.clients,
             pipeline=load.pipeline,
             seconds=self.plan.load_s,
             warmup_s=self.plan.warmup_s,
             keyspace=keyspace,
-            seed=at + 1,
+            seed=seed,
         )
-        cpu_s = peer.cpu_seconds() - before_s
-        more = {"seconds": self.plan.load_s, "steal_share": round(CpuTicks.read().steal_share_since(ticks), 3)}
-        for name, count in peer.counters().items():
-            if result.total_ops and name in counted:
-                more[f"{name}_per_op"] = round((count - counted[name]) / result.total_ops, 5)
-        return result, cpu_s, more
 
     def _prefill(self, peer: Peer) -> int:
         """Write keys that the reads can find. This also warms up the new server. Returns the number of keys."""
@@ -212,7 +215,7 @@ class Runner:
                 keyspace=KEYSPACE,
             )
             for test, result in results.items():
-                self.samples.add(sample_of(peer.main_row, command_load(test, pipeline), at, result, 0.0))
+                self.samples.add(sample_of(peer.main_row, command_load(test, pipeline), at, result, {}))
 
     def _failovers(self, peer: Peer, at: int, progress: Progress) -> None:
         for trial in range(share(self.plan.failovers, self.plan.rounds, at)):
@@ -230,7 +233,9 @@ class Runner:
 
 
 def has_load(peer: type[Peer], load: Load) -> bool:
-    return load.kind == "get" if peer.only_reads else peer(Path()).workload(load.kind) is not None
+    if peer.only_reads:
+        return load.kind == "get"
+    return peer.with_jobs if load.name in JOBS else peer(Path()).workload(load.kind) is not None
 
 
 def write_long_string(port: int) -> None:
@@ -241,14 +246,16 @@ def write_long_string(port: int) -> None:
             client.command("APPEND", "long", random.randbytes(LONG_STRING_BYTES // 10))
 
 
-def sample_of(row: str, load: str, at: int, result: LoadResult, cpu_s: float) -> Sample:
-    """Make a sample of the load generator's results and the servers' processor time."""
-    values = {"ops_per_second": result.ops_per_second, "p50_us": result.p50_us, "p99_us": result.p99_us}
+def sample_of(row: str, load: str, at: int, result: LoadResult, spent: dict[str, float]) -> Sample:
+    """Make a sample of the load generator's results and of `Meter.spent`."""
+    values = {"ops_per_second": result.ops_per_second}
+    if result.p50_us:
+        values |= {"p50_us": result.p50_us, "p99_us": result.p99_us}
     if result.total_ops:
-        values["cpu_us"] = cpu_s / result.total_ops * 1e6
+        values |= {name: total / result.total_ops for name, total in spent.items()}
         values["generator_cpu_share"] = result.cpu_seconds / result.wall_seconds if result.wall_seconds else 0.0
         values["nil_share"] = result.nils / result.total_ops
-    values = {name: round(value, 3) for name, value in values.items()}
+    values = {name: round(value, 5) for name, value in values.items()}
     return Sample(row, load, at, values, result.errors, result.first_error)
 
 

@@ -20,8 +20,9 @@ import pytest
 from rich.console import Console
 
 from benchmarks import capacity, pages
-from benchmarks.applications import APPLICATIONS, load_scripts, prepare_mix
+from benchmarks.applications import APPLICATIONS, load_scripts, prepare_mix, prepare_xread
 from benchmarks.conditions import OPTIMIZED, CpuTicks
+from benchmarks.jobs import JOBS, clients, patterns
 from benchmarks.loadgen import (
     SOURCE,
     Generator,
@@ -36,7 +37,7 @@ from benchmarks.loadgen import (
 from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
 from benchmarks.peers import PEERS
 from benchmarks.report import load_rows, print_report, with_spread
-from benchmarks.resp import RespClient, as_mapping, ask
+from benchmarks.resp import RespClient, as_mapping, ask, pack
 from benchmarks.runner import chosen_peers, sample_of, schedule, share
 from benchmarks.samples import Result, Sample, Samples, Summary, rounded, summarize
 from benchmarks.targets import Target, judge
@@ -86,7 +87,7 @@ class TestSamples:
 
     def test_sample_of_divides_cpu_by_all_operations(self) -> None:
         result = LoadResult(1000.0, 10.0, 20.0, ops=400, total_ops=500, nils=50, cpu_seconds=0.5, wall_seconds=2.0)
-        values = sample_of("raftkv", "get", 1, result, cpu_s=0.25).values
+        values = sample_of("raftkv", "get", 1, result, {"cpu_us": 250_000}).values
         assert values["cpu_us"] == pytest.approx(500.0)
         assert values["nil_share"] == pytest.approx(0.1)
         assert values["generator_cpu_share"] == pytest.approx(0.25)
@@ -415,13 +416,14 @@ def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
     with start_redis_server() as port, RespClient(port, 60) as client:
         load_scripts(port)
         prepare_mix(Generator(loadgen), port, keys=1)
+        prepare_xread(port)
         for workload in APPLICATIONS.values():
             result = Generator(loadgen).run(port, workload, **TWENTY_OPERATIONS)
             assert (result.ops, result.errors) == (20, 0)
         assert client.command("XLEN", "jobs:events") == 40
         assert b"cmdstat_exec:calls=60," in client.command("INFO", "commandstats")
         left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
-        assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1}
+        assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1, b"feed": 2}
 
 
 @pytest.mark.redis
@@ -430,6 +432,34 @@ def test_a_refused_lock_is_no_operation(loadgen: Path) -> None:
     with start_redis_server() as port:
         result = Generator(loadgen).run(port, never_unlocks, **TWENTY_OPERATIONS | {"clients": 1})
     assert (result.ops, result.errors) == (1, 19)
+
+
+def short_round(port: int) -> clients.Round:
+    return clients.Round(port, Plan(load_s=0.02, warmup_s=0), Generator(Path()), start_meter=lambda: None)
+
+
+@pytest.mark.redis
+@pytest.mark.parametrize(("load", "command"), [("workers", "lpush"), ("stream-group", "xadd"), ("fan-out", "publish")])
+def test_each_job_counts_once(load: str, command: str) -> None:
+    with start_redis_server() as port:
+        jobs = JOBS[load](short_round(port)).total_ops
+        assert f"cmdstat_{command}:calls={jobs}," in ask(port, "INFO", "commandstats", timeout_s=60).decode()
+
+
+@pytest.mark.redis
+def test_a_job_that_no_worker_gets_fails_the_round(monkeypatch) -> None:
+    monkeypatch.setattr(clients, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(patterns, "pack", lambda name, *rest: pack(name.replace("LPUSH", "LPUSHX"), *rest))
+    with start_redis_server() as port, pytest.raises(GeneratorFailed, match="but 0 were done"):
+        patterns.blocked_workers(short_round(port))
+
+
+@pytest.mark.redis
+def test_an_error_fails_the_round() -> None:
+    with start_redis_server() as port:
+        ask(port, "SET", "events", "no stream", timeout_s=60)
+        with pytest.raises(GeneratorFailed, match="WRONGTYPE"):
+            patterns.stream_group(short_round(port))
 
 
 def test_redis_waits_for_a_replica_only_after_steps_that_write(tmp_path: Path) -> None:

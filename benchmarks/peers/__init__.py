@@ -6,10 +6,10 @@ from benchmarks.peers.base import Peer, Unavailable
 from benchmarks.peers.etcd import Etcd
 from benchmarks.peers.pysyncobj import PySyncObj, PySyncObjTuned
 from benchmarks.peers.raftkv import Raftkv, RaftkvWithLeases
-from benchmarks.peers.redis import Redis, RedisWait
+from benchmarks.peers.redis import Redis, RedisReplicas, RedisWait
 
 DEFAULT_PEERS: tuple[type[Peer], ...] = (Raftkv, RedisWait, RaftkvWithLeases, Redis, Etcd)
-OPTIONAL_PEERS: tuple[type[Peer], ...] = (PySyncObj, PySyncObjTuned)
+OPTIONAL_PEERS: tuple[type[Peer], ...] = (RedisReplicas, PySyncObj, PySyncObjTuned)
 PEERS: dict[str, type[Peer]] = {peer.name: peer for peer in DEFAULT_PEERS + OPTIONAL_PEERS}
 
 __all__ = ["DEFAULT_PEERS", "PEERS", "Peer", "Unavailable"]

@@ -38,6 +38,7 @@ class Peer(ABC):
     with_redis_benchmark = False
     with_failover = False
     with_footprint = True
+    with_jobs = False
     only_reads = False
     # False when the data is lost in a restart. Then the restart time is not measured.
     durable = True

@@ -36,6 +36,7 @@ class Raftkv(Peer):
     with_redis_benchmark = True
     with_failover = True
     with_follower = True
+    with_jobs = True
     member_count = MEMBERS
     flags: Sequence[str] = ()
     """More flags for each member."""

@@ -1,6 +1,6 @@
-"""redis-server with ``appendfsync always``: alone, and as a primary with two replicas where WAIT 1 follows each write.
+"""redis-server with ``appendfsync always``: alone, with two replicas, and with WAIT 1 after each write as well.
 
-The second is the closest that Redis has to a replicated durable write: the primary and one replica have it on disk when
+The last is the closest that Redis has to a replicated durable write: the primary and one replica have it on disk when
 WAIT returns, because a replica reports its position after it has synced its file. WAIT is sent in the same packet as
 the SET, or as the last command of a pipeline. One WAIT covers all earlier writes of its connection, so this is the
 fastest way for a client.
@@ -8,15 +8,18 @@ fastest way for a client.
 
 from __future__ import annotations
 
+import functools
 from dataclasses import replace
 from pathlib import Path
 
 from benchmarks.applications import APPLICATIONS, load_scripts
 from benchmarks.loadgen import Workload
 from benchmarks.loads import CALL_SCRIPT
-from benchmarks.peers.base import LOOPBACK, MEMBERS, Hosts, Peer
+from benchmarks.peers.base import LOOPBACK, MEMBERS, Hosts, Peer, Unavailable
 from benchmarks.processes import free_ports, wait_until
 from benchmarks.resp import RespClient, ask
+from tests.support import programs
+from tests.support.server_programs import server_program
 
 # No snapshots and no rewriting of the log in the background: they would slow down some rounds and not others.
 OPTIONS = {
@@ -30,11 +33,22 @@ OPTIONS = {
 }
 
 
-def redis_argv(port: int, directory: Path, primary_port: int | None, hosts: Hosts = LOOPBACK) -> list[str]:
+@functools.cache
+def redis8() -> str:
+    """Return the program, from PATH or from the cache that `make differential` uses. Raises Unavailable."""
+    try:
+        return server_program("redis8", programs.directory().parent)
+    except SystemExit as failure:
+        raise Unavailable("Redis 8 could not be installed with micromamba: put its redis-server on PATH") from failure
+
+
+def redis_argv(
+    port: int, directory: Path, primary_port: int | None, hosts: Hosts = LOOPBACK, program: str = "redis-server"
+) -> list[str]:
     options = {**OPTIONS, "port": str(port), "dir": str(directory)}
     if hosts != LOOPBACK:
         options |= {"bind": f"127.0.0.1 {hosts.listening}", "protected-mode": "no"}
-    argv = ["redis-server", *(word for name, value in options.items() for word in (f"--{name}", value))]
+    argv = [program, *(word for name, value in options.items() for word in (f"--{name}", value))]
     return argv if primary_port is None else [*argv, "--replicaof", f"{hosts.dialled} {primary_port}"]
 
 
@@ -42,14 +56,18 @@ class Redis(Peer):
     name = "redis"
     about = "one redis-server, appendfsync always"
     with_redis_benchmark = True
+    with_jobs = True
     needs = "redis-server"
     member_count = 1
+
+    def program(self) -> str:
+        return self.needs
 
     def start(self) -> None:
         self._tls_port, *self.ports = free_ports(1 + self.member_count)
         for at, port in enumerate(self.ports):
             primary = self.ports[0] if at else None
-            argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts)
+            argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts, self.program())
             if self.certificate and primary is None:
                 argv += ["--tls-port", str(self._tls_port), "--tls-auth-clients", "no"]
                 argv += ["--tls-cert-file", self.certificate, "--tls-key-file", self.certificate]
@@ -83,19 +101,22 @@ class Redis(Peer):
         return isinstance(ask(self.ports[0], "GET", key, timeout_s=0.5), bytes)
 
 
-class RedisWait(Redis):
-    name = "redis-wait"
-    about = "redis primary + 2 replicas, all appendfsync always; each write (pipeline) is followed by WAIT 1 0"
+class RedisReplicas(Redis):
+    name = "redis-replicas"
+    about = "Redis 8, a primary and 2 replicas, all appendfsync always; no write waits for a replica"
     with_redis_benchmark = False
     member_count = MEMBERS
+
+    @classmethod
+    def check_available(cls) -> None:
+        redis8()
+
+    def program(self) -> str:
+        return redis8()
 
     def start(self) -> None:
         super().start()
         wait_until(self._replicas_follow, self.processes, "both replicas follow")
-
-    def workload(self, kind: str) -> Workload | None:
-        alone = super().workload(kind)
-        return alone if alone is None or kind == "get" else replace(alone, suffix="WAIT 1 0")
 
     def _replicas_follow(self) -> bool:
         """Return whether both replicas acknowledge a new write. This uses one connection, because WAIT covers only the
@@ -106,3 +127,13 @@ class RedisWait(Redis):
                 return bool(client.command("WAIT", MEMBERS - 1, 500) == MEMBERS - 1)
         except OSError:
             return False
+
+
+class RedisWait(RedisReplicas):
+    name = "redis-wait"
+    about = "like redis-replicas, but each write (pipeline) is followed by WAIT 1 0"
+    with_jobs = False
+
+    def workload(self, kind: str) -> Workload | None:
+        alone = super().workload(kind)
+        return alone if alone is None or kind == "get" else replace(alone, suffix="WAIT 1 0")
