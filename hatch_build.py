@@ -17,12 +17,12 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import runpy
 import shlex
 import subprocess
 import sys
 import sysconfig
 import tempfile
-import zlib
 from concurrent.futures import Future, ThreadPoolExecutor
 from importlib import metadata
 from pathlib import Path
@@ -31,6 +31,9 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 from packaging.tags import platform_tags
+
+# An import of raftkv would need its dependencies, which the build environment lacks.
+module_name = runpy.run_path(str(Path(__file__).parent / "raftkv/compiled/naming.py"))["module_name"]
 
 LIMITED_API = "0x030B0000"
 """Python 3.11."""
@@ -113,7 +116,7 @@ def build_all(checkout: Path, directory: Path, *options: str) -> dict[Path, Futu
 
 def build(source: Path, directory: Path, *options: str) -> Path:
     """Return the path of the module. `options` are for the C compiler. Raises OSError and CalledProcessError."""
-    name = f"_raftkv_{zlib.crc32(source.read_bytes()):08x}"  # `raftkv/compiled/__init__.py` looks for this name
+    name = module_name(source.name, lambda path: (source.parent / path).read_bytes())
     module = directory / f"{name}.abi3.so"
     if module.exists():
         return module

@@ -7,26 +7,23 @@ import re
 import subprocess
 import sys
 import zipfile
-import zlib
 from pathlib import Path
 
 import pytest
 
 from hatch_build import Description
 from raftkv import compiled
+from raftkv.compiled.naming import module_name
 
 ROOT = Path(__file__).parents[1]
+SOURCES = [path for path in (ROOT / "raftkv/compiled").rglob("*") if path.suffix in (".pyx", ".pxi")]
 GOOD, BROKEN = "answer = 42\n", 'cdef extern from "no_such_header.h":\n    pass\n'
-
-
-def module_name(source: bytes) -> str:
-    return f"_raftkv_{zlib.crc32(source):08x}"
 
 
 def wheel_of(directory: Path, **sources: str) -> tuple[Path, str]:
     """Build a project that has only these modules. Returns the wheel, and the warnings."""
     (directory / "raftkv" / "compiled").mkdir(parents=True)
-    for name in ("hatch_build.py", "pyproject.toml", "README.md", "LICENSE"):
+    for name in ("hatch_build.py", "raftkv/compiled/naming.py", "pyproject.toml", "README.md", "LICENSE"):
         (directory / name).write_bytes((ROOT / name).read_bytes())
     for name, source in sources.items():
         (directory / "raftkv" / f"compiled/{name}.pyx").write_text(source, "utf-8")
@@ -42,8 +39,9 @@ def test_a_module_that_fails_does_not_drop_the_others(tmp_path: Path) -> None:
     wheel, said = wheel_of(tmp_path, broken=BROKEN, good=GOOD)
     assert "broken.pyx could not be built" in said
     assert "-cp311-abi3-linux_" in wheel.name
+    good = module_name("good.pyx", lambda _: GOOD.encode())
     with zipfile.ZipFile(wheel) as files:
-        assert [name for name in files.namelist() if name.endswith(".so")] == [f"{module_name(GOOD.encode())}.abi3.so"]
+        assert [name for name in files.namelist() if name.endswith(".so")] == [f"{good}.abi3.so"]
 
 
 @pytest.mark.long
@@ -65,16 +63,27 @@ def test_a_wheel_without_modules_serves_every_machine(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", compiled.NAMES)
 def test_the_other_modules_are_used_and_the_missing_one_is_named(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    source = (ROOT / "raftkv" / f"compiled/{name}.pyx").read_bytes()
-    monkeypatch.setitem(sys.modules, module_name(source), None)
+    monkeypatch.setitem(sys.modules, module_name(f"{name}.pyx", compiled._read), None)
     modules, status = compiled._load()
     assert modules.keys() == {*compiled.NAMES} - {name}
     assert status.startswith(f"in part, compiled/{name}.pyx could not be built")
 
 
+def test_an_edit_of_any_source_renames_its_module() -> None:
+    """Otherwise the build cache would supply the module of the old source."""
+
+    def names(files: dict[str, bytes]) -> set[str]:
+        return {module_name(f"{name}.pyx", files.__getitem__) for name in compiled.NAMES}
+
+    files = {str(path.relative_to(ROOT / "raftkv/compiled")): path.read_bytes() for path in SOURCES}
+    before = names(files)
+    for path, source in files.items():
+        assert len(names(files | {path: source + b"# edited"}) - before) == 1, path
+
+
 def test_no_c_code_needs_integers_of_128_bits() -> None:
     """Machines with 32 bits do not have them."""
-    sources = "".join(path.read_text("utf-8") for path in ROOT.glob("raftkv/compiled/*.pyx"))
+    sources = "".join(path.read_text("utf-8") for path in SOURCES)
     code = "".join(re.findall(r'(?s)cdef extern from \*:\s+"""(.*?)"""', sources))
     without = ["cc", "-E", "-U__SIZEOF_INT128__", "-"]
     assert "__int128" in code

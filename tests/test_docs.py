@@ -17,8 +17,8 @@ from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
 ROOT = Path(__file__).parent.parent
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
-SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.py*"))
-SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx")]
+SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.p*"))
+SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx", ".pxi")]
 DEPLOYMENT = sorted(path for top in ("deploy", "conf", ".ci") for path in (ROOT / top).rglob("*") if path.is_file())
 EXAMPLES = {"votes.py", "store.py", "compiled/NAME.pyx"}
 

@@ -19,14 +19,19 @@ import importlib
 import os
 import pkgutil
 import sysconfig
-import zlib
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
+
+from raftkv.compiled.naming import module_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 NAMES: Final = ("allocations", "functions", "order", "packed", "scripts", "streams", "table", "vectors")
 """The NAME of each file `compiled/NAME.pyx`. A new file must be added here."""
+
+
+def _read(path: str) -> bytes:
+    return pkgutil.get_data("raftkv", f"compiled/{path}") or b""
 
 
 def _load() -> tuple[dict[str, Any], str]:
@@ -36,8 +41,7 @@ def _load() -> tuple[dict[str, Any], str]:
     modules = {}
     for name in NAMES:
         with contextlib.suppress(ImportError, OSError):
-            source = pkgutil.get_data("raftkv", f"compiled/{name}.pyx") or b""
-            modules[name] = importlib.import_module(f"_raftkv_{zlib.crc32(source):08x}")
+            modules[name] = importlib.import_module(module_name(f"{name}.pyx", _read))
     if len(modules) == len(NAMES):
         return modules, "yes"
     if modules:

@@ -1,0 +1,213 @@
+"""Encodes replies (`wire/resp_encode.py`)."""
+
+cdef enum:
+    REPLIES_BYTES_MAX = 48 * 1024  # Nothing up to this size is a HugeReply: an item has at least 3 bytes, and weighs 1.
+    INTEGER_MAX = 1_000_000_000
+    DEPTH_MAX = 8
+    SHORT_VALUE_BYTES_MAX = 4096  # Python may leave a longer one uncopied
+    DOUBLE_BYTES_MAX = 32  # "$25", a sign, 17 digits and 7 zeros, and two line ends
+
+
+cdef object _status = None  # the function in resp_encode.py
+
+
+cdef Py_ssize_t _digits(Py_ssize_t number) noexcept:
+    cdef Py_ssize_t digits = 1
+    while number >= 10:
+        number //= 10
+        digits += 1
+    return digits
+
+
+cdef bytes _double_text(object number):
+    """As `double_text`. Most scores are whole numbers, whose digits take much less time."""
+    cdef double value = number
+    cdef char[24] header
+    if 1 <= value <= min(1e15, <double>PY_SSIZE_T_MAX) and value == <Py_ssize_t>value:
+        return header[1 : _put_header(header, c':', <Py_ssize_t>value) - header - 2]
+    return shortest_text(number)
+
+
+cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
+    """Return how long the encoded reply will be at most. -1: it is none of the usual replies, or long."""
+    cdef Py_ssize_t size, total
+    if type(reply) is bytes:
+        size = PyBytes_Size(reply)
+        return 1 + _digits(size) + 2 + size + 2
+    if reply is OK:
+        return 5
+    if reply is None:
+        return 3 if resp3 else 5
+    if type(reply) is int and -INTEGER_MAX <= reply <= INTEGER_MAX:
+        size = reply
+        return 1 + (size < 0) + _digits(abs(size)) + 2
+    if type(reply) is Encoded:
+        size = PyBytes_Size(reply.data) if type(reply.data) is bytes else -1
+        return size if size <= SHORT_VALUE_BYTES_MAX else -1
+    if type(reply) is Simple:
+        return PyBytes_Size(_status(reply.text))
+    if type(reply) is float:
+        return DOUBLE_BYTES_MAX
+    if depth >= DEPTH_MAX:
+        return -1
+    if type(reply) is SetReply:
+        return _encoded_bytes(reply.items, resp3, depth) if type(reply.items) is list else -1
+    if type(reply) is list:
+        total = 1 + _digits(len(<list>reply)) + 2
+        for item in <list>reply:
+            size = _encoded_bytes(item, resp3, depth + 1)
+            total += size
+            if size < 0 or total > REPLIES_BYTES_MAX:
+                return -1
+        return total
+    if type(reply) is dict:
+        total = 1 + _digits(2 * len(<dict>reply)) + 2
+        for name, item in (<dict>reply).items():
+            total = _with_pair(total, name, item, resp3, depth)
+            if total < 0:
+                return -1
+        return total
+    if type(reply) is Pairs and type(reply.items) is list:
+        total = 1 + _digits(2 * len(reply.items)) + 2
+        for pair in <list>reply.items:
+            if type(pair) is not tuple or len(<tuple>pair) != 2:
+                return -1
+            total = _with_pair(total + (4 if resp3 else 0), (<tuple>pair)[0], (<tuple>pair)[1], resp3, depth)
+            if total < 0:
+                return -1
+        return total
+    return -1
+
+
+cdef Py_ssize_t _with_pair(Py_ssize_t total, first, second, bint resp3, int depth) except -2:
+    """Add the `_encoded_bytes` of two items to `total`. The result is -1 in the same cases."""
+    cdef Py_ssize_t one = _encoded_bytes(first, resp3, depth + 1), other = _encoded_bytes(second, resp3, depth + 1)
+    return -1 if one < 0 or other < 0 or total + one + other > REPLIES_BYTES_MAX else total + one + other
+
+
+cdef char *_put_header(char *out, char sign, Py_ssize_t number) noexcept:
+    cdef Py_ssize_t digits = _digits(number), at
+    out[0] = sign
+    for at in range(digits, 0, -1):
+        out[at] = c'0' + <char>(number % 10)
+        number //= 10
+    out[digits + 1] = c'\r'
+    out[digits + 2] = c'\n'
+    return out + digits + 3
+
+
+cdef char *_put(char *out, object reply, bint resp3) except NULL:
+    """Write the encoded reply, which has at most `_encoded_bytes`, and return the position behind it."""
+    cdef Py_ssize_t size
+    if type(reply) is bytes:
+        size = PyBytes_Size(reply)
+        out = _put_header(out, c'$', size)
+        memcpy(out, PyBytes_AsString(reply), size)
+        out[size] = c'\r'
+        out[size + 1] = c'\n'
+        return out + size + 2
+    if reply is OK:
+        memcpy(out, b"+OK\r\n", 5)
+        return out + 5
+    if type(reply) is Encoded:
+        encoded = reply.data
+        size = PyBytes_Size(encoded)
+        memcpy(out, PyBytes_AsString(encoded), size)
+        return out + size
+    if reply is None:
+        size = 3 if resp3 else 5
+        memcpy(out, b"_\r\n" if resp3 else b"$-1\r\n", size)
+        return out + size
+    if type(reply) is list:
+        return _put_items(out, c'*', reply, resp3)
+    if type(reply) is SetReply:
+        return _put_items(out, c'~' if resp3 else c'*', reply.items, resp3)
+    if type(reply) is dict:
+        out = _put_header(out, c'%' if resp3 else c'*', len(<dict>reply) * (1 if resp3 else 2))
+        for name, item in (<dict>reply).items():
+            out = _put(_put(out, name, resp3), item, resp3)
+        return out
+    if type(reply) is Simple:
+        status = _status(reply.text)
+        memcpy(out, PyBytes_AsString(status), PyBytes_Size(status))
+        return out + PyBytes_Size(status)
+    if type(reply) is float:
+        text = _double_text(reply)
+        if not resp3:
+            return _put(out, text, resp3)
+        size = PyBytes_Size(text)
+        out[0] = c','
+        memcpy(out + 1, PyBytes_AsString(text), size)
+        memcpy(out + 1 + size, b"\r\n", 2)
+        return out + size + 3
+    if type(reply) is Pairs:
+        out = _put_header(out, c'*', len(reply.items) * (1 if resp3 else 2))
+        for pair in <list>reply.items:
+            if resp3:
+                out = _put_header(out, c'*', 2)
+            for item in <tuple>pair:
+                out = _put(out, item, resp3)
+        return out
+    size = reply
+    if size >= 0:
+        return _put_header(out, c':', size)
+    out[0] = c':'
+    return _put_header(out + 1, c'-', -size)
+
+
+cdef char *_put_items(char *out, char sign, list items, bint resp3) except NULL:
+    out = _put_header(out, sign, len(items))
+    for item in items:
+        out = _put(out, item, resp3)
+    return out
+
+
+cdef bytes _encode(list replies, Py_ssize_t start, Py_ssize_t stop, bint resp3):
+    """Encode the replies from `start` to `stop`. Returns None if they are unusual."""
+    global _status
+    cdef Py_ssize_t at, size, total = 0
+    if _status is None:
+        _status = python["encode_together"].__globals__["_status"]
+    for at in range(start, stop):
+        size = _encoded_bytes(replies[at], resp3)
+        total += size
+        if size < 0 or total > REPLIES_BYTES_MAX:
+            return None
+    encoded = PyBytes_FromStringAndSize(NULL, total)
+    cdef char *out = PyBytes_AsString(encoded)
+    for at in range(start, stop):
+        out = _put(out, replies[at], resp3)
+    size = out - PyBytes_AsString(encoded)
+    return encoded if size == total else encoded[:size]
+
+
+def encode_together(replies, bint resp3):
+    encoded = _encode(replies, 0, len(replies), resp3) if type(replies) is list else None
+    return python["encode_together"](replies, resp3) if encoded is None else encoded
+
+
+def encode_separately(list replies not None, bint resp3):
+    cdef Py_ssize_t at
+    shares = []
+    for at in range(len(replies)):
+        reply = replies[at]
+        is_long = type(reply) is bytes and PyBytes_Size(reply) > SHORT_VALUE_BYTES_MAX
+        share = None if is_long else _encode(replies, at, at + 1, resp3)
+        if share is None:
+            return shares + python["encode_separately"](replies[at:], resp3)
+        shares.append(share)
+    return shares
+
+
+def encode_shares(list replies not None, list counts not None, bint resp3):
+    cdef Py_ssize_t start = 0, count, length = len(replies)
+    shares = []
+    for each in counts:
+        count = each
+        share = _encode(replies, start, start + count, resp3) if 0 <= count <= length - start else None
+        if share is None:
+            shares += python["encode_shares"](replies[start : start + count], [count], resp3)
+        else:
+            shares.append(share)
+        start += count
+    return shares

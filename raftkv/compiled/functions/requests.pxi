@@ -1,0 +1,93 @@
+"""Parses requests (`wire/resp_parse.py`)."""
+
+cdef enum:
+    ARGS_MAX = 1023
+    ARG_BYTES_MAX = 4096
+    NAME_BYTES_MAX = 32
+
+cdef bytes _last_name = b""
+# The name of the last command. Most commands have the name of the one before. They share one object, which Python finds
+# faster in a dict than a new one.
+
+
+cdef Py_ssize_t _after_header(
+    const char *data, Py_ssize_t at, Py_ssize_t end, char sign, Py_ssize_t most, Py_ssize_t *number
+) noexcept:
+    """Read a header such as ``$12`` and its line end, and set `number`. Returns the position behind it, or -1 if there
+    is no complete header, if the number is above `most`, or if it has leading zeros."""
+    cdef Py_ssize_t value = 0, first = at + 1
+    if at >= end or data[at] != sign:
+        return -1
+    at = first
+    while at < end and c'0' <= data[at] <= c'9':
+        value = 10 * value + (data[at] - c'0')
+        if value > most:
+            return -1
+        at += 1
+    if at == first or (data[first] == c'0' and at > first + 1):
+        return -1
+    if end - at < 2 or data[at] != c'\r' or data[at + 1] != c'\n':
+        return -1
+    number[0] = value
+    return at + 2
+
+
+cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
+    """Read one command, and move `position` behind it. Returns None if it is not complete or not in the usual form."""
+    global _last_name
+    cdef Py_ssize_t at, number, count = 0, size = 0
+    cdef bytes arg
+    at = _after_header(data, position[0], end, c'*', ARGS_MAX, &count)
+    if at < 0 or count == 0:
+        return None
+    argv = []
+    for number in range(count):
+        at = _after_header(data, at, end, c'$', ARG_BYTES_MAX, &size)
+        if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
+            return None
+        if number:
+            arg = PyBytes_FromStringAndSize(data + at, size)
+        elif size == PyBytes_Size(_last_name) and not memcmp(data + at, PyBytes_AsString(_last_name), size):
+            arg = _last_name
+        else:
+            arg = PyBytes_FromStringAndSize(data + at, size)
+            if size <= NAME_BYTES_MAX:
+                _last_name = arg
+        argv.append(arg)
+        at += size + 2
+    position[0] = at
+    return argv
+
+
+def _parse_window(window, list commands not None):
+    if type(window) is not bytes:
+        return python["_parse_window"](window, commands)
+    cdef const char *data = PyBytes_AsString(window)
+    cdef Py_ssize_t at = 0, end = PyBytes_Size(window)
+    while at < end:
+        argv = _read_command(data, &at, end)
+        if argv is None:
+            break
+        commands.append(argv)
+    return at
+
+
+def _short_arguments(given, Py_ssize_t position, Py_ssize_t count_max, list found not None):
+    if type(given) is not bytes or not 0 <= position <= PyBytes_Size(given):
+        return python["_short_arguments"](given, position, count_max, found)
+    cdef const char *data = PyBytes_AsString(given)
+    cdef Py_ssize_t at, size = 0, end = PyBytes_Size(given)
+    for _ in range(count_max):
+        at = _after_header(data, position, end, c'$', ARG_BYTES_MAX, &size)
+        if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
+            break
+        found.append(PyBytes_FromStringAndSize(data + at, size))
+        position = at + size + 2
+    return position
+
+
+def whole_commands(data):
+    if type(data) is not bytes or PyBytes_Size(data) > ARG_BYTES_MAX:
+        return python["whole_commands"](data)
+    commands = []
+    return commands if _parse_window(data, commands) == PyBytes_Size(data) and commands else None
