@@ -14,18 +14,17 @@ from raftkv.redis.types.module.value import ModuleValue
 Change = list[Any]
 """A command, its first key, and its other arguments."""
 
-_UNORDERED_FROM: Final = {b"del": 1, b"unlink": 1, b"hdel": 2, b"sadd": 2, b"srem": 2, b"zrem": 2}
-"""Command -> the position from which its arguments may come from a Python set, whose order differs between members."""
+_SORTED_IN_EVERY_VERSION: Final = (b"hdel", b"sadd", b"srem", b"zrem")
 
 _ITEM_SHAPES: Final = {
-    **dict.fromkeys((b"hdel", b"sadd", b"srem", b"zrem", b"pfadd", b"xdel"), (2, 1, 0)),
+    **dict.fromkeys((*_SORTED_IN_EVERY_VERSION, b"pfadd", b"xdel"), (2, 1, 0)),
     **dict.fromkeys((b"hset", b"hmset", b"hsetnx", b"hincrby", b"hincrbyfloat"), (2, 2, 0)),
     **dict.fromkeys((b"zadd", b"zincrby"), (2, 2, 1)),
     b"xack": (3, 1, 0),
     b"geoadd": (2, 3, 2),
 }
-"""The same from `UNORDERED_CHANGES_SINCE` on. Command -> the position of its first item, the number of arguments of an
-item, and which of them is its name. Items with different names commute."""
+"""Command -> the position of its first item, the number of arguments of an item, and which of them is its name. Items
+with different names commute. They may come from a Python set, whose order differs between members."""
 
 _ADD_OPTIONS: Final = frozenset(b"nx xx gt lt ch incr".split())
 _KEY: Final = itemgetter(1)
@@ -34,9 +33,8 @@ _KEY: Final = itemgetter(1)
 def change_of_call(argv: list[bytes]) -> Change:
     change = argv.copy()
     change[0] = name = argv[0].lower()
-    if name in _UNORDERED_FROM:
-        first = _UNORDERED_FROM[name]
-        change[first:] = sorted(argv[first:])
+    if name in (b"del", b"unlink"):
+        change[1:] = sorted(argv[1:])
     return change
 
 
@@ -52,10 +50,18 @@ def change_of_put(type_name: str, key: bytes, before: object, chunks: tuple[byte
 def record_changes(entry: Context, command: str, changes: list[Change], version: int) -> None:
     """The order of changes to different keys does not count."""
     if version < UNORDERED_CHANGES_SINCE:
-        changes.sort(key=_KEY)
+        changes = sorted(map(_with_sorted_names, changes), key=_KEY)
     else:
         changes = _with_sorted_items(sorted(_by_key(changes), key=_KEY))
     entry.record_change(command, changes)
+
+
+def _with_sorted_names(change: Change) -> Change:
+    """Before `UNORDERED_CHANGES_SINCE`, only a few commands are sorted, and each call by itself."""
+    if change[0] not in _SORTED_IN_EVERY_VERSION:
+        return change
+    first = _ITEM_SHAPES[change[0]][0]
+    return change[:first] + sorted(change[first:])
 
 
 def _by_key(changes: list[Change]) -> Iterator[Change]:
