@@ -52,27 +52,55 @@ NO_TLS: Final = Error(
 def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Error | None:
     """Why `client` may not send `argv` now. None: it may. `spec` is None for an unknown command."""
     if spec is None:
-        if isinstance(argv, TooLarge):
-            return too_large(client.frontend.commands.bytes_max)
-        name = printable(argv[0]).lower()
-        return Error(f"ERR unknown command '{name}': {LEFT_OUT[name]}") if name in LEFT_OUT else unknown_command(argv)
+        return _unknown(client, argv)
     if len(argv) != spec.arity and not spec.takes(len(argv)):
         return wrong_arity(spec.name)
+    if (spec.subcommands or len(argv) > ARGS_MAX) and (error := _wrong_arguments(spec, argv)):
+        return error
+    if not client.authenticated and not spec.before_login:
+        return NOAUTH
+    if spec.is_system and (error := _unknown_inside_once(client, argv)):
+        return error
+    if client.account.rights is not None and (error := _denial(client, client.account.rights, spec, argv)):
+        return error
+    if (client.subscriptions or client.frontend.monitors.clients) and (error := _mode_refusal(client, spec, argv)):
+        return error
+    if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
+        return DIRTY_READS_DISABLED
+    if is_cluster_client(client):
+        return replica_refusal(client, spec, argv) or _for_other_group(client, spec, argv)
+    return None
+
+
+def _unknown(client: ClientState, argv: list[bytes]) -> Error:
+    if isinstance(argv, TooLarge):
+        return too_large(client.frontend.commands.bytes_max)
+    name = printable(argv[0]).lower()
+    return Error(f"ERR unknown command '{name}': {LEFT_OUT[name]}") if name in LEFT_OUT else unknown_command(argv)
+
+
+def _wrong_arguments(spec: Command, argv: list[bytes]) -> Error | None:
+    """Check the subcommand, and ARGS_MAX."""
     if spec.subcommands and len(argv) > 1 and isinstance(meant := spec.chosen(argv), Error):
         reason = LEFT_OUT.get(f"{spec.name}|{printable(argv[1]).lower()}")
         is_left_out = reason is not None and spec.subcommand(argv[1]) is None
         return Error(f"ERR unknown subcommand '{printable(argv[1])}': {reason}") if is_left_out else meant
     if len(argv) > ARGS_MAX and spec.kind is LOCAL and not spec.meant(argv).takes_many_words:
         return Error(f"ERR '{spec.name}' takes at most {ARGS_MAX} words here, its name included")
-    if not client.authenticated and not spec.before_login:
-        return NOAUTH
-    if spec.is_system and is_once(argv):
-        numbered = inside_once(argv)
-        inner = client.frontend.commands.lookup(numbered[0])
-        if inner is None or inner.is_system:  # a thousand nested RAFT.ONCE would be too deep for the checks below
-            return unknown_command(numbered)
-    if client.account.rights is not None and (denied := _denial(client, client.account.rights, spec, argv)) is not None:
-        return denied
+    return None
+
+
+def _unknown_inside_once(client: ClientState, argv: list[bytes]) -> Error | None:
+    """RAFT.ONCE may not contain itself: a thousand levels would be too deep for the permission checks."""
+    if not is_once(argv):
+        return None
+    numbered = inside_once(argv)
+    inner = client.frontend.commands.lookup(numbered[0])
+    return unknown_command(numbered) if inner is None or inner.is_system else None
+
+
+def _mode_refusal(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:
+    """Why a client in subscriber mode or MONITOR mode may not send `argv`."""
     if client.subscriptions and not client.resp3 and not spec.while_subscribed:
         return Error(
             f"ERR Can't execute '{spec.meant(argv).name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"
@@ -80,11 +108,7 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         )
     if spec.kind is not LOCAL and client in client.frontend.monitors.clients:
         return MONITOR_READS_NOTHING
-    if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
-        return DIRTY_READS_DISABLED
-    if not is_cluster_client(client):
-        return None
-    return replica_refusal(client, spec, argv) or _for_other_group(client, spec, argv)
+    return None
 
 
 CHANGED_SINCE: Final = (

@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from raftkv.commands.replies import Reply
 from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.deferral import continued
 from raftkv.group.entry_limit import ENTRY_NS
 from raftkv.group.events import KeysChanged, Published
-from raftkv.group.forwarding.forwarder import Forwarder
+from raftkv.group.forwarding.forwarder import Forwarder, NamedForwards
 from raftkv.group.part import Applied, Part, ReplicaContext
 from raftkv.group.proposer import Proposals
 from raftkv.group.request import Request, Submit, answer, part_ids
 from raftkv.group.state import Share, commands_of
 from raftkv.group.timeouts import STALL_MS_MIN
-from raftkv.machine.interface import DEFERRED
+from raftkv.machine.interface import DEFERRED, Batch, Context
 from raftkv.machine.meter import COMMIT
 from raftkv.raft.messages import Entry
 from raftkv.storage.applying import Applying
@@ -85,8 +86,9 @@ class Applier:
         node.log.trim(node.log.commit)  # a member that catches up gets entries faster than it applies them
 
     def _apply_entry(self, entry: Entry) -> int:
-        """Apply one entry. Returns what it counts in `apply_commands_max`."""
-        group = self._group
+        """Apply one entry, and answer its clients. Returns what the entry counts in `apply_commands_max`."""
+        group, state = self._group, self._group.state
+        assert entry.index == state.applied + 1, "entries are applied in order, each once"
         proposal, lost = self._proposals.on_applying(entry.index, entry.term)
         if lost:
             group.pending.requeue(lost)
@@ -94,66 +96,109 @@ class Applier:
         self.applying.begin(entry.index, entry.term)
         if entry.index <= self._recorder.replay_end:
             self._recorder.expect(entry)
-        is_skipped = bool(self._skipped) and self._skipped.get(entry.index) == entry.term
+        is_skipped = self._skipped.get(entry.index) == entry.term
         batch = commands_of(entry, is_skipped=is_skipped) if proposal is None or is_skipped else proposal.batch
         if batch is None:
-            context = group.state.apply_without_commands(entry, tells_machine=not is_skipped)
-            self._tell_parts(Applied(context, [], [], is_system=False, is_own=True))
+            self._apply_without_commands(entry, is_skipped=is_skipped)
             return 1
+
+        # Clients of this member wait for the entry if the member has proposed it, or forwarded some of its writes.
         requests: list[Request] = []
         shares: Sequence[Share] = ()
         if proposal is not None:
             requests, shares = proposal.requests, proposal.shares
-            group.state.meter.note(COMMIT, proposal.began_ns)
-        named = self._forwarder.named_by(batch.origins) if batch.origins else ()
-        if named and group.is_outvoted:
-            self._forwarder.on_applied_wrongly(named)
-            named = ()
-        if requests or (named and not group.doubts_state):
+            state.meter.note(COMMIT, proposal.began_ns)
+        forwards = self._forwarder.named_by(batch.origins) if batch.origins else ()
+        if forwards:
+            forwards, shares = self._accept_forwards(entry.index, forwards, shares)
+        if requests:
             self._recorder.answered = entry.index
-        if named:
-            shares = [*shares, *((origin.start, forwarded.stop_in(origin)) for forwarded, origin in named)]
-        began_ns = group.state.meter.begin_long()
+
+        began_ns = state.meter.begin_long()
         if group.other_groups is None:
-            replies, context = group.state.apply(entry, batch, shares)
+            replies, context = state.apply(entry, batch, shares)
         else:
-            if group.before_entry is not None:
-                group.before_entry(batch.moment_us)
-            keeps_replies = any(origin.foreign for origin in batch.origins)
-            group.executing = requests
-            group.state.meter.parts = parts = part_ids(requests)
-            for forwarded, origin in named:
-                if any(request.is_part for request in forwarded.requests):  # it has a message of its own
-                    parts.update(map(id, batch.commands[origin.start : forwarded.stop_in(origin)]))
-            replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
-            group.executing = group.state.meter.parts = ()
-            group.other_groups.on_entry(batch, context, replies)
-        taken_ns = group.state.meter.taken_ns(began_ns)
-        if (taken_ns >= ENTRY_NS or group.entry_limit.weight) and (requests or named):
-            known = requests or [request for forwarded, _ in named for request in forwarded.requests]
-            group.entry_limit.on_applied(known, taken_ns, group.settings.entry_bytes_max)
+            replies, context = self._apply_sharded(entry, batch, shares, requests, forwards)
+        taken_ns = state.meter.taken_ns(began_ns)
+        if taken_ns >= ENTRY_NS or group.entry_limit.weight:
+            self._adapt_entry_limit(requests, forwards, taken_ns)
+
         if requests:
             group.pending.writes.on_answered(requests)
         if not shares:
-            requests = []  # other members answer them, and the machine may have returned no replies
+            requests = []  # other members answer these requests, and the machine may have returned no replies
         elif replies and replies[-1] is DEFERRED:
-            requests = continued(requests, self._submit)
-            for forwarded, _ in named:
-                forwarded.requests = continued(forwarded.requests, self._submit)
-        if named:  # before the parts, because a leader sync may now settle that all other forwards are lost
-            self._forwarder.on_applied(named, replies)
+            requests = self._continue_deferred(requests, forwards)
+        if forwards:  # before the parts, because a leader sync may now settle that all other forwards are lost
+            self._forwarder.on_applied(forwards, replies)
         if group.awake or batch.system or context.effects or context.served or context.removed or context.exceptions:
             applied = Applied(context, replies, requests, batch.system, is_own=proposal is not None)
             self._tell_parts(applied)
             requests = applied.requests
-        if context.published and entry.index > group.stored_index:  # an earlier incarnation has sent the older ones
-            group.events.append(Published(context.published, is_own=proposal is not None))
-        if context.changed:
-            group.events.append(KeysChanged(context.changed))
+        if context.published or context.changed:
+            self._announce(context, is_own=proposal is not None)
         if requests:
             answer(requests, replies)
         # Replies leave before the next entry is applied, because that one may be long.
         return group.settings.apply_commands_max if shares else 1 + len(batch.commands)
+
+    # ---- what an ordinary write at the leader does not need
+
+    def _apply_without_commands(self, entry: Entry, *, is_skipped: bool) -> None:
+        context = self._group.state.apply_without_commands(entry, tells_machine=not is_skipped)
+        self._tell_parts(Applied(context, [], [], is_system=False, is_own=True))
+
+    def _accept_forwards(
+        self, index: int, forwards: NamedForwards, shares: Sequence[Share]
+    ) -> tuple[NamedForwards, Sequence[Share]]:
+        """Return the forwards that get this member's own replies, and `shares` with their commands added. A member
+        whose state differs from the majority's leaves the replies to the leader."""
+        if self._group.is_outvoted:
+            self._forwarder.on_applied_wrongly(forwards)
+            return (), shares
+        if not self._group.doubts_state:
+            self._recorder.answered = index
+        return forwards, [*shares, *[(origin.start, forwarded.stop_in(origin)) for forwarded, origin in forwards]]
+
+    def _apply_sharded(
+        self, entry: Entry, batch: Batch, shares: Sequence[Share], requests: list[Request], forwards: NamedForwards
+    ) -> tuple[list[Reply], Context]:
+        """Like `ReplicatedState.apply`. Members of other shards may wait for replies, too, and the statistics leave
+        out the parts of cross-shard commands."""
+        group, meter = self._group, self._group.state.meter
+        assert group.other_groups is not None
+        if group.before_entry is not None:
+            group.before_entry(batch.moment_us)
+        keeps_replies = any(origin.foreign for origin in batch.origins)
+        group.executing = requests
+        meter.parts = parts = part_ids(requests)
+        for forwarded, origin in forwards:
+            if any(request.is_part for request in forwarded.requests):  # a part is forwarded alone
+                parts.update(map(id, batch.commands[origin.start : forwarded.stop_in(origin)]))
+        replies, context = group.state.apply(entry, batch, shares, keeps_replies=keeps_replies)
+        group.executing = meter.parts = ()
+        group.other_groups.on_entry(batch, context, replies)
+        return replies, context
+
+    def _adapt_entry_limit(self, requests: list[Request], forwards: NamedForwards, taken_ns: int) -> None:
+        """This entry was slow, or an earlier one was. A member knows the weight only of its own requests."""
+        if requests or forwards:
+            known = requests or [request for forwarded, _ in forwards for request in forwarded.requests]
+            self._group.entry_limit.on_applied(known, taken_ns, self._group.settings.entry_bytes_max)
+
+    def _continue_deferred(self, requests: list[Request], forwards: NamedForwards) -> list[Request]:
+        """Give all requests responders that submit the deferred commands again. Returns the new `requests`."""
+        for forwarded, _ in forwards:
+            forwarded.requests = continued(forwarded.requests, self._submit)
+        return continued(requests, self._submit)
+
+    def _announce(self, context: Context, *, is_own: bool) -> None:
+        """Report the entry's pub/sub messages and changed keys to the front end."""
+        group = self._group
+        if context.published and context.index > group.stored_index:  # an earlier incarnation has sent older messages
+            group.events.append(Published(context.published, is_own=is_own))
+        if context.changed:
+            group.events.append(KeysChanged(context.changed))
 
     def _tell_parts(self, applied: Applied) -> None:
         for on_applied in self._hooks:

@@ -19,7 +19,7 @@ import msgspec
 
 from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Reply
-from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, Submit, apart, between, split_weight
+from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, Submit, apart, part_of, split_weight
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import DEFERRED
 from raftkv.wire.resp_encode import encode
@@ -91,22 +91,13 @@ class _Continuation:
 
     def _go_on(self, count: int, *, is_long: bool) -> None:
         request, start = self._request, len(self._replies)
-        commands = request.commands[start : start + count]
-        if commands:
-            databases = between(start, start + len(commands), request.databases)
+        stop = min(start + count, len(request.commands))
+        if start < stop:
+            rest = part_of(request, start, stop)
+            rest.responder = self
+            rest.refusals = None  # the leader judges the commands again
             weight = max(request.weight, (2 * LONG_WEIGHT + 1) * is_long)
-            size_bytes, cost = split_weight(weight, request.size_bytes)
-            rest = Request(
-                request.kind,
-                commands,
-                databases,
-                size_bytes,
-                self,
-                request.senders,
-                request.system,
-                cost=cost,
-                route=request.route,
-            )
+            rest.size_bytes, rest.cost = split_weight(weight, request.size_bytes)
             self._submit(rest)
         else:
             give_replies(request.responder, self._replies)

@@ -20,16 +20,17 @@ from raftkv.group.pace import Pace
 
 WAIT_MS_MAX: Final = 4
 FORWARDED_WAIT_MS_MAX: Final = 1
-"""After unexpected requests of followers. `Pace` keeps waiting for their clients, even if they arrive at random."""
+"""The longest wait after unexpected requests of followers. It is short, because `Pace` keeps waiting for their clients
+even if they arrive at random."""
 
 LARGE_BATCH_CLIENTS: Final = 16
-"""After such a batch the leader is busy, and the shorter wait would cost it CPU time."""
+"""After a batch with this many clients the leader is busy, and FORWARDED_WAIT_MS_MAX would cost it CPU time."""
 
 
 class ExpectedClients:
     def __init__(self, pace: Pace, *, waits_for_rounds: bool = False) -> None:
         self.other: ExpectedClients | None = None
-        """Those of the reads if these are of the writes, and the reverse."""
+        """The tracker of the other kind of batch. A client that switches between reads and writes moves there."""
 
         self.absent = 0
         self._pace = pace
@@ -68,7 +69,7 @@ class ExpectedClients:
         return reads._departed > 1 and 0 < self._switched <= reads._returned
 
     def on_arrived(self, clients: int, connections: Sequence[object]) -> None:
-        """Hot."""
+        """A request of these clients has joined the batch. Hot."""
         self._returned += clients
         other = self.other
         if other is not None and other.absent and (switched := other._release(connections)):

@@ -13,7 +13,7 @@ of a batch's time is work, and further batches would only queue up behind it. In
 are pipelined while the leader has spare CPU time, and until they begin to queue at any member.
 
 Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
-flight. If that fails often, batches stop waiting, and try again later. A batch with forwarded requests is no
+flight. If that fails often, waiting is *suspended*, and tried again later. A batch with forwarded requests is no
 failure: a follower's clients arrive in several messages, even in a closed loop. Between distant members batches never
 wait, because the round trip costs far more than a batch.
 """
@@ -24,8 +24,8 @@ from typing import Final
 
 BATCHES_PER_TRIP: Final = 8
 INTERVAL_MS_MIN: Final = 3
-"""So many batches begin during a round trip, but with at least this time between them. Each takes about half a
-millisecond of every member."""
+"""BATCHES_PER_TRIP batches begin during a round trip, at least INTERVAL_MS_MIN apart. A batch costs every member about
+half a millisecond."""
 
 IN_FLIGHT_MAX: Final = 2 * BATCHES_PER_TRIP
 
@@ -47,7 +47,7 @@ BATCHES_BETWEEN_TRIES: Final = 500
 STREAK_MIN: Final = 8
 BATCHES_BETWEEN_TRIES_MIN: Final = 8
 """After STREAK_MIN successful waits in a row, failures are probably a passing disturbance. So the first try follows
-soon, and each further pause is twice as long."""
+soon, and each further suspension is twice as long."""
 
 
 class Pace:
@@ -58,8 +58,9 @@ class Pace:
         "_is_try",
         "_is_worth_pipelining",
         "_next_ms",
-        "_pause",
+        "_next_suspension",
         "_streak",
+        "_suspended_batches",
         "_trip_ms",
         "_trying_ms",
         "has_spare_cpu",
@@ -78,10 +79,13 @@ class Pace:
         """Whether this member can afford more and smaller batches."""
 
         self._credit = CREDIT_MAX // 2
-        """A wait that pays adds 1, and one that does not takes 2. Below 1, it counts the batches until the next try."""
+        """A wait that pays adds 1, and one that does not takes 2. At 0, waiting is suspended."""
 
+        self._suspended_batches = 0
+        """For how many more batches waiting is suspended. Exactly one of this and `_credit` is 0."""
+
+        self._next_suspension = BATCHES_BETWEEN_TRIES
         self._streak = 0
-        self._pause = BATCHES_BETWEEN_TRIES
         self._trying_ms = -1
         self._is_try = True
         """Whether the last batch has begun after `_trying_ms`, when batches began to wait."""
@@ -120,39 +124,43 @@ class Pace:
         self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
         self._is_worth_pipelining = self._trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
         self._is_try = began_ms >= self._trying_ms
-        if self._credit <= 0:
+        if self._suspended_batches:
             self._trying_ms = now_ms
 
     def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> None:
-        """So many clients have got their replies, and so many others have come."""
-        if self._credit <= 0:
-            self._credit = self._credit + 1 if self._credit else CREDIT_TO_TRY
+        """`answered` clients have got their replies, and `waiting` others have come meanwhile."""
+        assert (self._credit == 0) != (self._suspended_batches == 0)
+        if self._suspended_batches:
+            self._suspended_batches -= 1
+            if not self._suspended_batches:
+                self._credit = CREDIT_TO_TRY
         elif self._is_try and (waiting or self.was_in_vain) and not is_forwarded:
             self._on_failure()
         elif answered > 1:
             self._on_success()
         self.was_in_vain = False
-        self.waits = self._credit > 0 and not self._is_distant
+        self.waits = not self._suspended_batches and not self._is_distant
 
     @property
     def counts_clients(self) -> bool:
         """Whether batches wait, or soon try to. A try must also expect the clients of the last few batches."""
-        return self._credit > -BATCHES_TO_COUNT and not self._is_distant
+        return self._suspended_batches <= BATCHES_TO_COUNT and not self._is_distant
 
     def try_with(self, other: Pace) -> None:
         """Join the try that `other` is about to make. If they have the same clients, neither could succeed alone."""
         if other.counts_clients and not other.waits:
             self._credit = max(self._credit, other._credit)
+            self._suspended_batches = min(self._suspended_batches, other._suspended_batches)
 
     def _on_failure(self) -> None:
         self._streak = 0
-        self._credit -= 2
-        if self._credit <= 0:
-            self._credit = -self._pause
-            self._pause = min(2 * self._pause, BATCHES_BETWEEN_TRIES)
+        self._credit = max(0, self._credit - 2)
+        if not self._credit:
+            self._suspended_batches = self._next_suspension + 1
+            self._next_suspension = min(2 * self._next_suspension, BATCHES_BETWEEN_TRIES)
 
     def _on_success(self) -> None:
         self._streak += 1
         self._credit = min(self._credit + 1, CREDIT_MAX)
         if self._streak >= STREAK_MIN:
-            self._pause = BATCHES_BETWEEN_TRIES_MIN
+            self._next_suspension = BATCHES_BETWEEN_TRIES_MIN

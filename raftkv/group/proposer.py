@@ -186,7 +186,7 @@ class Proposer(Part):
             self._make_room_for_sessions(commands)
         self._append(commands, databases, requests, system=system)
         if len(requests) == 1 and requests[0].weight > LONG_WEIGHT:
-            for peer in self._node.peers:  # or they would begin when this member is done, and clients wait twice
+            for peer in self._node.peers:  # otherwise followers execute it after the leader, and clients wait twice
                 self._node.on_asked(peer)
         self._pending.writes.on_begun(requests, self._node.now_ms)
         if self._removed_ms:
@@ -297,9 +297,9 @@ class Proposer(Part):
         batch.guard = self._guards.take()
         index = self._node.propose(_encode_batch(_stored_fields(batch, fields)))
         began_ns = self._state.meter.begin_long()
-        self.proposals.waiting.append(
-            Proposal(index, self._node.term, batch, requests, shares, began_ns, self._node.now_ms)
-        )
+        earlier, term = self.proposals.waiting, self._node.term
+        assert not earlier or (earlier[-1].term, earlier[-1].index) < (term, index), "proposals are in log order"
+        earlier.append(Proposal(index, term, batch, requests, shares, began_ns, self._node.now_ms))
         return index
 
 
@@ -350,7 +350,7 @@ class Proposals:
         self._node = node
         self._pace = pace
         self.waiting: deque[Proposal] = deque()
-        """Oldest first."""
+        """The proposals whose outcome is open, in ascending order of term and index."""
 
     @property
     def weight(self) -> int:

@@ -17,8 +17,8 @@ Inputs are only noted. A turn then deals with everything that has gathered, not 
     apply:  committed entries   -->  state machine  -->  replies
             confirmed reads     -->  state machine  -->  replies
 
-Whoever drives the replica looks only at `needs_turn` and `can_answer`. Most answers of other members concern one of
-them, or none.
+Whoever drives the replica looks only at `needs_turn` and `can_answer`. Most answers of other members set only one of
+these flags, or neither.
 
 A command meets these files, in this order. Every other capability is a part (`part.py`).
 
@@ -93,6 +93,7 @@ from raftkv.machine.interface import StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import AppendReply, Heartbeat, HeartbeatReply, RaftMessage
+from raftkv.raft.node import Output
 from raftkv.raft.state import Role
 from raftkv.storage.applying import Applying
 from raftkv.storage.digest_log import DigestLog
@@ -196,13 +197,14 @@ class Replica:
             events=self.events,
         )
         self.write_pace = group.pending.writes.pace
-        """The driver tells it whether there is spare CPU time."""
+        """The pace of entries. The driver sets its `has_spare_cpu`."""
 
         self.awake_parts = group.awake.keys()
         """A live view of the parts that have work."""
 
         self._part_ticks = PartTicks(group)
-        self._told: tuple[object, ...] = (Role.FOLLOWER, -1, None, node.members)
+        self._announced_leadership: tuple[Role, int, int | None] | None = None
+        self._announced_members = node.members
         self._known_leader_id: int | None = None
         self._leads_in_term = 0
         """The newest term in which this member has led with all earlier entries applied."""
@@ -275,7 +277,8 @@ class Replica:
             group.handlers.update(part.messages())
         if settings.raft.lease_drift_percent_max:
             group.handlers[Heartbeat] = self._grant_lease
-        forwarder, applying = self._router.forwarder, applying or Applying()
+        applying = applying or Applying()
+        forwarder = self._router.forwarder
         self.applier = Applier(group, proposer.proposals, forwarder, submit_again, applying, skipped, self.recorder)
 
     # ---- the interface
@@ -363,10 +366,10 @@ class Replica:
         A READ without commands asks for the read index. On the leader, the responder gets no replies, and `applied` is
         the index. On other members, `on_encoded` brings the leader's index.
         """
-        now_ms, pending = self.node.now_ms, self.group.pending
-        request.since_ms, kind = now_ms, request.kind
+        now_ms, pending, kind = self.node.now_ms, self.group.pending, request.kind
+        request.since_ms = now_ms
         request.since_work_ns = self.meter.work_ns
-        if (request.weight if request.cost else request.size_bytes) <= LONG_WEIGHT:
+        if (request.weight if request.cost else request.size_bytes) <= LONG_WEIGHT:  # hot: `weight` is a call
             self._timeouts.short_ms = now_ms
         if request.system:
             self.admission.has_system = True
@@ -439,7 +442,7 @@ class Replica:
         progress = node.progress.get(member)
         if (
             node.role is not Role.LEADER
-            or node.entered  # it has just been elected
+            or node.entered  # this member has just been elected
             or node.awaiting_commit  # a follower's clients wait for the commit index
             or node.is_changing  # the next step of a change of the members may be due
             or node.transferring is not None  # the successor may have caught up
@@ -478,7 +481,7 @@ class Replica:
         pending = self.group.pending
         for batch in (pending.writes, pending.reads, self.follower_reads.waiting):
             batch.expected.on_clock(now_ms, batch.clients)
-        if (pending.writes.clients or pending.reads.clients) and self._can_begin:  # the pace may allow it by now
+        if (pending.writes.clients or pending.reads.clients) and self._can_begin:  # the pace may allow a batch by now
             self.needs_turn = True
         if self.follower_reads.waiting.clients and self.follower_reads.wants_turn:
             self.needs_turn = True
@@ -528,7 +531,9 @@ class Replica:
             or (pending.writes.clients or pending.reads.clients or pending.admin)  # requests wait for their turn
             or self.group.awake  # a part has work
             or node.transferring is not None  # the successor has a time limit
-            or (node.role is Role.LEADER and node.has_commit_to_tell)  # followers hear it when all is quiet
+            or (
+                node.role is Role.LEADER and node.has_commit_to_tell
+            )  # followers get the commit index when all is quiet
             or node.role in (Role.CANDIDATE, Role.PRE_CANDIDATE)  # the election has a time limit
             or self.applier.rests  # committed entries wait
         ):
@@ -566,26 +571,37 @@ class Replica:
         try:
             output = node.take_output()
         except StorageCorrupt as error:
-            # The state in memory is sound, so a snapshot can take the place of the entries that are only on the disk.
-            group.report("reading old entries for another member", error)
-            node.unreadable = min(self.state.applied, node.log.memory_first - 1)
-            output = node.take_output()
+            output = self._output_without_stored_entries(error)
         write = None
         if output.entries or output.hard_state is not None or output.snapshot_position is not None:
             write = Write(output.hard_state, output.entries, output.snapshot_position)
         chunks = self.snapshots.chunks() if node.wanting_snapshot or self.snapshots.sender.transfers else ()
         jobs = self.snapshots.take_jobs() if self.snapshots.jobs else []
-        told = (node.role, node.term, node.leader_id, node.members)
-        if told != self._told or told[3] is not self._told[3]:  # a promotion leaves the set of members equal
-            if told[:3] != self._told[:3]:
-                group.events.append(RoleChanged(node.role.value, node.term, node.leader_id))
-            if told[3] is not self._told[3]:
-                group.events.append(MembersChanged())
-            self._told = told
+        if (node.role, node.term, node.leader_id) != self._announced_leadership:
+            self._announce_leadership()
+        if node.members is not self._announced_members:  # by identity: a promotion leaves the set equal
+            self._announce_members()
         if group.named_group and group.links.sends:
             group.links.sends[:0] = group.moments.tell(group.links.sends, node.leader_id)
         sends = group.links.take(output, chunks) if group.links.sends or chunks else output.now
         return Turn(output.sequence, write, sends, jobs, output.after_sync)
+
+    def _output_without_stored_entries(self, error: StorageCorrupt) -> Output:
+        """Another member needs old entries that are damaged. The state in memory is sound, so a snapshot can take the
+        place of the entries that are only on the disk."""
+        node = self.node
+        self.group.report("reading old entries for another member", error)
+        node.unreadable = min(self.state.applied, node.log.memory_first - 1)
+        return node.take_output()
+
+    def _announce_leadership(self) -> None:
+        node = self.node
+        self._announced_leadership = node.role, node.term, node.leader_id
+        self.events.append(RoleChanged(node.role.value, node.term, node.leader_id))
+
+    def _announce_members(self) -> None:
+        self._announced_members = self.node.members
+        self.events.append(MembersChanged())
 
     def _on_role(self) -> None:
         """This member has another leader, or the core has changed its role since the last turn, perhaps often."""
@@ -619,10 +635,7 @@ class Replica:
         if state.applied < node.log.commit and not self.applier.rests:
             self.applier.apply_committed()
         if node.role is Role.LEADER and self._leads_in_term != node.term and state.applied >= node.term_start:
-            self._leads_in_term = node.term
-            for part in group.parts:
-                part.on_lead()
-            self.needs_turn = True  # from now on, requests may enter the log
+            self._begin_to_lead()
         if self.users.have_changed:  # `Retries.reconsider` comes before the answers to reads
             self.users.have_changed = False
             self.needs_turn = self.can_answer = True
@@ -630,20 +643,38 @@ class Replica:
         if self.reads.rounds or self.reads.confirmed:
             self.reads.serve()
         if self.follower_reads.confirmed:
-            while requests := self.follower_reads.take_answerable():
-                answer(requests, self._reader.read_requests(requests))
-            if node.role is Role.LEADER:  # it was elected since it asked, and some reads may have to ask again
-                group.pending.reads.add_all(self.follower_reads.requeue())
-            self.needs_turn = self.needs_turn or self.follower_reads.wants_turn
+            self._answer_follower_reads()
         has_more = state.applied < node.log.commit and not self.applier.rests
         if group.awake:
-            for part in list(group.awake):
-                has_more = part.work() or has_more
+            has_more = self._let_parts_work() or has_more
         self.can_answer = has_more
         if group.links.sends or self.snapshots.jobs or self.reads.awaits_clock:
             self.needs_turn = True
         elif group.pending.writes.clients or group.pending.reads.clients:
             self.needs_turn = self.needs_turn or self._can_begin
+        return has_more
+
+    def _begin_to_lead(self) -> None:
+        """This leader has applied its first entry, and thus all entries of earlier terms."""
+        self._leads_in_term = self.node.term
+        for part in self.group.parts:
+            part.on_lead()
+        self.needs_turn = True  # from now on, requests may enter the log
+
+    def _answer_follower_reads(self) -> None:
+        """Answer the reads whose read index this member has applied."""
+        reads = self.follower_reads
+        while requests := reads.take_answerable():
+            answer(requests, self._reader.read_requests(requests))
+        if self.node.role is Role.LEADER:  # this member was elected since it asked, so some reads may have to ask again
+            self.group.pending.reads.add_all(reads.requeue())
+        self.needs_turn = self.needs_turn or reads.wants_turn
+
+    def _let_parts_work(self) -> bool:
+        """Return whether any part has more work."""
+        has_more = False
+        for part in list(self.group.awake):
+            has_more = part.work() or has_more
         return has_more
 
     @property

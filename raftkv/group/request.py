@@ -194,7 +194,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     responder: gets the result of all commands, once.
     senders: the clients, in the order of their commands. Their permissions are checked again if the request waits.
     since_ms: when the request arrived, by the member's monotonic clock. `Replica.submit` sets it.
-    since_work_ns: the same by `Meter.work_ns` (`parts/shedding.py`).
+    since_work_ns: when the request arrived, by `Meter.work_ns` (`parts/shedding.py`).
     size_bytes: about how much room it takes in an entry of the log.
     system: whether any command is for raftkv's own state (`group/system/machine.py`).
     refusals: position of a command that the leader does not let into the log -> the error for the client. None: all
@@ -307,7 +307,6 @@ def apart(request: Request) -> list[Request]:
     for number, (responder, count) in enumerate(cast(SharedResponder, request.responder).each()):
         part = part_of(request, start, start + count)
         part.responder, part.senders = responder, request.senders[number : number + 1]
-        part.since_work_ns = request.since_work_ns
         parts.append(part)
         start += count
     return parts
@@ -317,18 +316,15 @@ def part_of(request: Request, start: int, stop: int) -> Request:
     """Return a request with the commands at these positions, and their share of the weight."""
     count, total = stop - start, len(request.commands)
     size_bytes, cost = split_weight(request.weight * count // total, request.size_bytes * count // total)
-    return Request(
-        request.kind,
-        request.commands[start:stop],
-        between(start, stop, request.databases),
-        size_bytes,
-        request.responder,
-        request.senders,
-        request.system,
-        cost=cost,
-        since_ms=request.since_ms,
+    return msgspec.structs.replace(
+        request,
+        commands=request.commands[start:stop],
+        databases=between(start, stop, request.databases),
         refusals=between(start, stop, request.refusals or {}) or None,
-        route=request.route,
+        size_bytes=size_bytes,
+        cost=cost,
+        clients=1,
+        goes_alone=False,
     )
 
 
@@ -432,7 +428,7 @@ class RequestBatch:
     def __init__(self, *, waits_for_rounds: bool = False) -> None:
         self._requests: deque[Request] = deque()
         self.clients = 0
-        """How many clients wait."""
+        """How many clients wait. 0 exactly when the batch is empty, so hot code tests this field."""
 
         self.pace = Pace()
         self.expected = ExpectedClients(self.pace, waits_for_rounds=waits_for_rounds)
@@ -458,6 +454,7 @@ class RequestBatch:
         self.expected.on_arrived(request.clients, request.senders)
 
     def add(self, request: Request) -> None:
+        assert request.clients > 0, "the batch would look empty, and the request would never be taken"
         self._requests.append(request)
         self.clients += request.clients
 
@@ -478,6 +475,7 @@ class RequestBatch:
         """Take the oldest requests, and all others that have room in `weight_max` together. So short requests overtake
         long ones. A request that has no room even alone goes alone, after others have overtaken it once. So nobody
         waits for ever. Returns nothing if only long requests wait while `holds_long`."""
+        assert (self.clients == 0) == (not self._requests)
         self.expected.on_taken(self.clients)
         if self.holds_long:
             requests = self.take_all()

@@ -2,7 +2,7 @@
 
 The state changes in only two ways, and both give the same state on every member: entries are applied one after another,
 or a snapshot replaces the whole state. The replies, effects and other consequences on this member are the business of
-`replica.py`. `log_time.py` explains the times of an entry.
+`applier.py`. `log_time.py` explains the times of an entry.
 
 `recover_node` begins the consensus of a member that starts. Its newest snapshot is restored already. The snapshot may
 be ahead of the log, because the member may have stopped between receiving a snapshot and cutting its log. Then the log
@@ -11,7 +11,7 @@ is useless. The new log begins after the snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from random import Random
 from typing import Final
@@ -27,7 +27,7 @@ from raftkv.group.snapshots.slices import Slices, restore
 from raftkv.group.system.formats import FORMAT_0_6
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
-from raftkv.machine.meter import Meter
+from raftkv.machine.meter import Mark, Meter
 from raftkv.machine.user_code import is_custom
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
@@ -42,14 +42,9 @@ Share = tuple[int, int]
 Extent = tuple[int, int]
 """(last applied entry, bytes of all entries that this member has applied since its start)"""
 
+_Execute = Callable[[Context, list[list[bytes]]], list[Reply]]
+
 _decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
-
-
-def _ids_outside(shares: Sequence[Share], commands: list[list[bytes]]) -> set[int]:
-    others = commands.copy()
-    for start, stop in sorted(shares, reverse=True):
-        del others[start:stop]
-    return set(map(id, others))
 
 
 def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
@@ -124,7 +119,7 @@ class ReplicatedState:
         self, entry: Entry, batch: Batch, shares: Sequence[Share], *, keeps_replies: bool = False
     ) -> tuple[list[Reply], Context]:
         """Execute the commands of `entry`, which are in `batch`. `shares`: the commands whose replies clients of this
-        member wait for. `keeps_replies`: the replies are needed even if there are none.
+        member wait for. `keeps_replies`: the replies are needed even without such clients.
 
         Returns the replies, and the context with the effects and with the clients that were served. Raises
         MachineTooOld, ReplayDiffers, and the exceptions of the machine."""
@@ -143,10 +138,8 @@ class ReplicatedState:
             waiters=batch.waiters,
             memory_is_full=batch.memory_is_full,
         )
-        if self.system_machine.lineage.subclass:
-            self.system_machine.follow_writer(batch, entry.data)
-        if self.system_machine.version_offset:
-            context.base_version, context.version = self.system_machine.version, self.system_machine.own_version
+        if self.system_machine.lineage.subclass or self.system_machine.version_offset:
+            self._use_subclass_versions(entry, batch, context)
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us
         if batch.guard is not None and self.machine._provisional_watches is not None:
@@ -156,21 +149,18 @@ class ReplicatedState:
         is_watched = extension.watches_entries
         if is_watched:
             extension.before_entry()
-        if shares:
-            mark = self.meter.begin()
-            commands = batch.commands
-            is_all_own = len(shares) == 1 and shares[0] == (0, len(commands))
-            if not is_all_own:
-                self.meter.others = _ids_outside(shares, commands)
+        commands = batch.commands
+        if not shares:
             replies = execute(context, commands)
-            self.meter.others = ()
-            if is_all_own and not (replies and replies[-1] is DEFERRED):
-                self.meter.end(mark, commands, replies)
+        elif len(shares) == 1 and shares[0] == (0, len(commands)):  # all clients wait at this member
+            mark = self.meter.begin()
+            replies = execute(context, commands)
+            if replies and replies[-1] is DEFERRED:
+                self._count_own(mark, commands, replies, shares)
             else:
-                own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not DEFERRED]
-                self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
+                self.meter.end(mark, commands, replies)
         else:
-            replies = execute(context, batch.commands)
+            replies = self._execute_mixed(execute, context, commands, shares)
         if context.digests or self._is_custom or self.changes.expected is not None:
             self._check_changes(context)
         if is_watched:
@@ -180,6 +170,37 @@ class ReplicatedState:
         if context.effects:
             self.system_machine.outbox.put_durable(context)
         return replies, context
+
+    def _use_subclass_versions(self, entry: Entry, batch: Batch, context: Context) -> None:
+        """A subclass of the Redis machine has a version of its own, beside that of its base class."""
+        system = self.system_machine
+        if system.lineage.subclass:
+            system.follow_writer(batch, entry.data)
+        if system.version_offset:
+            context.base_version, context.version = system.version, system.own_version
+
+    def _execute_mixed(
+        self, execute: _Execute, context: Context, commands: list[list[bytes]], shares: Sequence[Share]
+    ) -> list[Reply]:
+        """Execute commands of several members' clients. Each member's statistics have only its own clients."""
+        mark = self.meter.begin()
+        others = commands.copy()
+        for start, stop in sorted(shares, reverse=True):
+            del others[start:stop]
+        self.meter.others = set(map(id, others))
+        try:
+            replies = execute(context, commands)
+        finally:
+            self.meter.others = ()
+        self._count_own(mark, commands, replies, shares)
+        return replies
+
+    def _count_own(
+        self, mark: Mark, commands: list[list[bytes]], replies: list[Reply], shares: Sequence[Share]
+    ) -> None:
+        """Like `Meter.end`, for the commands in `shares`. A deferred command counts when it is executed."""
+        own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not DEFERRED]
+        self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
 
     def apply_without_commands(self, entry: Entry, *, tells_machine: bool = True) -> Context:
         """Apply the first entry of a leader, or a change of the members. The machine is told who the members are, as in

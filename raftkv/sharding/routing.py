@@ -132,8 +132,8 @@ class Routing(Part):
         return [number for number in (self._table.present if self._table else ()) if not self.is_down(number)]
 
     def follow_owners(self) -> None:
-        """Call this when the own state or that of another leader may have other owners. What has come back may then
-        find its owner."""
+        """Call this when the own state or that of another leader may have other owners. Delayed requests are retried
+        at once, because their slots may have a new owner."""
         if self.ownership.follow([remote.state.owners for remote in self.remote.values()]):
             self._later = sorted(each._replace(due_ms=self._node.now_ms) for each in self._later)
             self.waiting.hurry()

@@ -37,7 +37,7 @@ committed before the question.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Final
 
@@ -134,6 +134,10 @@ def _same(error: Failure) -> Failure:
     return error
 
 
+NamedForwards = Sequence[tuple[_Forwarded, Origin]]
+"""This member's forwards that an entry names, each with its place in the entry."""
+
+
 class Forwarder:
     """Keeps the requests that are on their way to the leader, and finds out what has become of them."""
 
@@ -225,19 +229,19 @@ class Forwarder:
 
     # ---- entries that are applied here
 
-    def named_by(self, origins: Iterable[Origin]) -> list[tuple[_Forwarded, Origin]]:
+    def named_by(self, origins: Iterable[Origin]) -> NamedForwards:
         """The writes in an entry that clients of this member wait for."""
         own, in_flight = self.incarnation, self.in_flight
         return [(in_flight[each.number], each) for each in origins if each.life == own and each.number in in_flight]
 
-    def on_applied(self, named: Iterable[tuple[_Forwarded, Origin]], replies: list[Reply]) -> None:
+    def on_applied(self, named: NamedForwards, replies: list[Reply]) -> None:
         """The entry with these writes is applied. `replies`: those to all its commands."""
         for forwarded, origin in named:
             forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
             if not forwarded.message.wants_replies:
                 answer(self.in_flight.pop(origin.number).requests, forwarded.known)
 
-    def on_applied_wrongly(self, named: Iterable[tuple[_Forwarded, Origin]]) -> None:
+    def on_applied_wrongly(self, named: NamedForwards) -> None:
         """Like `on_applied`, on a member whose own replies must not be used."""
         for forwarded, origin in named:
             self._rely_on_leader(origin.number, forwarded)
