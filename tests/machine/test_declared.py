@@ -457,6 +457,29 @@ def test_a_digest_sees_the_least_difference() -> None:
 # ---- mistakes in the class
 
 
+def test_a_read_in_an_entry_takes_no_random_numbers_from_the_writes() -> None:
+    """Only the member that replies runs the read."""
+
+    class Lottery(raftkv.Machine):
+        drawn: tuple[float, ...] = ()
+
+        @raftkv.write
+        def draw(self) -> None:
+            self.drawn += (self.context.random.random(),)
+
+        @raftkv.read
+        def guess(self) -> float:
+            return self.context.random.random()
+
+    leader, follower = Client(Lottery()).machine, Client(Lottery()).machine
+    for machine in (leader, follower):
+        context = Context(index=1, term=1, time_ms=1, seed=1, wants_replies=machine is leader)
+        for each in (context, context.part(0, 3)):
+            machine.handle_write(each, [[b"DRAW"], [b"GUESS"], [b"DRAW"]])
+    assert len(set(leader.drawn)) == 4
+    assert leader.drawn == follower.drawn
+
+
 def declare(**body: Any) -> Any:
     return lambda: type("Bad", (raftkv.Machine,), {"__module__": __name__, **body})
 

@@ -448,15 +448,21 @@ def _fix_decimal_context(cls: type[Machine]) -> None:
 
 
 def _read_in_entry(machine: Machine, handler: _Handler, argv: list[bytes]) -> Reply:
-    """A read behind a write in a pipeline changes nothing, so only the member that replies runs it."""
-    if not machine.context.wants_replies:
+    """A read behind a write in a pipeline changes nothing, so only the member that replies runs it. It gets its own
+    random generator. Otherwise later writes would draw other numbers here than on the other members."""
+    context, meter = machine.context, machine._member_meter
+    if not context.wants_replies:
         return None
-    if machine._member_meter is None:
-        return machine._execute(handler, argv)
+    shared = context._random, context._whole
+    context._random = context._whole = None
     try:
-        reply: Reply = machine._member_meter.run_client_read(machine._execute, handler, argv)
+        if meter is None:
+            return machine._execute(handler, argv)
+        reply: Reply = meter.run_client_read(machine._execute, handler, argv)
     except Refused as timed_out:
         return timed_out.reply
+    finally:
+        context._random, context._whole = shared
     return reply
 
 
