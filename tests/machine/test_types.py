@@ -13,10 +13,12 @@ import msgspec
 import pytest
 
 import raftkv
+from raftkv.commands.refusals import Refused
 from raftkv.errors import CommandError
 from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
 from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.machine_record import MachineRecord
+from raftkv.machine.declared.json_arguments import JsonArgument
 from raftkv.machine.interface import Context
 from raftkv.testing import Harness, conformance
 from tests.machine.typed_values import (
@@ -73,6 +75,8 @@ class Line:
         (Line, '{"cost":"NaN","id":null}', "must be finite"),
         (Line, '{"cost":1e99999999999999999999,"id":null}', "invalid value"),
         (Line, f'{{"cost":1,"id":null,"count":{2**64}}}', "out of range"),
+        # U+11F51 is a digit only from Python 3.12 on, so no digit outside of ASCII may pass.
+        *((Bid, f'["{text}"]', "such as 19.99") for text in ("1_0", " 1", "\u0661", "\U00011f51")),
         (Bid, '[1,"buy",3]', "unknown field"),
     ],
 )
@@ -90,6 +94,13 @@ def test_json_has_stored_names_and_exact_numbers():
 
 def frozen(*fields, **options):
     return make_dataclass("Row", fields, frozen=True, **options)
+
+
+def test_a_decimal_as_a_json_key_is_checked_too():
+    convert = JsonArgument(frozen(("counts", dict[Decimal, int]))).convert
+    assert convert(b'{"counts":{"1.5":2}}').counts == {Decimal("1.5"): 2}
+    with pytest.raises(Refused):
+        convert(b'{"counts":{"1_5":2}}')
 
 
 class WithList(NamedTuple):

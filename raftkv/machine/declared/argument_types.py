@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import enum
 import functools
-import re
 from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
@@ -22,7 +21,7 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import Error
 from raftkv.machine.declared.argument_examples import examples_of
-from raftkv.machine.declared.json_arguments import JsonArgument, check_number
+from raftkv.machine.declared.json_arguments import DECIMAL_TEXT, JsonArgument, check_number
 from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text
 from raftkv.machine.schemas.layouts import ClassType, bare
 
@@ -30,9 +29,6 @@ Convert = Callable[[bytes], Any]
 
 NOT_A_BOOL: Final = Error("ERR value is not 0 or 1")
 NOT_TEXT: Final = Error("ERR value is not valid UTF-8")
-
-_DECIMAL: Final = re.compile(rb"[+-]?(\d++\.?\d*+|\.\d++)([eE][+-]?\d{1,9})?")
-"""Python also accepts spaces, underscores, and the digits of its version of Unicode."""
 
 
 class ArgumentType(NamedTuple):
@@ -111,7 +107,7 @@ def _text_type(cls: type, examples: tuple[bytes, ...]) -> ArgumentType:
     refusal = Error(f"ERR value is not a valid {cls.__name__}, such as {examples[0].decode()}")
 
     def convert(text: bytes) -> Any:
-        if cls is not Decimal or _DECIMAL.fullmatch(text):
+        if cls is not Decimal or DECIMAL_TEXT.fullmatch(text):
             with suppress(msgspec.ValidationError):
                 value: Any = msgspec.convert(_text(text), cls)
                 check_number(value)

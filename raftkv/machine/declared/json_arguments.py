@@ -22,7 +22,7 @@ from raftkv.machine.declared.standard_types import check_offsets, require_encoda
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.declarations import removed_names
 from raftkv.machine.schemas.factories import has_constant_default
-from raftkv.machine.schemas.layouts import ClassLayout, classes_in, layout_of
+from raftkv.machine.schemas.layouts import ClassLayout, alternatives_of, classes_in, layout_of
 
 JSON_BYTES_MAX: Final = 128 * 1024
 """Every member checks each item in Python."""
@@ -30,6 +30,9 @@ JSON_BYTES_MAX: Final = 128 * 1024
 JSON_DEPTH_MAX: Final = 32
 DECIMAL_DIGITS_MAX: Final = 1000
 """On each side of the point. `int(Decimal("1E+999999"))` would block every member for seconds."""
+
+DECIMAL_TEXT: Final = re.compile(rb"[+-]?(\d++\.?\d*+|\.\d++)([eE][+-]?\d{1,9})?")
+"""Python also accepts spaces, underscores, and the digits of its version of Unicode."""
 
 _NOT_A_BRACKET: Final = re.compile(rb'"(?:[^"\\]++|\\.)*"?|[^][{}"]++', re.DOTALL)
 _decode_untyped: Final = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a float would round a Decimal
@@ -69,6 +72,19 @@ class JsonArgument(Codec):
         for each in scalars_in(value):
             check_number(each)
         return value
+
+    def loaded(self, data: Any, info: inspect.Type) -> Any:
+        """Also check the text of each Decimal, before Python parses it."""
+        if isinstance(data, str):
+            is_decimal = any(isinstance(each, inspect.DecimalType) for each in alternatives_of(info))
+            if is_decimal and not DECIMAL_TEXT.fullmatch(data.encode()):
+                raise Refused(Error("ERR a Decimal must be finite and in ASCII digits, such as 19.99"))
+        elif isinstance(data, dict):
+            for each in alternatives_of(info):
+                if isinstance(each, inspect.DictType):
+                    for key in data:
+                        self.loaded(key, each.key_type)
+        return super().loaded(data, info)
 
     def loaded_fields(self, data: Any, layout: ClassLayout) -> Any:
         """msgspec would ignore a misspelled field, and call a factory such as `uuid4` for a missing one."""
