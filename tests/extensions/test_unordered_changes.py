@@ -43,3 +43,8 @@ def test_equal_data_has_equal_changes_except_in_old_entries(one, other):
 )
 def test_other_data_has_other_changes(one, other):
     assert recorded(one) != recorded(other)
+
+
+def test_old_entries_sort_each_call_by_itself():
+    expected = [call.split() for call in (b"del a b", b"sadd k b c", b"sadd k a", b"pfadd p b a")]
+    assert recorded("SADD k c b; SADD k a; DEL b a; PFADD p b a", 14) == expected

@@ -6,11 +6,12 @@ from __future__ import annotations
 from random import Random
 
 import msgspec
+import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import INTERNAL, Request, RequestBatch, apart, split_weight
+from raftkv.group.request import INTERNAL, Request, RequestBatch, apart, part_of, split_weight
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine
 from raftkv.wire.peer import LeaderSync
@@ -35,6 +36,16 @@ def test_a_first_request_makes_the_batch_ready() -> None:
     assert not batch.is_ready
     batch.add(request(1))
     assert batch.is_ready
+
+
+def test_a_batch_takes_no_request_without_clients() -> None:
+    with pytest.raises(AssertionError, match="would look empty"):
+        RequestBatch().add(request(0))
+
+
+def test_a_part_keeps_the_flags_of_its_request() -> None:
+    part = part_of(msgspec.structs.replace(request(2), may_redirect=False, has_client=False), 0, 1)
+    assert (part.clients, part.may_redirect, part.has_client) == (1, False, False)
 
 
 def test_a_batch_waits_for_as_many_clients_as_were_answered_last() -> None:
