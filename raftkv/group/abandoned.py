@@ -19,11 +19,11 @@ class SheddableClient(ABC):
     @property
     @abstractmethod
     def has_left(self) -> bool:
-        """Whether its input has ended although it has asked for replies."""
+        """Whether the client's input has ended, although the client has asked for replies."""
 
     @abstractmethod
     def on_shed(self) -> None:
-        """Its request is about to be refused. Its later ones must not be executed without this one."""
+        """The client's request is about to be refused. Its later requests must not be executed without this one."""
 
 
 def has_left(sender: Requester) -> bool:
@@ -31,7 +31,7 @@ def has_left(sender: Requester) -> bool:
 
 
 def is_abandoned(request: Request) -> bool:
-    """Whether all its clients have left. Internal requests, such as the steps of a cross-shard command, never are."""
+    """Whether all clients of the request have left. False for internal requests, such as cross-shard steps."""
     responder: object = request.responder
     if not request.senders or request.route is not None or (request.system and responder is not request.senders[0]):
         return False

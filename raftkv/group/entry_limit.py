@@ -13,6 +13,8 @@ from typing import Final
 from raftkv.group.request import Request, apart
 
 ENTRY_NS: Final = 200_000_000
+"""An entry that takes this long to apply is slow."""
+
 MEASURABLE_NS: Final = 1_000_000
 """The time of a shorter entry is mostly overhead."""
 

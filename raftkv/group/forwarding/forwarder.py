@@ -215,7 +215,8 @@ class Forwarder:
         return messages
 
     def tell_abandoned(self, links: Outbound, leader_id: int, now_ms: int) -> None:
-        """Only the leader knows whether they are in the log by now, so it decides."""
+        """Report the forwards whose clients have left. Only the leader can shed them, because they may be in its log
+        by now."""
         if links.protocols.get(leader_id, 0) < ABANDONED_PROTOCOL:
             return
         numbers = []

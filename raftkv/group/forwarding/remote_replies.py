@@ -24,7 +24,7 @@ class RemoteResponder:
     remote = True
     readonly = False
     is_abandoned = False
-    """Whether its sender has said that all its clients have left."""
+    """Whether the forwarding member has reported that all clients of the `Forward` have left."""
 
     def __init__(self, group: ReplicaContext, member: int, forward: Forward) -> None:
         self.member = member

@@ -31,6 +31,7 @@ from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.lineage import UNRECORDED_VERSIONS
 from raftkv.machine.options import Values
 from raftkv.machine.user_code import user_code_of
+from raftkv.raft.membership import are_enough
 from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import (
     FORMATS_PROTOCOL,
@@ -137,8 +138,7 @@ class MachineConfig(Part):
 
     def _reporting_majority(self) -> list[int]:
         reported = [member for member in self._all_members() if self._has_reported(member)]
-        voters = self.group.node.membership.voters
-        return reported if 2 * sum(each in reported for each in voters) > len(voters) else []
+        return reported if are_enough(self.group.node.voter_sets, reported) else []
 
     def _level_of(self, member: int) -> Level:
         """Until its offer arrives, a member counts as configured like this one."""
@@ -245,7 +245,8 @@ class MachineConfig(Part):
             schemas=system.schemas,
         )
         if not deciding and system.loaded_schemas.has_retyped_maps and record.format >= FORMAT_0_7:
-            deciding = self._reporting_majority()  # it cannot wait for the rest, because the Map's first row stops it
+            # The record cannot wait for all members: until it is logged, the Map's first row stops this member.
+            deciding = self._reporting_majority()
         if not deciding or record.format < FORMAT_0_6:
             return record
         offers = [self._offers[each] for each in deciding if each in self._offers]

@@ -82,7 +82,7 @@ class Shedding(Part):
 
     def _is_due(self, request: Request) -> bool:
         """Whether to refuse the request, or the commands of some of its clients."""
-        if request.since_work_ns is None:  # it has come back from another shard
+        if request.since_work_ns is None:  # the request has come back from another shard
             request.since_work_ns = self._meter.work_ns
         waited_ms = (self._meter.work_ns - max(request.since_work_ns, self._elected_ns)) // NS_PER_MS
         if waited_ms < SHED_AFTER_MS or request.route is not None:
