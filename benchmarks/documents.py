@@ -16,8 +16,7 @@ from typing import Annotated, Final
 import hiredis
 import typer
 
-from benchmarks.commands import Server
-from benchmarks.extensions import cpu_us, start
+from benchmarks.extensions import Server, cpu_us, start
 from benchmarks.processes import free_ports
 
 MESSAGES: Final = [{"id": 1000 + number, "role": "user", "seen": True, "text": "word_" * 17} for number in range(7)]

@@ -17,9 +17,10 @@ from typing import Annotated, Final
 import hiredis
 import typer
 
-from benchmarks.commands import PIPELINE, Server
-from benchmarks.processes import free_ports
+from benchmarks.processes import ServerProcess, free_ports
+from benchmarks.resp import RespClient, ask
 
+PIPELINE: Final = 200
 EXAMPLES: Final = "examples.stock:stock,examples.bloom:bloom"
 RESERVE_IN_LUA: Final = """
 local count = tonumber(ARGV[2])
@@ -30,6 +31,18 @@ if available < count then return redis.error_reply('SOLDOUT only ' .. available 
 redis.call('HSET', KEYS[1], ARGV[1], available - count)
 return available - count
 """
+
+
+class Server:
+    """A server process and a client of it."""
+
+    def __init__(self, argv: list[str], port: int, directory: Path) -> None:
+        directory.mkdir()
+        self.process = ServerProcess(argv, directory / "log", directory)
+        self.process.start()
+        while ask(port, "SET", "a", "1") != b"OK" and self.process.alive:
+            pass
+        self.client = RespClient(port, timeout_s=60)
 
 
 def start(stack: ExitStack, extensions: str) -> Server:
