@@ -201,6 +201,8 @@ def extensions_apart(path: str, tree: ast.Module) -> Iterator[Finding]:
                 pass
             case ["raftkv", "compiled"] if path == "raftkv/extensions/search/engine/quantization.py":
                 pass  # it loads its own kernel, which is built with the other compiled modules
+            case ["raftkv", "portable", "numpy_import", _]:
+                pass  # the whole process shares the first import of numpy
             case ["raftkv", inner, *_] if inner not in exported("raftkv"):
                 yield line, name
 

@@ -3,11 +3,12 @@
 Linux gets its own system calls. The fallback uses POSIX, and Apple's calls where POSIX has none. On Windows, only the
 client library and the tools that ask a member work.
 
-    polling.py     waiting for sockets, and waking a thread that waits
-    sockets.py     TCP options, and the identity of a descriptor
-    disks.py       syncing, preallocation, and the type of a file system
-    resources.py   the clock, memory, CPUs and open files of this process
-    children.py    processes that end with their parent
+    polling.py       waiting for sockets, and waking a thread that waits
+    sockets.py       TCP options, and the identity of a descriptor
+    disks.py         syncing, preallocation, and the type of a file system
+    resources.py     the clock, memory, CPUs and open files of this process
+    children.py      processes that end with their parent
+    numpy_import.py  imports numpy if the CPU can run it
 """
 
 from __future__ import annotations

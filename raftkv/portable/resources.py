@@ -40,6 +40,17 @@ def cpu_count() -> int:
     return os.cpu_count() or 1
 
 
+def x86_features(root: str = "") -> frozenset[str] | None:
+    """The CPU's features, as Linux names them. None on other architectures and systems. `root`: the directory with
+    /proc."""
+    with suppress(OSError), open(f"{root}/proc/cpuinfo", encoding="ascii", errors="replace") as lines:
+        for line in lines:
+            name, _, features = line.partition(":")
+            if name.strip() == "flags":
+                return frozenset(features.split())
+    return None
+
+
 def raise_open_files_limit() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = hard if IS_LINUX else min(hard, _OPEN_MAX)

@@ -38,9 +38,9 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(codec, "ZERO_PIECE", bytes(24))
     monkeypatch.setattr(snapshot, "SLICE_BYTES_MAX", 30)
     monkeypatch.setattr(bitmaps, "BLOCK_BYTES", 8)
-    monkeypatch.setattr(bitmaps, "_ZEROS", bytes(8))
-    monkeypatch.setattr(bitmaps, "_ONES", b"\xff" * 8)
-    monkeypatch.setattr(bitmaps, "_BLOCKS_COMBINED", 2)
+    monkeypatch.setattr(bitmaps, "_COUNTED_BYTES", 24)
+    monkeypatch.setattr(bitmaps, "_SEARCHED_BYTES", 16)
+    monkeypatch.setattr(bitmaps, "_COMBINED_BYTES", 16)
     monkeypatch.setattr(strings, "COPIED_BYTES_MAX", 5)
 
 

@@ -21,6 +21,7 @@ from raftkv.extensions.search.commands.options import read_duration_ms
 from raftkv.extensions.search.commands.searching import SearchCall, delete_documents
 from raftkv.extensions.search.commands.tags import distinct_tags
 from raftkv.extensions.search.model import HITS_MAX
+from raftkv.portable.numpy_import import numpy_obstacle
 
 search: Final = raftkv.Extension("search", module=("search", 21032))
 
@@ -58,6 +59,8 @@ def open_index(keys: raftkv.KeyReader, name: bytes, definition: bytes) -> raftkv
 @_plain_errors
 def create(client: raftkv.ClientHandle, index: bytes, *options: bytes) -> raftkv.Steps[None]:
     """Creates an index of hashes or JSON documents."""
+    if obstacle := numpy_obstacle():
+        raise error(f"the index was not created: {obstacle}")
     arguments = Arguments(options)
     empty = schema.read_index_options(arguments)
     client.check_prefixes(empty.prefixes)

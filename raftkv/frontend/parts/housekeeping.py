@@ -1,10 +1,11 @@
-"""What a member does whether it has clients or not: it follows the shared settings, reads new certificates, and
-measures its memory."""
+"""What a member does whether it has clients or not: it follows the shared settings, reads new certificates,
+measures its memory, and imports numpy if a command has asked for it."""
 
 from __future__ import annotations
 
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
 from raftkv.group.events import SettingsChanged
+from raftkv.portable.numpy_import import OPTIONAL_NUMPY
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 
@@ -21,6 +22,8 @@ class ServerCron(FrontendPart[PartClient]):
         self._shared.on_tick()
         self.member.certificates.on_tick(self.member.settings, now_ms)
         self.member.look_at_memory()
+        if OPTIONAL_NUMPY.is_wanted:
+            OPTIONAL_NUMPY.start_import(self.member.memory_limit_bytes)
         return False
 
     def on_settings(self) -> None:

@@ -11,8 +11,8 @@ The dense form has six bits for each register, the lowest bits first. The sparse
     1vvvvvll              `l`+1 registers are `v`+1
 
 A HyperLogLog is a bytes object here, so each change creates a new one. For speed, C code handles all 16,384 registers
-at once: the six-bit groups of BASE64 are exactly the registers of the dense form, and large integers compare all
-registers together.
+at once: numpy, if it is imported. Otherwise BASE64 does, whose six-bit groups are exactly the registers of the dense
+form, and large integers compare all registers together.
 
 The estimate is that of O. Ertl ("New cardinality estimation algorithms for HyperLogLog sketches", 2017), as in Redis.
 """
@@ -27,6 +27,7 @@ from math import floor, inf, sqrt
 from typing import Final
 
 from raftkv.compiled import has_compiled
+from raftkv.portable.numpy_import import OPTIONAL_NUMPY
 
 HEADER_BYTES: Final = 16
 REGISTERS: Final = 16_384
@@ -252,7 +253,7 @@ def _merge_runs(data: bytearray, at: int) -> None:
 def registers_of(data: bytes) -> bytes:
     """Return all registers, one byte each. Raises Corrupt."""
     if is_dense(data):
-        return b2a_base64(data[: HEADER_BYTES - 1 : -1], newline=False).translate(_DIGIT_VALUES)[::-1]
+        return _dense_registers(data)
     pieces, left, at = [], REGISTERS, HEADER_BYTES
     for start in [*(run.start() for run in _TWO_BYTE_RUN.finditer(data, at)), len(data)]:
         piece = b"".join(map(_ONE_BYTE_RUNS.__getitem__, data[at:start]))
@@ -266,6 +267,16 @@ def registers_of(data: bytes) -> bytes:
     if left:
         raise Corrupt
     return b"".join(pieces)
+
+
+def _dense_registers(data: bytes) -> bytes:
+    if (np := OPTIONAL_NUMPY.get()) is None:
+        return b2a_base64(data[: HEADER_BYTES - 1 : -1], newline=False).translate(_DIGIT_VALUES)[::-1]
+    # Three bytes hold four registers. They are read as one word, together with the byte before them.
+    words = np.ndarray(REGISTERS // 4, "<u4", data, offset=HEADER_BYTES - 1, strides=(3,)).copy()
+    two_in_each_half = words >> 8 & 0x00000FFF | words >> 4 & 0x0FFF0000
+    one_in_each_byte = two_in_each_half & 0x003F003F | two_in_each_half << 2 & 0x3F003F00
+    return bytes(one_in_each_byte.astype("<u4", copy=False).data)
 
 
 def dense(data: bytes) -> bytes:
@@ -284,6 +295,8 @@ _HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS, "little")
 
 def merged(left: bytes, right: bytes) -> bytes:
     """Return the higher value of each register."""
+    if (np := OPTIONAL_NUMPY.get()) is not None:
+        return bytes(np.maximum(np.frombuffer(left, "u1"), np.frombuffer(right, "u1")).data)
     one, other = int.from_bytes(left, "little"), int.from_bytes(right, "little")
     # A register takes six bits of its byte. With the highest bit set, the subtraction borrows nothing from the next
     # byte. This bit stays set where `one` is not below `other`.
@@ -330,9 +343,11 @@ def estimate(registers: bytes) -> int:
 
 
 def _histogram(registers: bytes) -> list[int]:
-    """Return how many registers have each value. It begins with low values, because usually there are no others."""
+    """Return how many registers have each value."""
+    if (np := OPTIONAL_NUMPY.get()) is not None:
+        return list(np.bincount(np.frombuffer(registers, "u1"), minlength=64).tolist())
     having, left = [0] * 64, REGISTERS
-    for value in range(64):
+    for value in range(64):  # usually all values are low
         having[value] = registers.count(value)
         left -= having[value]
         if not left:

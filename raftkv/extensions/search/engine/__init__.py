@@ -18,21 +18,6 @@ ranking.py       the best rows of each segment, and their merge
 loading.py       the values of the hits
 """
 
-import importlib
-import os
+from raftkv.portable.numpy_import import import_numpy
 
-
-def _import_numpy_without_threads() -> None:
-    """OpenBLAS starts a thread with a buffer for each core when it is loaded, but the engine never calls it. A program
-    that embeds a member and wants these threads sets the variable, or imports numpy first."""
-    variable = "OPENBLAS_NUM_THREADS"
-    if variable in os.environ:
-        return
-    os.environ[variable] = "1"
-    try:
-        importlib.import_module("numpy")
-    finally:
-        del os.environ[variable]
-
-
-_import_numpy_without_threads()
+import_numpy()  # before the modules of this package import it without a check

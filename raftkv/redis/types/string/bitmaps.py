@@ -4,6 +4,7 @@ Bit 0 is the highest bit of the first byte. A string that ends before a bit coun
 
 Python has no operation on the bits of two byte strings. So a block of bytes is converted to one large integer, and the
 integers are combined or counted. This is done block by block, because a few strings of 512 MB would fill the memory.
+BITCOUNT uses numpy for long strings, if it is imported.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from raftkv.commands.refusals import NOT_AN_INTEGER, SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
+from raftkv.portable.numpy_import import OPTIONAL_NUMPY
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_cost
 from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
@@ -30,13 +32,18 @@ from raftkv.redis.types.string.value import string_at, string_for_write
 command: Final = Specs("bitmap", acl="bitmap")
 
 BLOCK_BYTES: Final = CHUNK_BYTES
-"""Bits are counted and searched in blocks of this size."""
+"""So many bytes become one integer, to count or search their bits."""
 
-_BLOCKS_COMBINED: Final = 16
-"""BITOP takes so many blocks in one step."""
+_COUNTED_BYTES: Final = 96 * BLOCK_BYTES
+_SEARCHED_BYTES: Final = 32 * BLOCK_BYTES
+_COMBINED_BYTES: Final = 16 * BLOCK_BYTES
+"""BITCOUNT, BITPOS and BITOP read so many bytes of a string in one step."""
 
-_ZEROS: Final = bytes(BLOCK_BYTES)
-_ONES: Final = b"\xff" * BLOCK_BYTES
+_NUMPY_BYTES_MIN: Final = 4 * BLOCK_BYTES
+"""Fewer bytes are counted faster without numpy."""
+
+_ZEROS: Final = bytes(_COUNTED_BYTES)
+_ONES: Final = b"\xff" * _SEARCHED_BYTES
 _INVERTED: Final = bytes(range(255, -1, -1))
 """Byte -> the byte with the opposite bits."""
 
@@ -123,16 +130,16 @@ def _bit_range(args: list[bytes], length: int) -> _BitRange | None:
     return _BitRange(first * unit, stop * unit) if first < stop else None
 
 
-def _blocks(string: String, bits: _BitRange, outside: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the bytes that contain these bits, as (position of the block, block).
+def _blocks(string: String, bits: _BitRange, outside: int, size: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the bytes that contain these bits, as (position of the block, block of up to `size` bytes).
 
     The first and the last byte may also have bits that are not in the range. These bits are set to `outside`, 0 or 1,
     so that the caller does not count or find them.
     """
     before, after = bits.first & 7, bits.stop & 7
     first, stop = bits.first >> 3, (bits.stop + 7) >> 3
-    for at in range(first, stop, BLOCK_BYTES):
-        end = at + BLOCK_BYTES
+    for at in range(first, stop, size):
+        end = at + size
         block = string[at : end if end < stop else stop]
         if before and at == first:
             block = _with_outside(block, 0, 0xFF00 >> before & 0xFF, outside)
@@ -159,15 +166,19 @@ def bitcount(db: Database, argv: list[bytes]) -> Reply:
         return 0
     if not (bits.first | bits.stop) & 7 and bits.stop - bits.first <= 8 * BLOCK_BYTES:
         return count_ones(found[bits.first >> 3 : bits.stop >> 3])
-    counted = 0
-    for _, block in _blocks(found, bits, 0):
-        if block != _ZEROS:
-            counted += count_ones(block)
-    return counted
+    return sum(count_ones(block) for _, block in _blocks(found, bits, 0, _COUNTED_BYTES))
 
 
-def count_ones(block: bytes) -> int:
-    return int.from_bytes(block, "big").bit_count()
+def count_ones(data: bytes) -> int:
+    if _ZEROS.startswith(data):  # most long strings have many zeros
+        return 0
+    if len(data) <= BLOCK_BYTES:
+        return int.from_bytes(data, "big").bit_count()
+    np = OPTIONAL_NUMPY.get() if len(data) >= _NUMPY_BYTES_MIN else None
+    if np is None or not hasattr(np, "bitwise_count"):  # numpy 1 lacks it
+        return sum(count_ones(data[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES))
+    words = np.frombuffer(data, "<u8", len(data) // 8)
+    return int(np.bitwise_count(words).sum(dtype="u4")) + count_ones(data[words.nbytes :])
 
 
 def _string_for_range(db: Database, name: bytes, args: list[bytes], counts: tuple[int, ...]) -> String | None:
@@ -201,16 +212,26 @@ def bitpos(db: Database, argv: list[bytes]) -> Reply:
         bits = _bit_range(argv[3:], len(found))
     if bits is None or not found:
         return -1
-    without_bit = _ZEROS if bit else _ONES
-    for at, block in _blocks(found, bits, 1 - bit):
-        costs.add_work(db, len(block) // costs.STRING_BYTES_PER_UNIT)
-        if block == without_bit:
-            continue
-        left = int.from_bytes(block if bit else block.translate(_INVERTED), "big").bit_length()
-        if left:
-            return (at + len(block)) * 8 - left
+    for at, block in _blocks(found, bits, 1 - bit, _SEARCHED_BYTES):
+        place, searched_bytes = _find_bit(block, bit)
+        costs.add_work(db, searched_bytes // costs.STRING_BYTES_PER_UNIT)
+        if place is not None:
+            return at * 8 + place
     # If the client gives no end, zero bits follow the string. So a 0 is always found.
     return bits.stop if not bit and len(argv) < 5 else -1
+
+
+def _find_bit(data: bytes, bit: int) -> tuple[int | None, int]:
+    """Return the position of the first such bit or None, and how many bytes count as searched."""
+    without_bit = _ZEROS if bit else _ONES
+    if without_bit.startswith(data):
+        return None, len(data)
+    at = 0
+    while without_bit.startswith(block := data[at : at + BLOCK_BYTES]):
+        at += BLOCK_BYTES
+    left = int.from_bytes(block if bit else block.translate(_INVERTED), "big").bit_length()
+    end = at + len(block)
+    return end * 8 - left, end
 
 
 # BITOP
@@ -253,8 +274,8 @@ def bitop(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _combined_blocks(operation: bytes, strings: list[String], length: int) -> Iterator[bytes]:
-    zeros = _ZEROS * _BLOCKS_COMBINED
-    of_zeros = _ONES * _BLOCKS_COMBINED if operation == b"NOT" else zeros
+    zeros = bytes(_COMBINED_BYTES)
+    of_zeros = b"\xff" * _COMBINED_BYTES if operation == b"NOT" else zeros
     strings = [strings[0], *sorted(strings[1:], key=len, reverse=True)]  # only the place of the first one matters
     for at in range(0, length, len(zeros)):
         while len(strings) > 2 and len(strings[-2]) <= at:  # one string that has ended stands for any number of them

@@ -100,7 +100,9 @@ class Rope:
         groups = self._groups
         if first == last:
             return bytes(groups[first // GROUP_CHUNKS][first % GROUP_CHUNKS][place : place + stop - start])
-        chunks = [groups[number // GROUP_CHUNKS][number % GROUP_CHUNKS] for number in range(first, last + 1)]
+        chunks: list[Chunk] = []
+        for at in range(first - first % GROUP_CHUNKS, last + 1, GROUP_CHUNKS):
+            chunks += groups[at // GROUP_CHUNKS][first - at if first > at else 0 : last + 1 - at]
         chunks[-1] = chunks[-1][: stop - last * CHUNK_BYTES]
         chunks[0] = chunks[0][place:]
         return b"".join(chunks)
