@@ -40,6 +40,11 @@ class BesideModel(RuleBasedStateMachine):
         taken = self.ours.pop_left() if left else self.ours.pop_right()
         assert taken == self.plain.pop(0 if left else -1)
 
+    @rule(elements=st.lists(ELEMENT, max_size=10), left=st.booleans())
+    def extend(self, elements: list[bytes], left: bool) -> None:
+        (self.ours.extend_left if left else self.ours.extend_right)(elements)
+        self.plain = elements[::-1] + self.plain if left else self.plain + elements
+
     @rule(place=PLACE, element=ELEMENT)
     def insert(self, place: int, element: bytes) -> None:
         at = place % (len(self.plain) + 1)

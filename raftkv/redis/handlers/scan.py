@@ -68,7 +68,10 @@ def scan(db: Database, argv: list[bytes]) -> Reply:
     if not db.values:
         return [b"0", []]
     cursor, page = db.key_index().page(cursor, options.page_size)
-    return [b"%d" % cursor, [name for name in _wanted(db, page, options) if options.admits(db, name)]]
+    names = _wanted(db, page, options)
+    if db.overdue or options.type is not None:  # otherwise every key of the index is admitted
+        names = [name for name in names if options.admits(db, name)]
+    return [b"%d" % cursor, as_replies(names)]
 
 
 NAMES_ONLY_OPTION: Final[tuple[int, Callable[[list[bytes]], bool]]] = (11, lambda argv: asks_for_names(argv[3:]))

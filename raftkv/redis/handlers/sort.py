@@ -25,7 +25,7 @@ from raftkv.redis.engine.values import Packed, Value, type_name
 from raftkv.redis.engine.versions import COUNTED_WORK_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.math.double import SHORT, c_text, parse_double
+from raftkv.redis.math.double import c_text, parse_double, plain_doubles
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.list.chunked_list import ChunkedList
 from raftkv.redis.types.list.value import List
@@ -223,13 +223,8 @@ def _in_order_of_numbers(elements: list[bytes], numbers: list[float], *, descend
 
 def _as_numbers(values: Sequence[bytes | None]) -> list[float]:
     """Convert all values to numbers. Raises Refused."""
-    if None not in values:
-        texts = cast(Sequence[bytes], values)
-        # Python and C agree about short texts of these characters. Long ones may be too large or too small.
-        if max(map(len, texts), default=0) < SHORT and not b"".join(texts).translate(None, b"-.0123456789"):
-            with suppress(ValueError):
-                return [*map(float, texts)]
-    return [_as_number(value) for value in values]
+    numbers = None if None in values else plain_doubles(cast(Sequence[bytes], values))
+    return numbers or [_as_number(value) for value in values]
 
 
 def _as_number(text: bytes | None) -> float:

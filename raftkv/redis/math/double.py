@@ -6,6 +6,7 @@ Python's `float` does not fit: it accepts underscores and surrounding space, and
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from math import inf, isinf
 from typing import Final
 
@@ -16,7 +17,7 @@ _HEXADECIMAL: Final = re.compile(rb"[+-]?0[xX](?:[0-9a-fA-F]++\.?[0-9a-fA-F]*+|\
 _INFINITY: Final = re.compile(rb"([+-]?)inf(?:inity)?", re.IGNORECASE)
 _NAN_OR_INFINITY: Final = re.compile(rb"[+-]?(?:nan|inf(?:inity)?)", re.IGNORECASE)
 SHORT: Final = 300
-"""A number with fewer digits than this is never too large for a double."""
+"""A number with fewer digits than this is never too large or too small for a double."""
 
 _C_SPACES: Final = b" \t\n\v\f\r"
 
@@ -24,7 +25,7 @@ _C_SPACES: Final = b" \t\n\v\f\r"
 def parse_double(text: bytes) -> float | None:
     """Return the number if it is the whole text. Otherwise return None. NaN also gives None, and so does a number that
     is too large, or too small to differ from 0."""
-    if text.isdigit() and len(text) < SHORT:  # a fast path for most scores, which takes a third of the time
+    if len(text) < SHORT and (text.isdigit() or _is_plain(text)):  # most scores need no regular expression
         return float(text)
     if match := _INFINITY.fullmatch(text):
         return -inf if match[1] == b"-" else inf
@@ -36,10 +37,25 @@ def parse_double(text: bytes) -> float | None:
     return number
 
 
+def _is_plain(text: bytes) -> bool:
+    """Whether the text is a number such as -1.5. Python and C agree about short ones."""
+    return text.removeprefix(b"-").replace(b".", b"", 1).isdigit()
+
+
+def plain_doubles(texts: Sequence[bytes]) -> list[float] | None:
+    """Like `parse_double` for each text, without a loop in Python. None: not all are short numbers such as -1.5."""
+    if max(map(len, texts), default=0) >= SHORT or b"".join(texts).translate(None, b"-.0123456789"):
+        return None
+    try:
+        return [*map(float, texts)]
+    except ValueError:
+        return None
+
+
 def parse_limit(text: bytes) -> float | None:
     """Return a limit of a range. Redis is more tolerant here: space before the number is ignored, an empty text is 0, a
     number that is too large is infinite, and a NUL ends the text."""
-    if text.isdigit() and len(text) < SHORT:  # as in `parse_double`
+    if len(text) < SHORT and (text.isdigit() or _is_plain(text)):  # as in `parse_double`
         return float(text)
     text = c_text(text)
     if not text:

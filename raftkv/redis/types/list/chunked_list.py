@@ -29,16 +29,20 @@ _FEW: Final = 4
 _Chunk = list[bytes]
 
 
+def _in_chunks(elements: Iterable[bytes]) -> list[_Chunk]:
+    source, chunks = iter(elements), []
+    while chunk := list(islice(source, CHUNK_MAX)):
+        chunks.append(chunk)
+    return chunks
+
+
 class ChunkedList:
     """No chunk is ever empty. An index counts from the left, and must be within the list."""
 
     __slots__ = ("_chunks", "_length", "_shared")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
-        source = iter(elements)
-        self._chunks: list[_Chunk] = []
-        while chunk := list(islice(source, CHUNK_MAX)):
-            self._chunks.append(chunk)
+        self._chunks = _in_chunks(elements)
         self._length = sum(map(len, self._chunks))
         self._shared: set[int] | None = None
         """Ids of the chunks that another list may also use. If there are none, this is None: an empty set would take as
@@ -104,12 +108,20 @@ class ChunkedList:
         self._length += 1
 
     def extend_left(self, elements: list[bytes]) -> None:
-        for element in elements:
-            self.push_left(element)
+        chunks = self._chunks
+        if chunks and len(chunks[0]) + len(elements) <= CHUNK_MAX:
+            self._own(0)[:0] = elements[::-1]
+        else:
+            chunks[:0] = _in_chunks(reversed(elements))
+        self._length += len(elements)
 
     def extend_right(self, elements: list[bytes]) -> None:
-        for element in elements:
-            self.push_right(element)
+        chunks = self._chunks
+        if chunks and len(chunks[-1]) + len(elements) <= CHUNK_MAX:
+            self._own(-1).extend(elements)
+        else:
+            chunks += _in_chunks(elements)
+        self._length += len(elements)
 
     def pop_left(self) -> bytes:
         return self._pop(0)

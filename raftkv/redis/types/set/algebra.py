@@ -47,7 +47,8 @@ def within(names: Iterable[bytes], others: Iterable[Mapping[bytes, Any]]) -> Ite
         names = filter(members.__contains__, names)
     if len(rest) <= _FILTERS_MAX:
         return names
-    return (name for name in names if all(name in members for members in rest[_FILTERS_MAX:]))
+    further = rest[_FILTERS_MAX:]
+    return (name for name in names if all(name in members for members in further))
 
 
 def _without_repeats(groups: Iterable[Mapping[bytes, Any]]) -> list[Mapping[bytes, Any]]:

@@ -5,9 +5,10 @@ The input may also have plain sets. Their members have the score 1.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from math import isnan
+from operator import add
 from typing import Final, NamedTuple
 
 from raftkv.commands.numbers import parse_integer
@@ -18,7 +19,7 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, integer
-from raftkv.redis.types.set.algebra import count_within, without
+from raftkv.redis.types.set.algebra import count_within, within, without
 from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.zset.ranges import pairs_reply, store_sorted_set
 from raftkv.redis.types.zset.value import SortedSet
@@ -26,7 +27,6 @@ from raftkv.redis.types.zset.value import SortedSet
 command: Final = Specs("sorted-set", acl="sortedset")
 
 _NOT_A_WEIGHT: Final = Error("ERR weight value is not a float")
-_SCORE_IN_PLAIN_SET: Final = 1.0
 
 
 class _Input(NamedTuple):
@@ -39,22 +39,22 @@ class _Input(NamedTuple):
     is_counted: bool
     """Whether each member has the score 1, for AGGREGATE COUNT."""
 
-    def weighted(self, name: bytes) -> float:
-        score = None if self.is_counted else self.scores[name]
-        return _without_nan(self.weight * (score if isinstance(score, float) else _SCORE_IN_PLAIN_SET))
+    def weighted(self, names: list[bytes]) -> list[float]:
+        """Return the scores of these members, multiplied by the weight."""
+        weight = self.weight
+        if self.is_counted:
+            return [weight] * len(names)
+        scores = map(self.scores.get, names)
+        return _without_nan([weight * score if type(score) is float else weight for score in scores])
 
 
-def _without_nan(value: float) -> float:
+def _without_nan(values: Iterable[float]) -> list[float]:
     """Replace NaN, the result of adding or multiplying certain infinities, by 0, as Redis does."""
-    return 0.0 if isnan(value) else value
-
-
-def _sum(left: float, right: float) -> float:
-    return _without_nan(left + right)
+    return [0.0 if isnan(value) else value for value in values]
 
 
 Aggregate = Callable[[float, float], float]
-_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": min, b"MAX": max, b"COUNT": _sum}
+_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": add, b"MIN": min, b"MAX": max, b"COUNT": add}
 
 
 class _Request(NamedTuple):
@@ -118,30 +118,28 @@ def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
 
 def _union(request: _Request) -> dict[bytes, float]:
     result: dict[bytes, float] = {}
+    aggregate = request.aggregate
     for each in sorted(request.inputs, key=lambda each: len(each.scores)):
-        for name in each.scores:
-            score = each.weighted(name)
-            result[name] = request.aggregate(result[name], score) if name in result else score
+        names = [*each.scores]
+        for name, score in zip(names, each.weighted(names), strict=True):
+            total = aggregate(result[name], score) if name in result else score
+            result[name] = 0.0 if isnan(total) else total
     return result
 
 
 def _intersection(request: _Request) -> dict[bytes, float]:
     smallest, *others = sorted(request.inputs, key=lambda each: len(each.scores))
-    result: dict[bytes, float] = {}
-    for name in smallest.scores:
-        score = smallest.weighted(name)
-        for each in others:
-            if name not in each.scores:
-                break
-            score = request.aggregate(score, each.weighted(name))
-        else:
-            result[name] = score
-    return result
+    names = [*within(smallest.scores, (each.scores for each in others))]
+    scores = smallest.weighted(names)
+    for each in others:
+        scores = _without_nan(map(request.aggregate, scores, each.weighted(names)))
+    return dict(zip(names, scores, strict=True))
 
 
 def _difference(request: _Request) -> dict[bytes, float]:
     first, *others = request.inputs
-    return {name: first.weighted(name) for name in without(first.scores, (each.scores for each in others))}
+    names = [*without(first.scores, (each.scores for each in others))]
+    return dict(zip(names, first.weighted(names), strict=True))
 
 
 Combine = Callable[[_Request], dict[bytes, float]]
@@ -158,7 +156,7 @@ def _list(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
     members = combine(request)
     if not db.keyspace.is_scripting:  # a script counts the bytes when it reads the reply
         costs.add_bytes(db, members)  # those with the same score are compared
-    pairs = sorted((score, name) for name, score in members.items())
+    pairs = sorted(zip(members.values(), members, strict=True))
     return pairs_reply(pairs, with_scores=request.with_scores)
 
 

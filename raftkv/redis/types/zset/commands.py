@@ -17,6 +17,7 @@ from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, double, multi_pop_options, random_options
 from raftkv.redis.handlers.scan import NAMES_ONLY_OPTION, scan_members
+from raftkv.redis.math.double import plain_doubles
 from raftkv.redis.types.order import Pair
 from raftkv.redis.types.zset.ranges import range_reply, remove_places
 from raftkv.redis.types.zset.value import SortedSet
@@ -60,9 +61,8 @@ def zadd(db: Database, argv: list[bytes]) -> Reply:
         return _NOT_BOTH_GT_LT
     if b"INCR" in options and len(pairs) > 2:
         return _ONE_PAIR
-    outcome = _add_all(
-        db, argv[1], [(double(text), name) for text, name in zip(pairs[::2], pairs[1::2], strict=True)], options
-    )
+    scores = plain_doubles(pairs[::2]) or [*map(double, pairs[::2])]
+    outcome = _add_all(db, argv[1], scores, pairs[1::2], options)
     if b"INCR" in options:
         return outcome.score
     return outcome.added + outcome.changed if b"CH" in options else outcome.added
@@ -93,15 +93,15 @@ def zincrby(db: Database, argv: list[bytes]) -> Reply:
     return score
 
 
-def _add_all(db: Database, key_name: bytes, pairs: list[tuple[float, bytes]], options: set[bytes]) -> _Outcome:
+def _add_all(db: Database, key_name: bytes, numbers: list[float], names: list[bytes], options: set[bytes]) -> _Outcome:
     """Execute a ZADD with these options. Raises Refused."""
-    target = db.fetch_to_add(key_name, SortedSet, [name for _, name in pairs])
+    target = db.fetch_to_add(key_name, SortedSet, names)
     thresholds = db.keyspace.thresholds
     added = changed = 0
     last: float | None = None
-    for number, name in pairs:
+    for number, name in zip(numbers, names, strict=True):
         before = target.members.get(name)
-        last = _new_score(before, number, options)
+        last = _new_score(before, number, options) if options else number
         if last is not None and last != before:
             target.set_score(name, last, thresholds)
             added += before is None
@@ -152,7 +152,7 @@ def zscore(db: Database, argv: list[bytes]) -> Reply:
 @command("zmscore", -3, "readonly fast", keys="RO access")
 def zmscore(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], SortedSet)
-    return [None if found is None else found.members.get(name) for name in argv[2:]]
+    return [None] * (len(argv) - 2) if found is None else [*map(found.members.get, argv[2:])]
 
 
 @command("zcard", 2, "readonly fast", keys="RO")

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
@@ -211,11 +212,11 @@ def pairs_reply(pairs: list[Pair], *, with_scores: bool) -> Reply:
 
 
 def _names_with_scores(pairs: Iterable[Pair]) -> Iterator[Any]:
-    return ((name, score) for score, name in pairs)
+    return map(itemgetter(1, 0), pairs)
 
 
 def _names(pairs: Iterable[Pair]) -> Iterator[Any]:
-    return (name for _, name in pairs)
+    return map(itemgetter(1), pairs)
 
 
 command("zrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=False))
