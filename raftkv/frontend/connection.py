@@ -228,7 +228,7 @@ class ClientConnection(SheddableConnection):
         self.weigh()
         if self.parser.buffered_bytes > self.frontend.settings.client.query_buffer_bytes_max:
             self.frontend.stats.query_buffer_limit_disconnections += 1
-            self.close("query buffer limit reached")
+            self.cut_off("query buffer limit reached")
 
     def _look_for_more(self) -> None:
         """Have the event loop call `go_on` when it is this connection's turn, if there is more to do.

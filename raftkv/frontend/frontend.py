@@ -218,10 +218,7 @@ class Frontend(Member):
         self.clients.pop(client.id, None)
         for part in self.parts:
             part.on_closed(client)
-        if "limit" in reason:
-            self.complain("client_cut_off", client.address, reason=reason)
-        else:
-            self.log.debug("client_closed", client=client.address, reason=reason)
+        self.log.debug("client_closed", client=client.address, reason=reason)
 
 
 class ClientState(Transport, ABC):
@@ -580,6 +577,12 @@ class ClientState(Transport, ABC):
         memory_bytes += sum(map(len, (self.name, *self.library, self.last_command)))
         if not self.closed and (self.memory_bytes or memory_bytes >= LIGHT_BYTES):
             self.frontend.limits.on_weighed(self, memory_bytes)
+
+    def cut_off(self, reason: str) -> None:
+        """Close this connection because it has exceeded a limit, and warn the operator."""
+        if not self.closed:
+            self.frontend.complain("client_cut_off", self.address, reason=reason)
+            self.close(reason)
 
     def fail(self, error: Exception) -> None:
         """Close this connection after an unexpected exception outside of a single command. Nobody knows which replies

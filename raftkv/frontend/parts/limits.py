@@ -65,6 +65,8 @@ class LimitedClient(PartClient, Protocol):
     @property
     def gets_messages(self) -> bool: ...
 
+    def cut_off(self, reason: str) -> None: ...
+
 
 class Limits(FrontendPart[LimitedClient]):
     """clients_bytes: the memory that all clients together take up.
@@ -100,7 +102,9 @@ class Limits(FrontendPart[LimitedClient]):
             self._slow_readers.pop(client, None)
         if (is_late or 0 < hard_bytes < unread_bytes) and not client.closed:
             self._stats.output_buffer_limit_disconnections += 1
-            client.close("output buffer limit reached: the client does not read the messages that it has subscribed to")
+            client.cut_off(
+                "output buffer limit reached: the client does not read the messages that it has subscribed to"
+            )
 
     def on_tick(self, now_ms: int) -> bool:
         with self.member.meter.contained("limits of clients"):
@@ -127,7 +131,7 @@ class Limits(FrontendPart[LimitedClient]):
                 break  # to close idle clients would free nothing
             if client not in self.spared:
                 self._stats.evicted_clients += 1
-                client.close("client memory limit reached: it took up most")
+                client.cut_off("client memory limit reached: it took up most")
 
     def _close_unauthenticated(self, now_ms: int) -> None:
         """Close clients that do not log in, so that they cannot keep others out."""
