@@ -793,10 +793,15 @@ class _Writer:
         if node.method is None:
             function = self._callable(node.function)
             path = function.id.removeprefix(_LIBRARY) if isinstance(function, ast.Name) else ""
+            steps: ast.expr = self._name("steps")
+            if not (path in self._with_list or is_tail or self._is_resumable):
+                path = self._aliased_path(node.function)
+                # The code still reads the variable, because the form for coroutines takes over this closure.
+                steps = ast.BoolOp(ast.And(), [function, steps], lineno=self._place, col_offset=0)
             if path in self._with_list:
                 words = self._list(node.arguments)
                 self._line = node.line
-                return self._call(_WITH_LIST + path, words, self._name("steps"), self._constant(is_seen))
+                return self._call(_WITH_LIST + path, words, steps, self._constant(is_seen))
             arguments = self._arguments(node.arguments)
         else:
             first, object_code = self._hold(self._expression(node.function))
@@ -819,6 +824,14 @@ class _Writer:
             call = ast.Yield(request, lineno=self._place, col_offset=0)
         call.lineno += node.method is not None
         return call
+
+    def _aliased_path(self, node: tree.Expression) -> str:
+        """Return "redis.call" for a use of `local rcall = redis.call`, if nothing else is assigned to the variable."""
+        variable = self._scopes.uses.get(id(node))
+        if variable is None or len(variable.values) != 1 or not isinstance(variable.values[0], tree.Index):
+            return ""
+        known = self._library_field(variable.values[0])
+        return known.id.removeprefix(_LIBRARY) if isinstance(known, ast.Name) else ""
 
     def _may_chain(self, node: tree.Call) -> bool:
         """Whether this tail call may be a part of a long chain. Most call a local function that ends the chain."""

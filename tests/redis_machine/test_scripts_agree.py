@@ -11,6 +11,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
+from raftkv.lua.compiler import _Writer
 from raftkv.machine.interface import Context, ReadContext
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine import script_store
@@ -63,6 +64,31 @@ def apply_everywhere(*entries: list[list[bytes]], wants_replies: bool = False) -
         assert leader.state_hash() == follower.state_hash() == newcomer.state_hash()
         assert sum(leader.digests()) == sum(newcomer.digests())
     return replies
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "for i = 1, 50 do rcall('SET', i, i) end return {rcall('SET', 'a', 1).ok, rcall('MGET', 1, 2)}",
+        "local function f() return rcall('INCR', 'a') + 1 end return rcall('ECHO', f())",
+        "rcall('SET', 'a', 'x') rcall(\n'INCR',\n'a')",
+        "return {pcall(function() rcall() end)}",
+        "return coroutine.wrap(function() return rcall('INCR', 'a') + 1 end)()",
+        "local function f() rcall = type end f() return {rcall('PING')}",
+        "local redis = {call = type} local rcall = redis.call return {rcall('PING')}",
+    ],
+)
+def test_a_direct_call_through_an_alias_changes_no_reply_or_count(monkeypatch: pytest.MonkeyPatch, body: str) -> None:
+    def outcome() -> tuple[Any, ...]:
+        client = Client()
+        reply = client.eval(f"local rcall = redis.call\n{body}")
+        runtime = client.machine.keyspace.host.runner.caller.runtime
+        return reply, runtime.steps_used(), runtime.bytes_left, client.machine.state_hash()
+
+    direct, asked = outcome(), []
+    monkeypatch.setattr(_Writer, "_aliased_path", lambda _, node: asked.append(node) or "")
+    assert outcome() == direct
+    assert asked, "the script was not translated again"
 
 
 # Scripts and libraries are state
