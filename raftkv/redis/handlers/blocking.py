@@ -314,7 +314,9 @@ _WAITS: Final[dict[bytes, tuple[int, ReadWait]]] = {}
 def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadWait], ReadWait]:
     """Like `command`, for the function that reads the arguments of a blocking command. The handler is made from it."""
 
-    def add(read: ReadWait) -> ReadWait:
+    def add(parse: ReadWait) -> ReadWait:
+        read = remembering(parse)  # workers repeat their command, and its timeout is slow to parse
+
         @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
         def take_now(db: Database, argv: list[bytes]) -> Reply:
             try:
@@ -328,7 +330,7 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
             return wait.nothing
 
         _WAITS[name.encode()] = arity, read
-        return read
+        return parse
 
     return add
 
