@@ -116,9 +116,14 @@ class Proposer(Part):
         if self._limit.weight and 2 * self.proposals.weight > self._limit.weight:
             return False
         in_flight, in_flight_max = len(self.proposals.waiting), self.group.settings.proposals_inflight_max
-        if in_flight_max or not in_flight:
-            return in_flight < (in_flight_max or 1)
-        return self._pending.writes.pace.allows(in_flight, self._node.now_ms) and not self._needs_settled_sessions()
+        if not in_flight:
+            return True
+        writes = self._pending.writes
+        if in_flight_max:
+            is_allowed = in_flight < in_flight_max
+        else:
+            is_allowed = writes.pace.allows(in_flight, self._node.now_ms) and not self._needs_settled_sessions()
+        return is_allowed and not self._waiting.could_be_overtaken(writes)
 
     def _needs_settled_sessions(self) -> bool:
         """Whether waiting requests can only be judged while no entry is in flight: RAFT.ONCE while writes are refused

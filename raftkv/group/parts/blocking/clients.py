@@ -60,12 +60,14 @@ class _Client(msgspec.Struct, eq=False, gc=False):
 
     command: as it was given to `begin`.
     since_ms: when it began to wait.
+    size_bytes: its `waiting_bytes`.
     is_reported: whether any leader was told. Only then may an entry serve the client.
     """
 
     waiter: Waiter
     command: list[bytes]
     since_ms: int
+    size_bytes: int
     is_reported: bool = False
 
 
@@ -117,7 +119,7 @@ class WaitingClients(Part):
             refusal = self._fault(waiter.command) or refusal_to_wait(size_bytes, self._size_bytes, MEMBER_BYTES_MAX)
         if refusal is None:
             self._size_bytes += size_bytes
-            self._begun[ticket] = self._clients[ticket] = _Client(waiter, command, self._node.now_ms)
+            self._begun[ticket] = self._clients[ticket] = _Client(waiter, command, self._node.now_ms, size_bytes)
         else:
             self._tell(WaitEnded(ticket, refusal))
 
@@ -165,7 +167,7 @@ class WaitingClients(Part):
         """Return whether the client was here."""
         client = self._clients.pop(ticket, None)
         if client is not None:
-            self._size_bytes -= waiting_bytes(client.waiter.command)
+            self._size_bytes -= client.size_bytes
             self._leaving.pop(ticket, None)
             self._begun.pop(ticket, None)
         return client is not None
@@ -225,21 +227,21 @@ class WaitingClients(Part):
         while self._stopped and room_bytes > 0:
             stopped.append(self._stopped.popleft())
             if (client := self._clients.get(stopped[-1])) is not None:
-                room_bytes -= waiting_bytes(client.waiter.command)
+                room_bytes -= client.size_bytes
         part: list[NewWaiter] = []
         size_bytes = 0
         while self._begun and room_bytes > 0:
             _, client = self._begun.popitem(last=False)
-            room_bytes -= waiting_bytes(client.waiter.command)
+            room_bytes -= client.size_bytes
             refusal = self.group.admission.versions.refusal(Kind.WRITE, client.waiter.command)
             if refusal is not None:
                 self._end([client.waiter.ticket], refusal)
                 continue
             client.is_reported = True
-            size_bytes += waiting_bytes(client.waiter.command)
+            size_bytes += client.size_bytes
             if part and size_bytes > REPORT_BYTES_MAX:
                 self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, []))
-                part, size_bytes = [], waiting_bytes(client.waiter.command)
+                part, size_bytes = [], client.size_bytes
             part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)[:-1]))
         if part or stopped:
             self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))

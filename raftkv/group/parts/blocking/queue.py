@@ -12,7 +12,8 @@ in time   The machine says that the first client can be served at a later time (
           the queue again when this time has come.
 
 A client is in one entry at a time. Otherwise two entries might serve it. The clients behind it in the queue wait
-meanwhile, so that the first one in the queue stays the first one to be served.
+meanwhile, so that the first one in the queue stays the first one to be served. So does the first try of a new
+blocking command (`could_be_overtaken`).
 
 **Silent members.** An element that is served to a client of a dead member is lost to everybody. So an entry names only
 clients of members that the leader has heard from lately.
@@ -35,7 +36,7 @@ from raftkv.group.hooks import OwnerCheck
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
-from raftkv.group.request import WAITER_BYTES_MAX, waiting_bytes
+from raftkv.group.request import WAITER_BYTES_MAX, Request, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
 from raftkv.machine.waiting import KeylessWaiting
 from raftkv.raft.state import Role
@@ -81,6 +82,7 @@ class _Client(msgspec.Struct, eq=False):
     waiter: Waiter
     member: int
     order: Order
+    size_bytes: int
     queues: list[_Queue] = []
     is_carried: bool = False
 
@@ -216,7 +218,7 @@ class WaitingQueue(Part):
             reporter.since_ms = max(reporter.since_ms, self._node.now_ms - new.waited_ms)
             self._reported += 1
             waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq, foreign)
-            self._add(_Client(waiter, member, (reporter.since_ms, self._reported)))
+            self._add(_Client(waiter, member, (reporter.since_ms, self._reported), size_bytes))
         if forgotten:
             self._give_up(member, forgotten)
 
@@ -274,7 +276,7 @@ class WaitingQueue(Part):
         del self.clients[client.waiter.ticket]
         reporter = self._reporters.get(client.member)
         if reporter is not None:
-            reporter.size_bytes -= waiting_bytes(client.waiter.command)
+            reporter.size_bytes -= client.size_bytes
         for queue in client.queues:
             del queue.clients[bisect_left(queue.clients, client.order, key=_order_of)]
             if not queue.clients:
@@ -308,6 +310,11 @@ class WaitingQueue(Part):
     def _may_serve(self) -> bool:
         """Whether `choose` may find clients for an entry without commands."""
         return bool(self.clients) and bool(self._to_look_at or self._others or self._is_any_changed)
+
+    def could_be_overtaken(self, writes: Iterable[Request]) -> bool:
+        """Whether a blocking command among these writes could take the element of a client that the next entry cannot
+        name, because of entries in flight."""
+        return bool(self._follow_ups) and any(self._finder.competes(each.commands, self._queues) for each in writes)
 
     def choose(self, index: int, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Waiter]:
         """Choose the clients for the entry `index`, which is about to be proposed. An entry without commands may be
@@ -495,16 +502,17 @@ class WaitingQueue(Part):
             self.wake()
 
     def _on_served(self, client: _Client) -> None:
-        self._to_look_at.update(dict.fromkeys(client.queues))
+        for queue in client.queues:
+            self._to_look_at[queue] = None
         self._forget(client)
-        # Its command may have added an element to another key, as BLMOVE does.
-        written = self._finder.find([client.waiter.command], {0: client.waiter.database}, self._queues)
-        self._look_again(key for _, key in written.keys)
+        # Its command may have added an element to another key, as BLMOVE does. Any argument may be that key.
+        self._look_again(client.waiter.command[1:])
 
     def _look_again(self, keys: Iterable[bytes]) -> None:
         """An applied entry has changed these keys, in whatever database. So their queues may be able to go on."""
-        for key in filter(self._queues.__contains__, keys):
-            self._to_look_at.update(dict.fromkeys(self._queues[key]))
+        for key in keys:
+            for queue in self._queues.get(key, ()):
+                self._to_look_at[queue] = None
 
     def on_tick(self, tick: Tick) -> None:
         """Look again at the queues whose members were silent, and at those whose time has come."""

@@ -3,7 +3,6 @@ wait, so it takes about 0.1 microseconds for most commands."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Container, Mapping
 from typing import Final
 
@@ -23,8 +22,13 @@ class Written(msgspec.Struct, gc=False):
     is_all: whether they may write or unlock further keys, whose names are not among their arguments.
     """
 
-    keys: Counter[tuple[int, bytes]]
+    keys: dict[tuple[int, bytes], int] = {}
     is_all: bool = False
+
+    def add(self, database: int, key: bytes, argv: list[bytes]) -> None:
+        """A command adds at most one element for each argument after the key. Commands such as RENAME may add more.
+        The leader notices that afterwards."""
+        self.keys[database, key] = self.keys.get((database, key), 0) + max(1, len(argv) - 2)
 
 
 class KeyFinder:
@@ -35,12 +39,20 @@ class KeyFinder:
         self._write_one = frozenset(name for name, spec in specs if spec.kind is not Kind.WRITE or _has_one_key(spec))
         """Commands that write at most one key, which is their first argument. These are nearly all."""
 
+        self._blocking = frozenset(name for name, spec in specs if spec.kind is Kind.WRITE and spec.wait_ms is not None)
+
+    def competes(self, commands: list[list[bytes]], awaited: Container[bytes]) -> bool:
+        """Whether a blocking write among `commands` has an awaited key as an argument."""
+        return any(arg in awaited for argv in commands if argv and argv[0].lower() in self._blocking for arg in argv)
+
     def find(self, commands: list[list[bytes]], databases: Mapping[int, int], awaited: Container[bytes]) -> Written:
         """Look at `commands`, which may be anything that clients send. `awaited`: the keys that matter."""
-        written = Written(Counter())
+        written = Written()
         for position, argv in enumerate(commands):
-            if len(argv) < 2 or argv[1] in awaited or argv[0] not in self._write_one:
+            if len(argv) < 2 or argv[0] not in self._write_one:
                 self._look_closer(argv, databases.get(position, 0), awaited, written)
+            elif argv[1] in awaited and self._machine.commands[argv[0]].kind is Kind.WRITE:
+                written.add(databases.get(position, 0), argv[1], argv)
         return written
 
     def targets(self, waiting: list[bytes], awaited: Container[bytes]) -> list[bytes]:
@@ -56,6 +68,8 @@ class KeyFinder:
             written.is_all = written.is_all or self._system_machine.extension.may_serve_waiters(argv)
             argv = self._system_machine.inner(argv) or []
         for inner in self._machine.commands_in(argv):
+            if len(inner) > 1 and inner[0] in self._write_one and inner[1] not in awaited:
+                continue
             spec = self._machine.commands.get(inner[0].lower()) if inner else None
             if spec is None or spec.kind is not Kind.WRITE or not spec.takes(len(inner)):
                 continue
@@ -64,14 +78,8 @@ class KeyFinder:
                 written.is_all = True
             for key, _ in keys or ():
                 if key in awaited:
-                    written.keys[database, key] += _elements(inner)
+                    written.add(database, key, inner)
 
 
 def _has_one_key(spec: Command) -> bool:
     return spec.keys == (1, 1, 1) and len(spec.key_specs) < 2 and spec.group != _SCRIPTS
-
-
-def _elements(argv: list[bytes]) -> int:
-    """How many elements a command may add to a key: at most one for each argument after the key. Commands such as
-    RENAME may add more. The leader notices that afterwards."""
-    return max(1, len(argv) - 2)
