@@ -11,10 +11,11 @@ import msgspec
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.frontend.dispatcher import ReplySlots
+from raftkv.frontend.first_try import FirstTry
 from raftkv.frontend.frontend import ClientState
 from raftkv.group.request import Responder
 from raftkv.net.event_loop import End, EventLoop, Message, joined, send_each
-from raftkv.wire.resp_encode import encode_separately, encode_shares
+from raftkv.wire.resp_encode import NULLS, encode_separately, encode_shares
 
 T = TypeVar("T")
 
@@ -94,11 +95,17 @@ class ClientBatch(SharedBatch, eq=False):
     encoded: what to send to each client. None: the client has got its replies already.
     prepared: the replies that `encoded` was made from, before anybody knew whether they may be sent.
     destination: see `Routing.submit_to`. None: it is not known yet.
+    first_tries: the responders of clients with a blocking command. A null goes there, and never to the socket.
     """
 
     encoded: list[Message | None] = []
     prepared: list[Reply] | None = None
     destination: object = None
+    first_tries: dict[FastPathClient, FirstTry] = {}
+
+    def each(self) -> Iterator[tuple[Responder, int]]:
+        for client, count in zip(self.clients, self.counts, strict=True):
+            yield self.first_tries.get(client, client), count
 
     def group_of_each(self, groups: Sequence[object]) -> Sequence[object]:
         """Return the group of each client, or None if it needs several. `groups`: that of each command."""
@@ -117,6 +124,7 @@ class ClientBatch(SharedBatch, eq=False):
             parts[group].add(client, commands[start : start + count])
             start += count
         for part in parts.values():
+            part.first_tries = self.first_tries
             part.size_bytes = self.size_bytes * len(part.commands) // start
             part.cost = self.cost * len(part.commands) // start
         return parts
@@ -140,8 +148,17 @@ class ClientBatch(SharedBatch, eq=False):
         if None in self.encoded:
             for client, share, data in zip(self.clients, self.shares(replies[start:stop]), self.encoded, strict=True):
                 if data is None:
-                    client.on_replies(list(share), 0, len(share))
+                    self.first_tries.get(client, client).on_replies(list(share), 0, len(share))
+        if self.first_tries:
+            self._block_unserved()
         self.event_loop.send_at_end(self)
+
+    def _block_unserved(self) -> None:
+        """Block the clients whose first try has found nothing."""
+        for position, (client, data) in enumerate(zip(self.clients, self.encoded, strict=True)):
+            if client in self.first_tries and data in NULLS:
+                self.encoded[position] = None
+                self.first_tries[client].on_encoded([data])
 
     def _encode(self, replies: list[Reply]) -> None:
         try:
@@ -177,8 +194,10 @@ class ClientBatch(SharedBatch, eq=False):
         """Hot with several groups."""
         if sum(map(len, replies)) > BATCH_BYTES_MAX:  # some may have to be sent in pieces
             for client, share in zip(self.clients, self.shares(replies), strict=True):
-                client.on_encoded(share)
+                self.first_tries.get(client, client).on_encoded(share)
             return
         is_one_each = len(replies) == len(self.clients)
         self.encoded = list(replies if is_one_each else map(b"".join, self.shares(replies)))
+        if self.first_tries:
+            self._block_unserved()
         self.event_loop.send_at_end(self)

@@ -10,7 +10,8 @@ so the commands of all these clients go as one request::
 
 During the pass, `ClientConnection.on_event` only notes the client. At the end of the pass, `FastPath.go_on` receives
 the data of all these clients, parses the commands and sorts them by kind. WATCHes and whole transactions have batches
-of their own (`transaction_batch.py`). Anything else takes the usual way, through `connection.py`.
+of their own (`transaction_batch.py`), and so has PUBLISH. A blocking command joins a batch if it needs a first try, and
+otherwise blocks at once (`first_try.py`). Anything else takes the usual way, through `connection.py`.
 
 The clients of a batch share the RESP version in which another member would encode their replies, and whether reads may
 go to another member (READONLY). So there are four `FastPath` objects, one for each combination. Each user with
@@ -23,18 +24,20 @@ from collections.abc import Mapping
 from operator import attrgetter
 from typing import Final
 
-from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ, Kind
-from raftkv.commands.replies import Reply
-from raftkv.frontend.access import redirects_to_groups
+from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ, Command, Kind
+from raftkv.commands.replies import Error
+from raftkv.frontend.access import may_be_for_other_group, redirection, redirects_to_groups
 from raftkv.frontend.client_batch import BATCH_BYTES_MAX, ClientBatch, FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.cluster_view import is_cluster
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
+from raftkv.frontend.first_try import FirstTry, block_at_once, blocking_cost, needs_first_try, wait_ms_of
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import ForMachine
-from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL
+from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.parts.users import Account
-from raftkv.frontend.preparation import prepare
+from raftkv.frontend.preparation import is_allowed, may_publish, prepare
+from raftkv.frontend.publishing_transactions import split_messages, with_messages
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import exec_request, whole_transaction
 from raftkv.frontend.transaction_batch import TransactionBatch
@@ -50,12 +53,14 @@ RECEIVE_BYTES: Final = 16 * 1024
 COST_MAX: Final = 1000
 """A command of a higher cost goes alone, so that other clients need not wait for it."""
 
+LOCAL_COST: Final = 20
+"""The cost of publishing a message, or of blocking a client. Copies for subscribers have their own limit."""
+
 WATCHED_BYTES_TOGETHER_MAX: Final = 4096
 """An EXEC contains the watched keys. A client whose keys take more room goes alone."""
 
 _WATCH_NAMES: Final = (b"WATCH", b"watch")
 _MULTI_NAMES: Final = (b"MULTI", b"multi")
-_PUBLISH_NAMES: Final = (b"PUBLISH", b"publish")
 _end_of: Final = attrgetter("end")
 _database_of: Final = attrgetter("db")
 
@@ -69,6 +74,7 @@ class FastPath:
         "_batches",
         "_cost_left",
         "_frontend",
+        "_is_full",
         "_multis",
         "_readonly",
         "_resp3",
@@ -83,16 +89,20 @@ class FastPath:
         self._resp3 = resp3
         self._readonly = readonly
         self._batches: dict[int, ClientBatch] = {}
-        """By kind."""
+        """The commands of this pass, by kind. The batch of kind LOCAL has only PUBLISH."""
 
         self._transactions: dict[tuple[Kind, bytes, object], TransactionBatch] = {}
-        """By kind, internal command and shard. WATCHes need no log entry, unless their request has an EXEC."""
+        """The WATCHes and transactions of this pass, by kind, internal command and shard. WATCHes need no log entry,
+        unless their request has an EXEC."""
 
         self._multis: list[list[bytes]] = []
-        """Those of `_transactions`, for the statistics."""
+        """The MULTI commands of this pass. They never reach the machine, so they are counted here."""
 
         self._cost_left = 0
-        """For this pass. Ten thousand clients may have sent one long command each."""
+        """The work that this pass may still batch, in cost units. Never negative."""
+
+        self._is_full = False
+        """Whether the last client has filled its batch."""
 
         self.clients: list[FastPathClient] = []
         """Clients whose data have arrived: nearly always one whole command. The connection that adds the first client
@@ -108,7 +118,6 @@ class FastPath:
         short_kinds, batches = frontend.commands.short_kinds, self._batches
         self._cost_left = PIPELINE_COST_MAX
         received_bytes = reads = 0
-        batch: ClientBatch | TransactionBatch | None
         requests = receive_each(list(map(_end_of, clients)), RECEIVE_BYTES)
         for client, request in zip(clients, requests, strict=True):
             if not request or frontend.watching or (commands := whole_commands(request)) is None:
@@ -120,14 +129,16 @@ class FastPath:
                 batch = batches.get(kind) or self._begin_batch(kind)
                 batch.add(client, commands)
                 batch.size_bytes += size_bytes
-            elif (batch := self._add_other(client, commands, size_bytes)) is None:
+                self._is_full = batch.size_bytes > BATCH_BYTES_MAX
+            elif not self._add_other(client, commands, size_bytes):
                 client.on_request(request)
                 continue
             client.last_command = commands[-1][0]
             received_bytes += size_bytes
             reads += 1
-            if batch.size_bytes > BATCH_BYTES_MAX:
+            if self._is_full:
                 self._submit()
+        assert self._cost_left >= 0
         frontend.stats.reads += reads
         frontend.stats.traffic.received_bytes += received_bytes
         self._submit()
@@ -145,68 +156,107 @@ class FastPath:
         batch = self._batches[kind] = ClientBatch(self._frontend.event_loop, self._resp3, self._readonly)
         return batch
 
-    # ---- commands that need a closer look. Each method returns their batch, or None if they have to take the usual way
+    # ---- commands that need a closer look. Each method returns False if they have to take the usual way
 
-    def _add_other(
-        self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int
-    ) -> ClientBatch | TransactionBatch | None:
+    def _add_other(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> bool:
         name = commands[0][0]
         try:
             if name in _MULTI_NAMES:
                 return self._add_transaction(client, commands)
             if name in _WATCH_NAMES:
                 return self._add_watch(client, commands)
-            if name in _PUBLISH_NAMES:
+            if name in CHANNEL_KINDS:
                 return self._add_publish(client, commands, size_bytes)
+            if name in self._frontend.commands.blocking and len(commands) == 1:
+                return self._add_blocking(client, commands[0], size_bytes)
             return self._add_prepared(client, commands, size_bytes)
         except Exception as error:
             client.fail(error)
-            return None
+            return False
 
-    def _add_prepared(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> ClientBatch | None:
+    def _add_prepared(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> bool:
         """Add commands that may take long, such as scripts."""
         prepared = prepare(client, commands, COST_MAX)
-        if prepared is None or prepared.cost > self._cost_left:
-            return None
+        if prepared is None or not self._spend(prepared.cost):
+            return False
         if prepared.added_bytes and may_be_for_node(self._frontend, commands):  # the envelope would hide it later
-            return None
-        batch = self._batches.get(prepared.kind) or self._begin_batch(prepared.kind)
-        batch.add(client, prepared.commands)
-        batch.size_bytes += size_bytes + prepared.added_bytes
-        batch.cost += prepared.cost
-        self._cost_left -= prepared.cost
-        return batch
+            return False
+        self._join_batch(prepared.kind, client, prepared.commands, size_bytes + prepared.added_bytes, prepared.cost)
+        return True
 
-    def _add_publish(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> ClientBatch | None:
-        if not _is_one_allowed(client, commands) or not self._frontend.publishing.takes_many:
-            return None
-        batch = self._batches.get(LOCAL) or self._begin_batch(LOCAL)
-        batch.add(client, commands)
-        batch.size_bytes += size_bytes
-        return batch
+    def _add_publish(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> bool:
+        if not all(may_publish(client, argv) for argv in commands):
+            return False
+        if not self._frontend.publishing.takes_many or not self._spend(LOCAL_COST * len(commands)):
+            return False
+        self._join_batch(LOCAL, client, commands, size_bytes, 0)
+        return True
 
-    def _add_watch(self, client: FastPathClient, commands: list[list[bytes]]) -> TransactionBatch | None:
+    def _add_blocking(self, client: FastPathClient, argv: list[bytes], size_bytes: int) -> bool:
+        frontend = self._frontend
+        spec = frontend.commands[argv[0]]
+        if not is_allowed(client, argv):
+            return False
+        wait_ms = wait_ms_of(client, spec, argv)
+        if wait_ms is None:
+            return self._add_prepared(client, [argv], size_bytes)
+        cost = blocking_cost(argv)
+        if isinstance(wait_ms, Error) or _may_be_redirected(client, spec, argv) or not self._spend(LOCAL_COST + cost):
+            return False
+        if needs_first_try(client, spec, argv):
+            batch = self._join_batch(spec.kind, client, [argv], size_bytes, cost)
+            batch.first_tries[client] = FirstTry(client, spec, argv, wait_ms)
+        else:
+            frontend.stats.commands += 1
+            block_at_once(client, spec, argv, wait_ms)
+        return True
+
+    def _add_watch(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
         frontend, argv = self._frontend, commands[0]
-        if is_cluster(frontend) or not _is_one_allowed(client, commands) or _watches_much(client):
-            return None
+        if len(commands) > 1 or is_cluster(frontend) or not is_allowed(client, argv) or _watches_much(client):
+            return False
         request = frontend.commands[argv[0]].handler(client, argv)
         if not isinstance(request, ForMachine):  # it has changed nothing
-            return None
+            return False
         frontend.stats.commands += 1
-        return self._add_request(client, request, 1)
+        self._add_request(client, request, 1)
+        return True
 
-    def _add_transaction(self, client: FastPathClient, commands: list[list[bytes]]) -> TransactionBatch | None:
-        queued = whole_transaction(client, commands, 0, COST_MAX)
-        if queued is None or len(queued.commands) + 2 < len(commands):
-            return None
-        if queued.cost > self._cost_left or _watches_much(client):
-            return None
-        self._cost_left -= queued.cost
+    def _add_transaction(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
+        rest, messages = split_messages(client, commands)
+        queued = whole_transaction(client, rest, 0, COST_MAX)
+        if queued is None or len(queued.commands) + 2 < len(rest):
+            return False
+        if _watches_much(client) or not self._spend(queued.cost):
+            return False
         self._multis.append(commands[0])
-        self._frontend.stats.commands += len(commands) + len(queued.commands)  # queued, and executed
-        return self._add_request(client, exec_request(client, queued), len(commands))
+        self._frontend.stats.commands += len(commands) + len(queued.commands) + len(messages)  # queued, and executed
+        request = exec_request(client, queued)
+        if messages:
+            request = with_messages(self._frontend, request, messages)
+        self._add_request(client, request, len(commands))
+        return True
 
-    def _add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> TransactionBatch:
+    # ---- batches in
+
+    def _spend(self, cost: int) -> bool:
+        """Charge this pass, if it has room. Ten thousand clients may have sent one long command each."""
+        if cost > self._cost_left:
+            return False
+        self._cost_left -= cost
+        return True
+
+    def _join_batch(
+        self, kind: int, client: FastPathClient, commands: list[list[bytes]], size_bytes: int, cost: int
+    ) -> ClientBatch:
+        batch = self._batches.get(kind) or self._begin_batch(kind)
+        batch.add(client, commands)
+        batch.size_bytes += size_bytes
+        batch.cost += cost
+        self._is_full = batch.size_bytes > BATCH_BYTES_MAX
+        return batch
+
+    def _add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> None:
         routing = self._frontend.replica.groups.routing
         route = None if routing is None else routing.placement.route_of(request.argv, client.db)
         key = request.kind, request.argv[0], route
@@ -214,11 +264,12 @@ class FastPath:
         if batch is None:
             batch = self._transactions[key] = TransactionBatch(self._frontend.event_loop, self._resp3, self._readonly)
         batch.add_request(client, request, sent_count)
-        return batch
+        self._is_full = batch.size_bytes > BATCH_BYTES_MAX
 
     # ---- batches out
 
     def _submit(self) -> None:
+        self._is_full = False
         if self._transactions:
             self._submit_transactions()
         if self._batches:
@@ -248,7 +299,7 @@ class FastPath:
                 batch.on_replies(read, 0, len(commands))
             elif kind == LOCAL:
                 mark = frontend.meter.begin()
-                replies: list[Reply] = [frontend.publishing.publish(CHANNEL, argv) for argv in commands]
+                replies = frontend.publishing.publish_all(commands)
                 frontend.meter.end(mark, commands)
                 batch.on_replies(replies, 0, len(commands))
             else:
@@ -286,13 +337,9 @@ class FastPath:
         return list(parts.values())
 
 
-def _is_one_allowed(client: FastPathClient, commands: list[list[bytes]]) -> bool:
-    """Whether this is a single command of the connection, which the client may send."""
-    argv, rights = commands[0], client.account.rights
-    spec = client.frontend.commands.get(argv[0])
-    if len(commands) > 1 or spec is None or not spec.takes(len(argv)):
-        return False
-    return rights is None or rights.allows(argv, client.db)
+def _may_be_redirected(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
+    frontend = client.frontend
+    return redirection(client, spec, argv) is not None or (not client.db and may_be_for_other_group(frontend, [argv]))
 
 
 def _watches_much(client: FastPathClient) -> bool:

@@ -1,12 +1,14 @@
 """What happens to a command that may wait for a key, such as BLPOP, outside of MULTI.
 
-    BLPOP q 5 ──> an element is there    an ordinary write takes it (`_FirstTry`)
+    BLPOP q 5 ──> an element is there    an ordinary write takes it (`FirstTry`)
               ├─> the key is not here    the same: the write finds out
               └─> otherwise              the client waits (parts/blocking/clients.py)
 
 This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
 client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears
 that the client waits.
+
+The dispatcher submits a first try alone (`execute`). The fast path adds it to the batch of its pass.
 """
 
 from __future__ import annotations
@@ -54,16 +56,27 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
     """Execute a command whose client wants to wait. `wait_ms`: see `wait_ms_of`."""
     if isinstance(wait_ms, Error):
         return wait_ms
-    # A RAFT.ONCE has no first try, because its session would keep the null.
-    if spec.kind is READ or (
-        not spec.is_system and client.frontend.replica.keys.can_answer(argv, client.db) is not False
-    ):
-        # The client waits for what is new to this member. If the leader answered, this member could still be behind,
+    if needs_first_try(client, spec, argv):
+        return FirstTry(client, spec, argv, wait_ms).submit(spec.kind, argv, sum(map(len, argv)), blocking_cost(argv))
+    return redirection(client, spec, argv) or block_at_once(client, spec, argv, wait_ms)
+
+
+def blocking_cost(argv: list[bytes]) -> int:
+    """Return the cost of beginning to wait for all keys of a command."""
+    return max(0, len(argv) - _FEW_ARGS) * _ARG_COST
+
+
+def needs_first_try(client: ClientState, spec: Command, argv: list[bytes]) -> bool:
+    if spec.kind is READ:
+        # The client waits for what is new to this member. Without a linearizable read, this member could be behind,
         # and take an older entry for one that came after the `$` of XREAD.
-        first_try = _FirstTry(client, spec, argv, wait_ms)
-        return first_try.submit(spec.kind, argv, sum(map(len, argv)), max(0, len(argv) - _FEW_ARGS) * _ARG_COST)
-    if (moved := redirection(client, spec, argv)) is not None:
-        return moved
+        return True
+    # A RAFT.ONCE has no first try, because its session would keep the null.
+    return not spec.is_system and client.frontend.replica.keys.can_answer(argv, client.db) is not False
+
+
+def block_at_once(client: ClientState, spec: Command, argv: list[bytes], wait_ms: int) -> NoReply:
+    """Block without a first try, which would have counted the command and created the consumer of XREADGROUP."""
     client.uncounted = argv
     client.frontend.waiting.write_side_effects(argv, client.db)
     return _wait(client, spec, argv, wait_ms)
@@ -75,7 +88,7 @@ def _wait(client: ClientState, spec: Command, argv: list[bytes], timeout_ms: int
     return client.frontend.waiting.begin(client, argv, timeout_ms, only_reads=spec.kind is READ)
 
 
-class _FirstTry(InternalRequest):
+class FirstTry(InternalRequest):
     """The command as an ordinary write, because there seems to be an element. Another client may be faster. Then
     the reply is null, and the client begins to wait. A command that only reads always begins like this."""
 
@@ -94,6 +107,7 @@ class _FirstTry(InternalRequest):
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
         client = self.client
         if is_null and not client.closed:
+            client.pipeline = []
             _wait(client, self._spec, self.argv, self._timeout_ms)
         else:
             client.answer(reply, self.resp3)

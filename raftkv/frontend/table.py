@@ -29,17 +29,20 @@ class CommandTable(dict[bytes, Command]):
         self.find_for_rule = rule_finder(commands)
         self.bytes_max = command_bytes_max(member.settings)
         machine = member.replica.machine_view
-        self.kinds = {
+        self.kinds_with_blocking = {
             name: (abs(spec.arity) if spec.kind is DIRTY else spec.arity, int(spec.kind))
             for name, spec in commands.items()
             if spec.kind is not LOCAL
-            and spec.wait_ms is None
             and spec.name != "function"  # see `function_restore.py`
             and name in machine.commands
             and not (member.audit is not None and is_audited(spec))
         }
         """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher. A dirty read
         with more arguments than it must have, as with MAXLAG, does not fit its arity here."""
+
+        self.blocking = frozenset(name for name in self.kinds_with_blocking if commands[name].wait_ms is not None)
+        self.kinds = {name: each for name, each in self.kinds_with_blocking.items() if name not in self.blocking}
+        """The index without the commands that can block."""
 
         self.short_kinds = {name: self.kinds[name] for name in self.kinds if name.lower() not in machine.long_commands}
         """The same without the commands that may take long. Nobody has to ask for the cost of these."""

@@ -117,6 +117,12 @@ def encode(reply: Reply, resp3: bool) -> bytes:
     return b"".join(out)
 
 
+def encode_pushes(head: list[bytes], tails: Iterable[bytes], resp3: bool) -> bytes:
+    """Encode `Push([*head, tail])` for each tail. Hot: subscribers get these."""
+    start = (b">%d\r\n%b" if resp3 else b"*%d\r\n%b") % (len(head) + 1, encode_together(head, resp3))
+    return b"".join([b"%b$%d\r\n%b\r\n" % (start, len(tail), tail) for tail in tails])
+
+
 def _encode_into(out: ReplyBuffer, reply: Reply, resp3: bool) -> None:
     """Append the pieces of one encoded reply to `out`."""
     (_WRITERS.get(type(reply)) or _inherited_writer(reply))(out, reply, resp3)

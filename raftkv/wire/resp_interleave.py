@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
-from raftkv.wire.resp_encode import WEIGHT_BYTES
+from raftkv.commands.replies import Reply
+from raftkv.wire.resp_encode import WEIGHT_BYTES, encode_together
 
 _VALUES_AT_ONCE: Final = 4096
 """Read this many values for a piece, or up to twice as many: 2 to 3 ms of work."""
@@ -57,6 +58,13 @@ def interleave(encoded: bytes, slots: Sequence[bytes | None]) -> Iterator[bytes]
                 piece, weight = [], 0
     if piece:
         yield b"".join(piece)
+
+
+def extended(encoded: bytes, replies: list[Reply]) -> bytes:
+    """Append a few replies that are the same in RESP2 and RESP3 to an array."""
+    end = encoded.index(_CRLF)
+    header = b"*%d" % (int(encoded[1:end]) + len(replies))
+    return b"".join([header, memoryview(encoded)[end:], encode_together(replies, False)])
 
 
 def elements(encoded: bytes) -> list[bytes]:

@@ -59,7 +59,7 @@ class Desk:
 
 
 def _lines(commands: list[list[bytes]]) -> list[str]:
-    return [b" ".join(argv).decode() for argv in commands]
+    return [b" ".join(argv).decode("latin-1") for argv in commands]
 
 
 @pytest.fixture

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from raftkv.commands.replies import OK, Error, Push, Reply, Simple
+from raftkv.commands.replies import OK, Error, Push, Simple
 from raftkv.frontend.handlers import subscribe
 from raftkv.frontend.parts.pubsub import broadcast, publishing
 from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_TOO_LONG
 from raftkv.group.events import Published
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
-from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_encode import encode_pushes
 from tests.support.cluster import Client, Cluster
 
 
@@ -379,12 +379,12 @@ def test_a_client_with_many_patterns_is_closed_before_a_long_message_fills_the_m
         assert greedy.connection.busy
     copies = 0
 
-    def count(reply: Reply, resp3: bool) -> bytes:
+    def count(*arguments) -> bytes:
         nonlocal copies
         copies += 1
-        return encode(reply, resp3)
+        return encode_pushes(*arguments)
 
-    monkeypatch.setattr("raftkv.frontend.parts.pubsub.subscriptions.encode", count)
+    monkeypatch.setattr("raftkv.frontend.parts.pubsub.subscriptions.encode_pushes", count)
     publisher.call(b"PUBLISH", b"a", b"x" * 100_000)
     assert greedy.connection.closed
     assert copies < 40

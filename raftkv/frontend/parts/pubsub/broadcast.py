@@ -24,7 +24,7 @@ As in Redis, a message is delivered at most once. If a link breaks, the messages
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -75,7 +75,7 @@ class OtherMember(msgspec.Struct, kw_only=True, eq=False):
     reported_ms: int
 
 
-def _size_bytes(messages: list[tuple[int, bytes, bytes]]) -> int:
+def _size_bytes(messages: Iterable[tuple[int, bytes, bytes]]) -> int:
     return sum(len(channel) + len(message) + MESSAGE_BYTES for _, channel, message in messages)
 
 
@@ -107,11 +107,11 @@ class Broadcast:
 
     # ---- out
 
-    def publish(self, publication: Publication, *, is_awaited: bool) -> None:
-        """Send a message to the other members. `is_awaited`: one of them is known to have subscribers."""
+    def publish(self, publications: list[Publication], *, is_awaited: bool) -> None:
+        """Send messages to the other members. `is_awaited`: one of them is known to have subscribers."""
         if self._members:
-            self.unsent.append(publication)
-            self._unsent_bytes += len(publication.message) + MESSAGE_BYTES
+            self.unsent += publications
+            self._unsent_bytes += _size_bytes(publications)
             if is_awaited or self._unsent_bytes > FRAME_BYTES:
                 self._send_soon()
 

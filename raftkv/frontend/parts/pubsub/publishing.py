@@ -6,15 +6,17 @@ machine, which publishes on every member while it applies an entry (`Context.pub
 To send one message to ten thousand subscribers takes some milliseconds, and so does comparing its channel with ten
 thousand patterns. So a pass of the event loop sends at most about `COPIES_PER_PASS`, and other clients are served in
 between. Further copies and messages wait in a queue, and keep their order.
+
+A *run* is a few consecutive short messages to one channel. It needs one lookup, and one copy for each subscriber.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Self
 
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.pubsub.broadcast import Broadcast
 from raftkv.frontend.parts.pubsub.key_events import KeyEvents
@@ -41,6 +43,16 @@ COPIES_PER_PASS: Final = 5000
 
 COPY_BYTES: Final = 16 * 1024
 """A copy of a long message counts once more for each of these bytes."""
+
+RUN_MESSAGES_MAX: Final = 16
+RUN_MESSAGE_BYTES_MAX: Final = COPY_BYTES // RUN_MESSAGES_MAX
+
+CHANNEL_KINDS: Final = {
+    b"PUBLISH": CHANNEL,
+    b"publish": CHANNEL,
+    b"SPUBLISH": SHARD_CHANNEL,
+    b"spublish": SHARD_CHANNEL,
+}
 
 PATTERNS_FEW: Final = 10
 QUEUE_MAX: Final = 1000
@@ -140,21 +152,34 @@ class Publishing(FrontendPart[Subscriber]):
             return NAME_TOO_LONG
         publication = Publication(kind, channel, message)
         if not self.may_publish:  # only in a transaction, where nothing waits
-            self.broadcast.publish(publication, is_awaited=True)
+            self.broadcast.publish([publication], is_awaited=True)
             self.deliver([publication])
             return len(self.audiences.of[kind].get(channel, ()))
-        audiences = self.audiences.reached_by(kind, channel)
+        return self._publish_run([publication])
+
+    def publish_all(self, commands: list[list[bytes]]) -> list[Reply]:
+        """Like `publish`, for valid commands that the fast path has accepted while `takes_many` was true."""
+        replies: list[Reply] = []
+        for run in _runs([Publication(CHANNEL_KINDS[name], channel, message) for name, channel, message in commands]):
+            replies += [self._publish_run(run)] * len(run)
+        return replies
+
+    def _publish_run(self, run: list[Publication]) -> int:
+        audiences = self.audiences.reached_by(run[0].kind, run[0].channel)
         self._compared += self._comparing
-        is_awaited = any(audience.elsewhere for _, audience in audiences)
-        self.broadcast.publish(publication, is_awaited=is_awaited)
-        if not is_awaited and len(self.broadcast.unsent) == 1:  # it waits for the next tick
+        here = elsewhere = 0
+        for _, audience in audiences:
+            here += len(audience.clients)
+            elsewhere += audience.elsewhere
+        self.broadcast.publish(run, is_awaited=elsewhere > 0)
+        if not elsewhere and len(self.broadcast.unsent) == len(run):  # they wait for the next tick
             self.wake()
         if self._queue or not self._may_send:
-            self.deliver([publication])
-        elif audiences:
-            self._queue.append((_send(audiences, publication), _do_nothing))
+            self.deliver(run)
+        elif here:
+            self._queue.append((_send(audiences, run), _do_nothing))
             self._send_queued()
-        return sum(len(audience) for _, audience in audiences)
+        return here + elsewhere
 
     @property
     def _comparing(self) -> int:
@@ -182,8 +207,7 @@ class Publishing(FrontendPart[Subscriber]):
     def _on_script_messages(self, messages: list[tuple[bytes, bytes, bool]]) -> None:
         """With several shards, the client's member publishes for its scripts (`sharding/scripts/messages.py`)."""
         publications = _publications(messages)
-        for publication in publications:
-            self.broadcast.publish(publication, is_awaited=True)
+        self.broadcast.publish(publications, is_awaited=True)
         self._deliver_or_drop(publications)
 
     def _deliver_or_drop(self, publications: list[Publication]) -> None:
@@ -209,7 +233,8 @@ class Publishing(FrontendPart[Subscriber]):
     @property
     def takes_many(self) -> bool:
         """Whether the clients of the fast path may all publish in this pass."""
-        return not self.is_joining and not self.is_congested and len(self.audiences.of[PATTERN]) <= PATTERNS_FEW
+        has_few_patterns = len(self.audiences.of[PATTERN]) <= PATTERNS_FEW
+        return has_few_patterns and self.may_publish and not self.is_joining and not self.is_congested
 
     @property
     def _may_send(self) -> bool:
@@ -246,11 +271,26 @@ class Publishing(FrontendPart[Subscriber]):
             self._go_on_soon()
 
     def _send_each(self, publications: Sequence[Publication]) -> Iterator[int]:
-        for publication in publications:
-            self._queued -= _weight(publication)
-            found = self.audiences.reached_by(publication.kind, publication.channel)
-            yield 1 + self._comparing
-            yield from _send(found, publication)
+        for run in _runs(publications):
+            self._queued -= sum(map(_weight, run))
+            found = self.audiences.reached_by(run[0].kind, run[0].channel)
+            yield len(run) + self._comparing
+            yield from _send(found, run)
+
+
+def _runs(publications: Iterable[Publication]) -> Iterator[list[Publication]]:
+    """Divide messages into runs. A long message ends its run."""
+    run: list[Publication] = []
+    for each in publications:
+        if run and (each.channel != run[0].channel or each.kind != run[0].kind):
+            yield run
+            run = []
+        run.append(each)
+        if len(run) == RUN_MESSAGES_MAX or len(each.message) > RUN_MESSAGE_BYTES_MAX:
+            yield run
+            run = []
+    if run:
+        yield run
 
 
 def _publications(messages: list[tuple[bytes, bytes, bool]]) -> list[Publication]:
@@ -266,9 +306,9 @@ def _weight(publication: Publication) -> int:
     return 1 + len(publication.message) // 1024
 
 
-def _send(audiences: list[tuple[bytes | None, Audience]], publication: Publication) -> Iterator[int]:
-    """Send a message to the clients of this member. Yields the work of each step, as a number of copies of a short
+def _send(audiences: list[tuple[bytes | None, Audience]], run: list[Publication]) -> Iterator[int]:
+    """Send a run to the clients of this member. Yields the work of each step, as a number of copies of a short
     message."""
-    weight = 1 + len(publication.message) // COPY_BYTES
-    for copies in send_to(audiences, publication):
+    weight = 1 + len(run[-1].message) // COPY_BYTES
+    for copies in send_to(audiences, run):
         yield copies * weight

@@ -10,15 +10,16 @@ that PUBLISH and PUBSUB can count them.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
 from raftkv.commands.glob import must_search, steady_matcher
-from raftkv.commands.replies import Error, Push
+from raftkv.commands.replies import Error
 from raftkv.frontend.part import PartClient
-from raftkv.wire.resp_encode import encode
+from raftkv.wire.resp_encode import encode_pushes
 
 NAME_BYTES_MAX: Final = 1024
 """The longest name of a channel or pattern. Each message is compared with all patterns."""
@@ -45,6 +46,9 @@ class Publication(NamedTuple):
     kind: int
     channel: bytes
     message: bytes
+
+
+_message_of: Final = attrgetter("message")
 
 
 class Subscriptions(msgspec.Struct, eq=False):
@@ -89,13 +93,16 @@ class Audience(msgspec.Struct, eq=False):
     def __len__(self) -> int:
         return len(self.clients) + self.elsewhere
 
-    def send(self, message: Push) -> None:
-        """Send a message to the clients of this member. It is encoded once for each version of RESP."""
+    def send(self, head: list[bytes], publications: Sequence[Publication]) -> None:
+        """Send messages to the clients of this member. They are encoded once for each version of RESP.
+
+        head: the items that precede each message, such as "message" and the channel.
+        """
         encoded: list[bytes | None] = [None, None]
         for client in list(self.clients):  # a client that does not read is closed here
             data = encoded[client.resp3]
             if data is None:
-                data = encoded[client.resp3] = encode(message, client.resp3)
+                data = encoded[client.resp3] = encode_pushes(head, map(_message_of, publications), client.resp3)
             client.send_message(data)
 
 
@@ -172,19 +179,19 @@ class Audiences:
         return found
 
 
-_MESSAGE: Final = {CHANNEL: b"message", SHARD_CHANNEL: b"smessage"}
+_MESSAGE: Final[dict[int, bytes]] = {CHANNEL: b"message", SHARD_CHANNEL: b"smessage"}
 
 
-def send_to(audiences: list[tuple[bytes | None, Audience]], publication: Publication) -> Iterator[int]:
-    """Send a message to those clients of this member that `Audiences.reached_by` has found. Yields how many copies were
-    sent, after each audience. As in Redis, a client gets one for the channel, and one for each pattern."""
-    kind, channel, message = publication
-    for pattern, audience in audiences:
-        copies = len(audience.clients)
-        if not copies:
-            continue
-        if pattern is None:
-            audience.send(Push([_MESSAGE[NameKind(kind)], channel, message]))
-        else:
-            audience.send(Push([b"pmessage", pattern, channel, message]))
-        yield copies
+def send_to(audiences: list[tuple[bytes | None, Audience]], run: Sequence[Publication]) -> Iterator[int]:
+    """Send messages of one channel to those clients of this member that `Audiences.reached_by` has found. Yields how
+    many copies were sent, after each audience.
+
+    As in Redis, a client gets one copy for the channel and one for each pattern, and all of them before the next
+    message. So the messages share a copy only if there is a single audience."""
+    kind, channel, _ = run[0]
+    for publications in [run] if len(audiences) == 1 else zip(run):
+        for pattern, audience in audiences:
+            if copies := len(audience.clients):
+                head = [_MESSAGE[kind], channel] if pattern is None else [b"pmessage", pattern, channel]
+                audience.send(head, publications)
+                yield copies
