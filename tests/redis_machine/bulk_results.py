@@ -33,7 +33,8 @@ def results(seed):
     one, other = (hll.registers_of(dense_hyperloglog(chance)) for _ in range(2))
     both = hll.merged(one, other)
     ones = count_ones(chance.randbytes(chance.randrange(100_000)))
-    return one, both, hll.estimate(one), hll.estimate(both), ones, [*map(shortest_text, doubles(chance))]
+    stored = hll.with_merged(hll.dense(hll.EMPTY), both, 0)
+    return one, stored, hll.estimate(one), hll.estimate(both), ones, [*map(shortest_text, doubles(chance))]
 
 
 if __name__ == "__main__":

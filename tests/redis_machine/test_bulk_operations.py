@@ -1,7 +1,7 @@
 """Code that leaves its loop to numpy, msgspec or a built-in gives the results of the plain definition."""
 
 from decimal import Decimal
-from itertools import product
+from itertools import chain, product
 from math import isfinite
 from random import Random
 
@@ -45,6 +45,17 @@ def test_bitpos_costs_the_whole_kilobytes_up_to_its_result(place, units):
     client.call(b"SET", b"bits", (bytes(place) + b"\x80").ljust(100_000, b"\0"))
     assert client.call(b"BITPOS", b"bits", b"1") == 8 * place
     assert client.machine.keyspace.budget.units == 8 + units
+
+
+@pytest.mark.parametrize("last", ["180 85.05112878", "-180 -85.05112878", "1e1 0", "-180.1 0", "0 -86", "1.2.3 0"])
+def test_places_are_added_together_as_they_are_one_by_one(last):
+    chance, client = Random(last), MachineClient()
+    texts = [f"{chance.uniform(-180, 180):f} {chance.uniform(-85, 85):f}" for _ in range(50)] + [last]
+    places = [f"{text} p{number}".encode().split() for number, text in enumerate(texts)]
+    last_reply = [client.call(b"GEOADD", b"singly", *place) for place in places][-1]
+    reply = client.call(b"GEOADD", b"together", *chain(*places))
+    expected = (len(places), client.call(b"DUMP", b"singly")) if last_reply == 1 else (last_reply, None)
+    assert (reply, client.call(b"DUMP", b"together")) == expected
 
 
 def text_from_repr(number):

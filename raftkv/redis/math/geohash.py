@@ -14,6 +14,7 @@ always the same as min + half.
 from __future__ import annotations
 
 import math
+import struct
 from collections.abc import Callable, Iterator
 from math import inf, pi, sqrt
 from typing import Final, NamedTuple
@@ -58,9 +59,9 @@ _SPREAD: Final = bytes(
 
 
 def _interleave(even: int, odd: int) -> int:
-    """Return a number with the bits of two 32-bit numbers in turn. It works on their hexadecimal digits, because then
+    """Return a number with the bits of two numbers in turn. It works on their hexadecimal digits, because then
     one call in C handles all digits."""
-    low, high = (b"%08x" % even).translate(_SPREAD), (b"%08x" % odd).translate(_SPREAD)
+    low, high = (b"%x" % even).translate(_SPREAD), (b"%x" % odd).translate(_SPREAD)
     return int.from_bytes(low) | int.from_bytes(high) << 1
 
 
@@ -90,6 +91,16 @@ def encode(longitude: float, latitude: float) -> int:
     """Return the number of the finest cell that contains the place."""
     x, y = _cell_of(longitude, latitude)
     return _interleave(y, x)
+
+
+def encode_all(longitudes: list[float], latitudes: list[float]) -> tuple[int, ...]:
+    """Like `encode` for each place. All columns form one large integer, and so do all rows. Hot: so it repeats the
+    code of `_cell_of`."""
+    columns = [int((each + 180.0) / 360.0 * _CELLS) for each in longitudes]
+    rows = [int((each + LATITUDE_MAX) / _HEIGHT * _CELLS) for each in latitudes]
+    count = len(rows)
+    x, y = (int.from_bytes(struct.pack(f">{count}I", *each)) for each in (columns, rows))
+    return struct.unpack(f">{count}Q", _interleave(y, x).to_bytes(8 * count))
 
 
 @has_compiled

@@ -52,6 +52,7 @@ _ONE_BYTE_RUNS: Final = [
 ]
 """First byte of a run -> its registers, one byte each."""
 
+_MAY_BE_JOINED: Final = re.compile(rb"[\x80-\xff]{2}")
 _TWO_BYTE_RUN: Final = re.compile(rb"[\x40-\x7f].?", re.DOTALL)
 BYTES_MAX: Final = HEADER_BYTES + 2 * REGISTERS
 """No HyperLogLog is longer: each run takes at most two bytes and has at least one register."""
@@ -145,18 +146,11 @@ def _raised_sparse(
     size, held, length = _opcode(data, at)
     if held >= value:
         return data, start
-    if length == 1:
-        pieces = bytes((_run(value, 1),))
-    else:
-        left, right = index - first, first + length - 1 - index
-        make = _zeros if held == 0 else lambda count: bytes((_run(held, count),))
-        pieces = (make(left) if left else b"") + bytes((_run(value, 1),)) + (make(right) if right else b"")
-        if len(pieces) > size and len(data) + len(pieces) - size > sparse_bytes_max:
-            return _raised_dense(dense(data), index, value), start
-    changed = bytearray(data)
-    changed[at : at + size] = pieces
-    _merge_runs(changed, HEADER_BYTES if before is None else before)
-    return bytes(changed), start
+    pieces = _run_bytes(held, index - first) + _run_bytes(value, 1) + _run_bytes(held, first + length - 1 - index)
+    if len(pieces) > size and len(data) + len(pieces) - size > sparse_bytes_max:
+        return _raised_dense(dense(data), index, value), start
+    changed = b"".join((data[:at], pieces, data[at + size :]))
+    return _with_joined_runs(changed, HEADER_BYTES if before is None else before), start
 
 
 @has_compiled
@@ -225,28 +219,33 @@ def _opcode(data: bytes, at: int) -> tuple[int, int, int]:
     return 2, 0, ((byte & 63) << 8 | data[at + 1]) + 1
 
 
-def _zeros(count: int) -> bytes:
+@lru_cache(maxsize=1024)
+def _run_bytes(value: int, count: int) -> bytes:
+    """Return the run of `count` registers with this value, or nothing for no registers."""
+    if not count:
+        return b""
+    if value:
+        return bytes([(value - 1) << 2 | count - 1 | 0x80])
     if count > _ZERO_MAX:
         return bytes([count - 1 >> 8 | 0x40, count - 1 & 0xFF])
     return bytes([count - 1])
 
 
-def _run(value: int, count: int) -> int:
-    return (value - 1) << 2 | count - 1 | 0x80
-
-
-def _merge_runs(data: bytearray, at: int) -> None:
+def _with_joined_runs(data: bytes, at: int) -> bytes:
     """Join neighbouring runs of the same value, among the next few runs."""
+    if not _MAY_BE_JOINED.search(data, at, at + 2 * _LOOK_AHEAD):
+        return data
     for _ in range(_LOOK_AHEAD):
         if at >= len(data):
-            return
+            break
         byte = data[at]
         if byte & 0x80 and at + 1 < len(data) and data[at + 1] & 0x80 and byte >> 2 == data[at + 1] >> 2:
             count = (byte & 3) + (data[at + 1] & 3) + 2
             if count <= _VALUE_RUN_MAX:
-                data[at : at + 2] = bytes([_run((byte >> 2 & 31) + 1, count)])
+                data = b"".join((data[:at], _run_bytes((byte >> 2 & 31) + 1, count), data[at + 2 :]))
                 continue
         at += 2 if byte & 0xC0 == 0x40 else 1
+    return data
 
 
 @has_compiled
@@ -286,7 +285,11 @@ def dense(data: bytes) -> bytes:
 
 def _dense_with(data: bytes, registers: bytes) -> bytes:
     """Return the dense form with these registers and the rest of the header of `data`."""
-    packed = a2b_base64(registers[::-1].translate(_DIGIT_OF_VALUE))[::-1]
+    if (np := OPTIONAL_NUMPY.get()) is None:
+        packed = a2b_base64(registers[::-1].translate(_DIGIT_OF_VALUE))[::-1]
+    else:
+        first, second, third, fourth = np.frombuffer(registers, "u1").reshape(-1, 4).T.copy()
+        packed = np.column_stack((first | second << 6, second >> 2 | third << 4, third >> 4 | fourth << 2)).tobytes()
     return b"".join((data[:4], bytes((_DENSE,)), data[5:HEADER_BYTES], packed))
 
 

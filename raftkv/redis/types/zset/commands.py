@@ -6,7 +6,7 @@ Commands on ranges are in zset/ranges.py, and those that combine several sorted 
 from __future__ import annotations
 
 from math import isnan
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftkv.commands.numbers import shortest_text
 from raftkv.commands.refusals import SYNTAX, Refused
@@ -34,15 +34,6 @@ _OPTIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
 # ZADD
 
 
-class _Outcome(NamedTuple):
-    """The result of a ZADD: how many members are new, and how many have another score."""
-
-    added: int = 0
-    changed: int = 0
-    score: float | None = None
-    """The score of the last member; None if an option such as NX prevented the change."""
-
-
 @command("zadd", -4, "write denyoom fast", keys="RW update")
 def zadd(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) == 4 and argv[2].upper() not in _OPTIONS:
@@ -62,10 +53,7 @@ def zadd(db: Database, argv: list[bytes]) -> Reply:
     if b"INCR" in options and len(pairs) > 2:
         return _ONE_PAIR
     scores = plain_doubles(pairs[::2]) or [*map(double, pairs[::2])]
-    outcome = _add_all(db, argv[1], scores, pairs[1::2], options)
-    if b"INCR" in options:
-        return outcome.score
-    return outcome.added + outcome.changed if b"CH" in options else outcome.added
+    return add_scores(db, argv[1], scores, pairs[1::2], options)
 
 
 def _add_one(db: Database, key_name: bytes, score: float, name: bytes) -> int:
@@ -93,7 +81,7 @@ def zincrby(db: Database, argv: list[bytes]) -> Reply:
     return score
 
 
-def _add_all(db: Database, key_name: bytes, numbers: list[float], names: list[bytes], options: set[bytes]) -> _Outcome:
+def add_scores(db: Database, key_name: bytes, numbers: list[float], names: list[bytes], options: set[bytes]) -> Reply:
     """Execute a ZADD with these options. Raises Refused."""
     target = db.fetch_to_add(key_name, SortedSet, names)
     thresholds = db.keyspace.thresholds
@@ -108,7 +96,9 @@ def _add_all(db: Database, key_name: bytes, numbers: list[float], names: list[by
             changed += before is not None
     if added or changed:
         db.put_or_touch(key_name, target)
-    return _Outcome(added, changed, last)
+    if b"INCR" in options:
+        return last
+    return added + changed if b"CH" in options else added
 
 
 def _new_score(before: float | None, number: float, options: set[bytes]) -> float | None:

@@ -8,6 +8,7 @@ The commands that search for places are in geo_search.py.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from raftkv.commands.numbers import shortest_text
@@ -18,7 +19,8 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import double
 from raftkv.redis.math import geohash
-from raftkv.redis.types.zset.commands import zadd
+from raftkv.redis.math.double import plain_doubles
+from raftkv.redis.types.zset.commands import add_scores
 from raftkv.redis.types.zset.value import SortedSet
 
 command: Final = Specs("geo", acl="geo")
@@ -26,13 +28,20 @@ command: Final = Specs("geo", acl="geo")
 _UNITS_M: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 _NO_UNIT: Final = Error("ERR unsupported unit provided. please use M, KM, FT, MI")
 
+_ENCODED_TOGETHER_MIN: Final = 4
+"""Fewer places are encoded faster one by one."""
+
 
 def place_of(longitude_text: bytes, latitude_text: bytes) -> tuple[float, float]:
     """Return (longitude, latitude). Raises Refused."""
     longitude, latitude = double(longitude_text), double(latitude_text)
-    if abs(longitude) > geohash.LONGITUDE_MAX or abs(latitude) > geohash.LATITUDE_MAX:
+    if not _is_on_map(longitude, latitude):
         raise Refused(Error(f"ERR invalid longitude,latitude pair {longitude:f},{latitude:f}"))
     return longitude, latitude
+
+
+def _is_on_map(longitude: float, latitude: float) -> bool:
+    return abs(longitude) <= geohash.LONGITUDE_MAX and abs(latitude) <= geohash.LATITUDE_MAX
 
 
 def unit_of(text: bytes) -> float:
@@ -47,13 +56,19 @@ def geoadd(db: Database, argv: list[bytes]) -> Reply:
     at = 2
     while at < len(argv) and argv[at].upper() in (b"NX", b"XX", b"CH"):
         at += 1
-    options, places = argv[2:at], argv[at:]
-    if len(places) % 3 or {b"NX", b"XX"} <= {option.upper() for option in options}:
+    options, places = {option.upper() for option in argv[2:at]}, argv[at:]
+    if not places or len(places) % 3 or {b"NX", b"XX"} <= options:
         return SYNTAX
-    pairs = []
-    for longitude, latitude, name in zip(places[::3], places[1::3], places[2::3], strict=True):
-        pairs += [b"%d" % geohash.encode(*place_of(longitude, latitude)), name]
-    return zadd(db, [b"ZADD", argv[1], *options, *pairs])
+    return add_scores(db, argv[1], [*map(float, _geohashes(places[::3], places[1::3]))], places[2::3], options)
+
+
+def _geohashes(longitude_texts: list[bytes], latitude_texts: list[bytes]) -> Sequence[int]:
+    """Raises Refused for the first invalid place."""
+    if len(longitude_texts) >= _ENCODED_TOGETHER_MIN:
+        longitudes, latitudes = plain_doubles(longitude_texts), plain_doubles(latitude_texts)
+        if longitudes and latitudes and _is_on_map(max(map(abs, longitudes)), max(map(abs, latitudes))):
+            return geohash.encode_all(longitudes, latitudes)
+    return [geohash.encode(*place) for place in map(place_of, longitude_texts, latitude_texts)]
 
 
 @command("geopos", -2, "readonly", keys="RO access")
