@@ -3,7 +3,7 @@
     python -m benchmarks.commands                        # all lines of command_lines.py
     python -m benchmarks.commands ZADD --old CHECKOUT    # those that begin so, beside another version
 
-Three members are compared with a Redis primary that has two replicas, without WAIT. Both sync every write, have the
+Three members are compared with a Redis 8 primary that has two replicas, without WAIT. Both sync every write, have the
 same keys, and get the same commands from 50 clients. The time is that of all threads of the leader or the primary.
 A machine may change its speed at any time, so the systems take turns, and the result is the median of the rounds.
 """
@@ -26,12 +26,12 @@ from rich.table import Table
 from benchmarks import commands_table
 from benchmarks.command_lines import LINES, commands_in, preparation
 from benchmarks.commands_table import CPU, REDIS, ratios, times_us
-from benchmarks.conditions import conditions
+from benchmarks.conditions import conditions, first_line, version_in
 from benchmarks.loadgen import Generator, GeneratorFailed, Workload, build
 from benchmarks.loads import CLIENTS
 from benchmarks.peers.base import Peer
 from benchmarks.peers.raftkv import Raftkv, of_checkout
-from benchmarks.peers.redis import RedisWait
+from benchmarks.peers.redis import RedisReplicas, redis8
 from benchmarks.resp import RespClient, pack
 from benchmarks.samples import Result, Sample, rounded
 from benchmarks.targets import OURS
@@ -127,9 +127,10 @@ def main(
         raise typer.BadParameter("no line of benchmarks/command_lines.py begins so")
     if update_docs and (beginnings or pipeline > 1):
         raise typer.BadParameter("--update-docs needs all lines, and no pipeline")
-    kinds = {OURS: Raftkv, **({OLD: of_checkout(old.resolve())} if old else {}), REDIS: RedisWait}
+    kinds = {OURS: Raftkv, **({OLD: of_checkout(old.resolve())} if old else {}), REDIS: RedisReplicas}
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
         result, generator = Result(conditions(Path(scratch)), []), Generator(build(Path(scratch)))
+        result.conditions["Redis"] = version_in(first_line(redis8(), "--version"))
         peers = {row: start(stack, kind) for row, kind in kinds.items()}
         for line in track(lines, "measuring", disable=not sys.stdout.isatty()):
             loads = {row: LineLoad(generator, peer, line, pipeline) for row, peer in peers.items()}

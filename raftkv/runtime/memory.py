@@ -186,12 +186,22 @@ class MemoryGauge:
         """For how long memory was full since the start, all times together."""
 
         self._full_since_ms: int | None = None
+        self._shared_key: object = None
+        self._shared_bytes = 0
 
     def used_bytes(self) -> int:
         """About how many bytes are in use: RAM without memory that is free for new values."""
         if _live_bytes is None:
             return self._estimate.used_bytes()
         return min(resident_bytes(), PROGRAM.size_bytes + max(0, _live_bytes() - PROGRAM.live_bytes))
+
+    def shared_used_bytes(self, state: object, now_ms: int) -> int:
+        """Like `used_bytes`, which reads thousands of pages. Callers with an equal `state` share one measurement, for
+        at most LOOK_INTERVAL_MS."""
+        key = state, now_ms // LOOK_INTERVAL_MS
+        if key != self._shared_key:
+            self._shared_key, self._shared_bytes = key, self.used_bytes()
+        return self._shared_bytes
 
     def is_due(self, now_ms: int) -> bool:
         return now_ms - self._looked_ms >= LOOK_INTERVAL_MS

@@ -182,7 +182,7 @@ class RequestParser:
     @property
     def buffered_bytes(self) -> int:
         """The memory for this client: unparsed bytes, the incomplete command, and commands in `_ready`."""
-        ready_bytes = sum(map(len, chain.from_iterable(self._ready)))
+        ready_bytes = sum(map(len, chain.from_iterable(self._ready))) if self._ready else 0
         unparsed_bytes = len(self._data) - self._position + self._more_bytes
         return ready_bytes + unparsed_bytes + self._argv_bytes + len(self._bulk)
 

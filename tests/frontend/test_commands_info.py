@@ -85,6 +85,16 @@ def test_info_counts(client: Client, cluster: Cluster) -> None:
     assert len(shown["run_id"]) == len(shown["master_replid"]) == 40
 
 
+def test_clients_of_one_pass_share_a_measurement_of_memory(cluster: Cluster, monkeypatch) -> None:
+    clients = [cluster.connect() for _ in range(3)]
+    monkeypatch.setattr(cluster.frontend.memory, "used_bytes", iter(range(1, 100)).__next__)
+    for client in clients:
+        client.post([b"INFO", b"memory"])
+    cluster.run()
+    [shared] = {int(re.search(rb"used_memory:(\d+)", client.receive())[1]) for client in clients}
+    assert int(info(clients[0], "memory")["used_memory"]) > shared
+
+
 def test_replication_on_the_leader(three: Cluster) -> None:
     client = three.connect()
     client.ask("set a 1")

@@ -172,8 +172,10 @@ def _clients(frontend: Frontend) -> Fields:
 
 
 def _memory(frontend: Frontend) -> Fields:
-    """`used_memory` is an estimate: see `runtime/memory.py`."""
-    used_bytes, in_ram_bytes = frontend.memory.used_bytes(), resident_bytes()
+    """`used_memory` is an estimate: see `runtime/memory.py`. Some libraries send INFO on each new connection, so the
+    clients of one pass of the event loop share it."""
+    state, in_ram_bytes = (frontend.event_loop.passes, frontend.replica.applied), resident_bytes()
+    used_bytes = min(in_ram_bytes, frontend.memory.shared_used_bytes(state, frontend.now_ms()))
     peak_bytes = max(in_ram_bytes, peak_resident_bytes())
     system_bytes = available_bytes()
     limit_bytes = frontend.settings.redis.memory_bytes_max
@@ -254,7 +256,7 @@ def _persistence(frontend: Frontend) -> Fields:
         "aof_last_write_status": "ok",
         "log_fsync": frontend.settings.storage.fsync,
         "log_entries_unsynced": status.last - status.synced,
-        **_disk(frontend),
+        **_disk(frontend, status),
         **_backups(frontend, status),
         "scrub_last_time": (frontend.scrub.ended_ms or 0) // 1000,
         "scrub_last_bytes": frontend.scrub.read_bytes,
@@ -289,7 +291,7 @@ def _backups(frontend: Frontend, status: GroupStatus) -> Fields:
     }
 
 
-def _disk(frontend: Frontend) -> Fields:
+def _disk(frontend: Frontend, status: GroupStatus) -> Fields:
     """Empty until the disk was measured for the first time."""
     found = frontend.disk_watch.found
     if found is None:
@@ -297,7 +299,7 @@ def _disk(frontend: Frontend) -> Fields:
     return {
         "disk_free_bytes": found.free,
         "disk_reserve_bytes": found.reserve,
-        "disk_is_full": int(not frontend.replica.status().has_disk_room),
+        "disk_is_full": int(not status.has_disk_room),
     }
 
 
@@ -581,7 +583,7 @@ def health_fields(frontend: Frontend) -> Fields:
         "rdb_last_bgsave_status": "err" if replica.snapshots.last_failed else "ok",
         **_certificate(frontend),
         **_unresolved(frontend),
-        **_disk(frontend),
+        **_disk(frontend, status),
         **_backups(frontend, status),
         **_histories(frontend),
         **_damage(frontend),

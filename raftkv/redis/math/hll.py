@@ -273,9 +273,10 @@ def _dense_registers(data: bytes) -> bytes:
         return b2a_base64(data[: HEADER_BYTES - 1 : -1], newline=False).translate(_DIGIT_VALUES)[::-1]
     # Three bytes hold four registers. They are read as one word, together with the byte before them.
     words = np.ndarray(REGISTERS // 4, "<u4", data, offset=HEADER_BYTES - 1, strides=(3,)).copy()
-    two_in_each_half = words >> 8 & 0x00000FFF | words >> 4 & 0x0FFF0000
-    one_in_each_byte = two_in_each_half & 0x003F003F | two_in_each_half << 2 & 0x3F003F00
-    return bytes(one_in_each_byte.astype("<u4", copy=False).data)
+    words >>= 8
+    words += (words & 0x00FFF000) * 15  # moves these bits up by four, so each half of the word has two registers
+    words += (words & 0x0FC00FC0) * 3  # moves these up by two, so each byte has one
+    return bytes(words.tobytes())
 
 
 def dense(data: bytes) -> bytes:
@@ -288,8 +289,12 @@ def _dense_with(data: bytes, registers: bytes) -> bytes:
     if (np := OPTIONAL_NUMPY.get()) is None:
         packed = a2b_base64(registers[::-1].translate(_DIGIT_OF_VALUE))[::-1]
     else:
-        first, second, third, fourth = np.frombuffer(registers, "u1").reshape(-1, 4).T.copy()
-        packed = np.column_stack((first | second << 6, second >> 2 | third << 4, third >> 4 | fourth << 2)).tobytes()
+        words = np.frombuffer(registers, "<u4")  # the steps of `_dense_registers` in reverse
+        words = words & 0x003F003F | words >> 2 & 0x0FC00FC0
+        words = words & 0x00000FFF | words >> 4 & 0x00FFF000
+        triples = np.empty(len(words), [("low", "<u2"), ("high", "u1")])
+        triples["low"], triples["high"] = words, words >> 16
+        packed = triples.tobytes()
     return b"".join((data[:4], bytes((_DENSE,)), data[5:HEADER_BYTES], packed))
 
 
@@ -299,7 +304,7 @@ _HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS, "little")
 def merged(left: bytes, right: bytes) -> bytes:
     """Return the higher value of each register."""
     if (np := OPTIONAL_NUMPY.get()) is not None:
-        return bytes(np.maximum(np.frombuffer(left, "u1"), np.frombuffer(right, "u1")).data)
+        return bytes(np.maximum(np.frombuffer(left, "u1"), np.frombuffer(right, "u1")).tobytes())
     one, other = int.from_bytes(left, "little"), int.from_bytes(right, "little")
     # A register takes six bits of its byte. With the highest bit set, the subtraction borrows nothing from the next
     # byte. This bit stays set where `one` is not below `other`.

@@ -144,8 +144,7 @@ def hmget(db: Database, argv: list[bytes]) -> Reply:
     found = db.peek_as(argv[1], Hash)
     if found is None:
         return [None] * (len(argv) - 2)
-    find = found.members.get
-    return [find(field) for field in argv[2:]]
+    return [*map(found.members.get, argv[2:])]
 
 
 @command("hlen", 2, "readonly fast", keys="RO")

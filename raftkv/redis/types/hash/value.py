@@ -8,11 +8,14 @@ from types import MappingProxyType
 from typing import Final, Self
 
 from raftkv.compiled import has_compiled
+from raftkv.redis.engine import tables
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import DictCollection
 
 _COMPACT: Final = b"listpack"
+_FEW: Final = 8
+"""Up to so many fields and values are set faster one by one."""
 
 
 @has_compiled
@@ -48,8 +51,11 @@ class Hash(DictCollection[bytes]):
     def put_all(self, pairs: list[bytes]) -> int:
         """Like `set_all`, but the encoding stays."""
         before = len(self.members)
-        for at in range(0, len(pairs), 2):
-            self.put(pairs[at], pairs[at + 1])
+        if len(pairs) > _FEW and self._index is None and before + len(pairs) <= tables.DICT_KEYS_MAX:
+            self.members.update(zip(pairs[::2], pairs[1::2], strict=True))  # `put` would do nothing else
+        else:
+            for at in range(0, len(pairs), 2):
+                self.put(pairs[at], pairs[at + 1])
         return len(self.members) - before
 
     def persist(self, field: bytes) -> bool:  # noqa: ARG002

@@ -79,10 +79,9 @@ def _with_many(data: bytes, elements: list[bytes], sparse_bytes_max: int) -> byt
         if known[index] >= value:
             continue
         known[index] = value
-        if not hll.is_dense(data):
-            bytes_read += len(data)
-            if bytes_read > _SPARSE_WORK_MAX:
-                data = hll.dense(data)
+        bytes_read += len(data)
+        if bytes_read > _SPARSE_WORK_MAX:
+            data = hll.dense(data)
         data = hll.raised(data, index, value, sparse_bytes_max)
     return data
 
