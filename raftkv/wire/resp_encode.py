@@ -197,6 +197,12 @@ def _append_all(out: ReplyBuffer, replies: Iterable[Any], resp3: bool) -> None:
             append(null)
         elif type(reply) is int:
             append(_SMALL_INTEGERS[reply] if 0 <= reply <= _SMALL_MAX else b":%d\r\n" % reply)
+        elif type(reply) is float:
+            _write_double(out, shortest_text(reply), resp3)
+        elif type(reply) is list:
+            out.weigh(len(reply))
+            append(b"*%d\r\n" % len(reply))
+            _append_items(out, reply, resp3)
         else:
             (_WRITERS.get(type(reply)) or _inherited_writer(reply))(out, reply, resp3)
 
@@ -323,6 +329,8 @@ def _write_int(out: ReplyBuffer, reply: int, _resp3: bool) -> None:
 def _write_double(out: ReplyBuffer, text: bytes, resp3: bool) -> None:
     if resp3:
         out.append(b",%b\r\n" % text)
+    elif len(text) < WEIGHT_BYTES:
+        out.append(_SMALL_BULK_HEADERS[len(text)] + text + _CRLF)
     else:
         _write_bytes(out, text, resp3)
 
