@@ -127,7 +127,9 @@ def main(
         raise typer.BadParameter("no line of benchmarks/command_lines.py begins so")
     if update_docs and (beginnings or pipeline > 1):
         raise typer.BadParameter("--update-docs needs all lines, and no pipeline")
-    kinds = {OURS: Raftkv, **({OLD: of_checkout(old.resolve())} if old else {}), REDIS: RedisReplicas}
+    kinds: dict[str, type[Peer]] = {OURS: Raftkv, REDIS: RedisReplicas}
+    if old:
+        kinds[OLD] = of_checkout(old.resolve())
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
         result, generator = Result(conditions(Path(scratch)), []), Generator(build(Path(scratch)))
         result.conditions["Redis"] = version_in(first_line(redis8(), "--version"))

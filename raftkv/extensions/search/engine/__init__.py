@@ -1,4 +1,4 @@
-"""One index on one member. Only a member with an index imports this package, and with it numpy.
+"""One index on one member. Only a member with an index imports this package, which needs numpy.
 
 view.py          what the server calls
 index.py         adds and removes documents, and compacts segments
