@@ -1,11 +1,14 @@
-// `node bullmq.mjs PORT IN_FLIGHT WARMUP_SECONDS SECONDS`: one queue and one worker of BullMQ. Each completed job is
+// `node bullmq.mjs PORT IN_FLIGHT WARMUP_SECONDS SECONDS`: one queue and its workers in BullMQ. Each completed job is
 // replaced by a new one. Prints one line after the warm-up, and then the fields of a LoadResult.
 
 import assert from "node:assert";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 
 const [port, inFlight, warmupSeconds, seconds] = process.argv.slice(2).map(Number);
 const PATIENCE_SECONDS = 60;
+// A single worker fetches its jobs one after the other, which would measure only the latency of a write.
+const WORKERS = 10;
 const text = "x".repeat(200);
 
 function fail(error) {
@@ -15,15 +18,19 @@ function fail(error) {
 
 const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null };
 const queue = new Queue("jobs", { connection, defaultJobOptions: { removeOnComplete: true } });
-const worker = new Worker("jobs", async ({ data }) => data.number, { connection, concurrency: inFlight });
 const onCompleted = new Map();
-worker.on("completed", (job, number) => onCompleted.get(number)());
-worker.on("error", fail);
+for (let count = 0; count < WORKERS; count++) {
+  const worker = new Worker("jobs", async ({ data }) => data.number, { connection, concurrency: inFlight / WORKERS });
+  worker.on("completed", (job, number) => onCompleted.get(number)());
+  worker.on("error", fail);
+}
 queue.on("error", fail);
 process.on("uncaughtException", fail);
 setTimeout(fail, 1000 * (warmupSeconds + seconds + PATIENCE_SECONDS), new Error("a job was not completed"));
 
 let started = 0;
+let done = 0;
+let isOver = false;
 
 async function runJob() {
   const number = started++;
@@ -31,26 +38,28 @@ async function runJob() {
   await queue.add("echo", { number, text });
   await completed;
   onCompleted.delete(number);
+  done++;
 }
 
-async function runFor(duration) {
-  const startedBefore = started;
-  const cpuBefore = process.cpuUsage();
-  const began = performance.now();
-  const elapsed = () => (performance.now() - began) / 1000;
-  async function produce() {
-    while (elapsed() < duration) await runJob();
-  }
-  await Promise.all(Array.from({ length: inFlight }, produce));
-  const ops = started - startedBefore;
-  const { user, system } = process.cpuUsage(cpuBefore);
-  return { ops, total_ops: ops, ops_per_second: ops / elapsed(), cpu_seconds: (user + system) / 1e6, wall_seconds: elapsed() };
+async function produce() {
+  while (!isOver) await runJob();
 }
 
 await runJob(); // The server compiles the scripts.
-await runFor(warmupSeconds);
+const producers = Array.from({ length: inFlight }, produce);
+await sleep(1000 * warmupSeconds);
 console.log("warm");
-const result = await runFor(seconds);
+
+const before = { done, cpu: process.cpuUsage(), ms: performance.now() };
+await sleep(1000 * seconds);
+const elapsed = (performance.now() - before.ms) / 1000;
+const { user, system } = process.cpuUsage(before.cpu);
+const ops = done - before.done;
+const result = { ops, ops_per_second: ops / elapsed, cpu_seconds: (user + system) / 1e6, wall_seconds: elapsed };
+
+isOver = true;
+await Promise.all(producers);
+result.total_ops = done - before.done;
 const left = (await queue.count()) + (await queue.getActiveCount()) + (await queue.getFailedCount());
 assert.equal(left, 0, "jobs are left in the queue");
 console.log(JSON.stringify(result));

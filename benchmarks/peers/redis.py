@@ -60,14 +60,14 @@ class Redis(Peer):
     needs = "redis-server"
     member_count = 1
 
-    def program(self) -> str:
+    def executable(self) -> str:
         return self.needs
 
     def start(self) -> None:
         self._tls_port, *self.ports = free_ports(1 + self.member_count)
         for at, port in enumerate(self.ports):
             primary = self.ports[0] if at else None
-            argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts, self.program())
+            argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts, self.executable())
             if self.certificate and primary is None:
                 argv += ["--tls-port", str(self._tls_port), "--tls-auth-clients", "no"]
                 argv += ["--tls-cert-file", self.certificate, "--tls-key-file", self.certificate]
@@ -111,7 +111,7 @@ class RedisReplicas(Redis):
     def check_available(cls) -> None:
         redis8()
 
-    def program(self) -> str:
+    def executable(self) -> str:
         return redis8()
 
     def start(self) -> None:
