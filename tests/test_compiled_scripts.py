@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from itertools import product
+from itertools import chain, product, repeat
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,7 +15,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftkv import compiled
-from raftkv.lua.values import RULES, RULES_OF_VERSION_10, LuaError, OutOfSteps, Runtime, Table
+from raftkv.lua.values import FIRST_SLICE_STEPS, RULES, RULES_OF_VERSION_10, LuaError, OutOfSteps, Runtime, Table
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
@@ -78,6 +79,17 @@ def test_a_member_without_compiled_code_reaches_the_same_state() -> None:
         text=True,
     )
     assert pure.splitlines() == transcript().splitlines()
+
+
+@pytest.mark.parametrize("steps_before", range(8))
+@pytest.mark.parametrize("statement", [b"redis.pcall('INCR', 'n')", b"local key = 'job:' .. i"])
+def test_a_memory_error_between_two_slices_stops_the_member(statement: bytes, steps_before: int) -> None:
+    """As an error reply, it would end the script on this member alone."""
+    machine = RedisMachine()
+    machine.keyspace.host.runner.runtime.on_long_run = Mock(side_effect=chain([MemoryError], repeat(None)))
+    text = b"for _ = 1, %d do end for i = 1, 100 do %b end" % (FIRST_SLICE_STEPS - 100 + steps_before, statement)
+    with pytest.raises(MemoryError):
+        machine.handle_write(Context(index=1, term=1, time_ms=1, seed=1, version=NEWEST), [[b"EVAL", text, b"0"]])
 
 
 def described(value):

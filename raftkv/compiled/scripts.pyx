@@ -15,7 +15,7 @@ from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memcpy
 
 cdef extern from "Python.h":
-    PyObject *PyIter_Next(object)
+    PyObject *PyIter_Next(object) except? NULL
 
 python = {}
 """Name -> the Python function. `has_compiled` fills this."""
@@ -62,7 +62,7 @@ cdef inline object _call(function, first, second):
 
 # ---- steps, memory and arrays (lua/values.py)
 
-cdef bint _take(steps, Py_ssize_t count) noexcept:
+cdef bint _take(steps, Py_ssize_t count) except -1:
     """Take up to `count` steps from the iterator. Return whether there were enough."""
     cdef PyObject *step
     for _ in range(count):
