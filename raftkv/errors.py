@@ -211,9 +211,9 @@ class ReplayDiffers(WrongMachine):
         to_do = to_do or (
             f"start the previous code. Then {HOW_TO_DEPLOY}. If the previous code is gone or nondeterministic, rebuild"
             " this member from a running majority. If there is none, accept the changed data at one member only: run"
-            f" `raftkv recover` on the one with the newest log, start it with the flag that it prints, and rebuild the"
-            f" others. This member's flag is --machine-accept-replay {index} (a cluster of one needs nothing else). See"
-            " docs/guides/changing-code.md#when-a-member-refuses-to-start"
+            f" `raftkv recover` on the one with the newest log, start it with the flag that its refusal prints, and"
+            f" rebuild the others. This member's flag is --machine-accept-replay {index} (a cluster of one needs"
+            " nothing else). See docs/guides/changing-code.md#when-a-member-refuses-to-start"
         )
         super().__init__(
             f"other code, or with nondeterministic code: replaying entry {index} changes the result of"

@@ -83,7 +83,7 @@ def _in_each_group(admin: AdminClient, work: Callable[[AdminClient], object]) ->
         return [work(admin)]
     results, failures = [], []
     for number, group in groups.items():
-        print_line(f"shard {number}" if number == min(groups) else f"\ngroup {number}", "bold")
+        print_line(f"shard {number}" if number == min(groups) else f"\nshard {number}", "bold")
         try:
             results.append(work(admin.for_group(group)))
         except (NotDone, OutcomeUnknown) as error:

@@ -268,3 +268,15 @@ def test_that_a_new_member_never_came_is_told_with_what_is_certain() -> None:
     assert result.exit_code == 1
     assert isinstance(result.exception, CommandError)
     assert "RAFT.NODE REMOVE 9 takes it back" in str(result.exception)
+
+
+def test_each_shard_has_a_heading() -> None:
+    replies: dict[str, object] = {"HELLO": HELLO, "RAFT.VERIFY": verdict((1, "ab" * 32, "equal"))}
+    with member(replies) as address:
+        groups = [
+            {"group": each, "members": [peer(each, connected=True, heard_ms=0, client_address=address)]}
+            for each in (1, 2)
+        ]
+        replies["RAFT.STATUS"] = status(1, leader=1, group=1, groups=groups)
+        result = run("member", "verify", "--at", address)
+    assert [part.splitlines()[0] for part in result.output.split("\n\n")] == ["shard 1", "shard 2"]
