@@ -117,6 +117,13 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         for part in parts:
             self.handlers.update(part.messages())
 
+    def let_parts_work(self) -> bool:
+        """Call `Part.work` of the parts that are awake. Returns whether any has more work."""
+        has_more = False
+        for part in list(self.awake):
+            has_more = part.work() or has_more
+        return has_more
+
     def named(self, error: Failure) -> Failure:
         """Return an error about the leader or the quorum, with the number of the group if there are several."""
         return error.in_group(self.named_group) if self.named_group else error

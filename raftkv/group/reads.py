@@ -250,6 +250,7 @@ class FollowerReads:
         self._needs_time = False
         """`Question.needs_time` of the next question."""
 
+        self._group = group
         self._node = group.node
         self._state = group.state
         self._reader = reader
@@ -299,8 +300,8 @@ class FollowerReads:
         for request in question.requests:
             tell(request)
 
-    def take_answerable(self) -> list[Request]:
-        """Take reads that may be answered from the present state."""
+    def serve(self) -> None:
+        """Answer the reads whose read index this member has applied."""
         while self.confirmed and self.confirmed[0].read_index <= self._state.applied:
             question = self.confirmed.popleft()
             requests = question.requests
@@ -311,8 +312,11 @@ class FollowerReads:
             self.waiting.on_answered(requests)
             for request in requests:
                 self.answered += request.clients
-            return requests
-        return []
+            answer(requests, self._reader.read_requests(requests))
+        if self._node.role is Role.LEADER:  # this member was elected since it asked, so some reads must ask again
+            self._group.pending.reads.add_all(self.requeue())
+        if self.wants_turn:
+            self._group.ask_turn()
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them."""

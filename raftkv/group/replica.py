@@ -46,7 +46,7 @@ from raftkv.group.callbacks import Callbacks
 from raftkv.group.changes.comparison import ChainComparison
 from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.deferral import estimating
-from raftkv.group.events import Event, MembersChanged, PeerConnected, RoleChanged
+from raftkv.group.events import Event, PeerConnected
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
 from raftkv.group.forwarding.receiver import ForwardReceiver
 from raftkv.group.forwarding.router import Router
@@ -77,8 +77,9 @@ from raftkv.group.parts.users import UserChanges
 from raftkv.group.parts.view_upkeep import ViewUpkeep
 from raftkv.group.proposer import Proposer
 from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor
-from raftkv.group.request import LONG_WEIGHT, Request, answer
+from raftkv.group.request import LONG_WEIGHT, Request
 from raftkv.group.retries import Retries
+from raftkv.group.role_events import RoleEvents
 from raftkv.group.settings import GroupSettings
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.manager import Snapshots
@@ -203,8 +204,7 @@ class Replica:
         """A live view of the parts that have work."""
 
         self._part_ticks = PartTicks(group)
-        self._announced_leadership: tuple[Role, int, int | None] | None = None
-        self._announced_members = node.members
+        self._announced = RoleEvents(node, self.events)
         self._known_leader_id: int | None = None
         self._leads_in_term = 0
         """The newest term in which this member has led with all earlier entries applied."""
@@ -571,37 +571,20 @@ class Replica:
         try:
             output = node.take_output()
         except StorageCorrupt as error:
-            output = self._output_without_stored_entries(error)
+            output = _output_without_stored_entries(group, error)
         write = None
         if output.entries or output.hard_state is not None or output.snapshot_position is not None:
             write = Write(output.hard_state, output.entries, output.snapshot_position)
         chunks = self.snapshots.chunks() if node.wanting_snapshot or self.snapshots.sender.transfers else ()
         jobs = self.snapshots.take_jobs() if self.snapshots.jobs else []
-        if (node.role, node.term, node.leader_id) != self._announced_leadership:
-            self._announce_leadership()
-        if node.members is not self._announced_members:  # by identity: a promotion leaves the set equal
-            self._announce_members()
+        if (node.role, node.term, node.leader_id) != self._announced.leadership:
+            self._announced.on_leadership_changed()
+        if node.members is not self._announced.members:  # by identity: a promotion leaves the set equal
+            self._announced.on_members_changed()
         if group.named_group and group.links.sends:
             group.links.sends[:0] = group.moments.tell(group.links.sends, node.leader_id)
         sends = group.links.take(output, chunks) if group.links.sends or chunks else output.now
         return Turn(output.sequence, write, sends, jobs, output.after_sync)
-
-    def _output_without_stored_entries(self, error: StorageCorrupt) -> Output:
-        """Another member needs old entries that are damaged. The state in memory is sound, so a snapshot can take the
-        place of the entries that are only on the disk."""
-        node = self.node
-        self.group.report("reading old entries for another member", error)
-        node.unreadable = min(self.state.applied, node.log.memory_first - 1)
-        return node.take_output()
-
-    def _announce_leadership(self) -> None:
-        node = self.node
-        self._announced_leadership = node.role, node.term, node.leader_id
-        self.events.append(RoleChanged(node.role.value, node.term, node.leader_id))
-
-    def _announce_members(self) -> None:
-        self._announced_members = self.node.members
-        self.events.append(MembersChanged())
 
     def _on_role(self) -> None:
         """This member has another leader, or the core has changed its role since the last turn, perhaps often."""
@@ -635,7 +618,10 @@ class Replica:
         if state.applied < node.log.commit and not self.applier.rests:
             self.applier.apply_committed()
         if node.role is Role.LEADER and self._leads_in_term != node.term and state.applied >= node.term_start:
-            self._begin_to_lead()
+            self._leads_in_term = node.term
+            for part in group.parts:
+                part.on_lead()
+            self.needs_turn = True  # from now on, requests may enter the log
         if self.users.have_changed:  # `Retries.reconsider` comes before the answers to reads
             self.users.have_changed = False
             self.needs_turn = self.can_answer = True
@@ -643,38 +629,15 @@ class Replica:
         if self.reads.rounds or self.reads.confirmed:
             self.reads.serve()
         if self.follower_reads.confirmed:
-            self._answer_follower_reads()
+            self.follower_reads.serve()
         has_more = state.applied < node.log.commit and not self.applier.rests
         if group.awake:
-            has_more = self._let_parts_work() or has_more
+            has_more = group.let_parts_work() or has_more
         self.can_answer = has_more
         if group.links.sends or self.snapshots.jobs or self.reads.awaits_clock:
             self.needs_turn = True
         elif group.pending.writes.clients or group.pending.reads.clients:
             self.needs_turn = self.needs_turn or self._can_begin
-        return has_more
-
-    def _begin_to_lead(self) -> None:
-        """This leader has applied its first entry, and thus all entries of earlier terms."""
-        self._leads_in_term = self.node.term
-        for part in self.group.parts:
-            part.on_lead()
-        self.needs_turn = True  # from now on, requests may enter the log
-
-    def _answer_follower_reads(self) -> None:
-        """Answer the reads whose read index this member has applied."""
-        reads = self.follower_reads
-        while requests := reads.take_answerable():
-            answer(requests, self._reader.read_requests(requests))
-        if self.node.role is Role.LEADER:  # this member was elected since it asked, so some reads may have to ask again
-            self.group.pending.reads.add_all(reads.requeue())
-        self.needs_turn = self.needs_turn or reads.wants_turn
-
-    def _let_parts_work(self) -> bool:
-        """Return whether any part has more work."""
-        has_more = False
-        for part in list(self.group.awake):
-            has_more = part.work() or has_more
         return has_more
 
     @property
@@ -683,3 +646,12 @@ class Replica:
         writes = self.group.pending.writes
         has_writes = writes.is_ready and self._proposer.has_room
         return self.group.may_propose and (has_writes or self.reads.may_begin)
+
+
+def _output_without_stored_entries(group: ReplicaContext, error: StorageCorrupt) -> Output:
+    """Another member needs old entries that are damaged. The state in memory is sound, so a snapshot can take the place
+    of the entries that are only on the disk."""
+    node = group.node
+    group.report("reading old entries for another member", error)
+    node.unreadable = min(group.state.applied, node.log.memory_first - 1)
+    return node.take_output()
