@@ -25,7 +25,7 @@ from operator import attrgetter
 from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ, Command, Kind
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import may_be_for_other_group, redirection, redirects_to_groups
 from raftkv.frontend.client_batch import BATCH_BYTES_MAX, ClientBatch, FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
@@ -299,7 +299,7 @@ class FastPath:
                 batch.on_replies(read, 0, len(commands))
             elif kind == LOCAL:
                 mark = frontend.meter.begin()
-                replies = frontend.publishing.publish_all(commands)
+                replies: list[Reply] = [*frontend.publishing.publish_all(commands)]
                 frontend.meter.end(mark, commands)
                 batch.on_replies(replies, 0, len(commands))
             else:

@@ -226,6 +226,13 @@ def test_nothing_remains():
     assert run_seeds(SEEDS).keys() >= sessions | {"move", "crash", "partition", "failed", "disconnected", "abandoned"}
 
 
+@pytest.mark.deep
+def test_nothing_remains_on_the_fast_path(monkeypatch):
+    """A slow log for every command turns the fast path off."""
+    monkeypatch.delitem(SETTINGS, "log_slow_us_min")
+    run_seeds(SEEDS)
+
+
 def test_a_seed_repeats_its_run():
     assert run_seeds([1]) == run_seeds([1])
 

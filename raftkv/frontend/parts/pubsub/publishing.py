@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Self
 
-from raftkv.commands.replies import Error, Reply
+from raftkv.commands.replies import Error
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.pubsub.broadcast import Broadcast
 from raftkv.frontend.parts.pubsub.key_events import KeyEvents
@@ -155,31 +155,38 @@ class Publishing(FrontendPart[Subscriber]):
             self.broadcast.publish([publication], is_awaited=True)
             self.deliver([publication])
             return len(self.audiences.of[kind].get(channel, ()))
-        return self._publish_run([publication])
+        return self._publish([publication])[0]
 
-    def publish_all(self, commands: list[list[bytes]]) -> list[Reply]:
+    def publish_all(self, commands: list[list[bytes]]) -> list[int]:
         """Like `publish`, for valid commands that the fast path has accepted while `takes_many` was true."""
-        replies: list[Reply] = []
-        for run in _runs([Publication(CHANNEL_KINDS[name], channel, message) for name, channel, message in commands]):
-            replies += [self._publish_run(run)] * len(run)
-        return replies
+        return self._publish([Publication(CHANNEL_KINDS[name], channel, text) for name, channel, text in commands])
 
-    def _publish_run(self, run: list[Publication]) -> int:
-        audiences = self.audiences.reached_by(run[0].kind, run[0].channel)
-        self._compared += self._comparing
-        here = elsewhere = 0
-        for _, audience in audiences:
-            here += len(audience.clients)
-            elsewhere += audience.elsewhere
-        self.broadcast.publish(run, is_awaited=elsewhere > 0)
-        if not elsewhere and len(self.broadcast.unsent) == len(run):  # they wait for the next tick
+    def _publish(self, publications: list[Publication]) -> list[int]:
+        """Return the number of subscribers of each message. Hot."""
+        counts: list[int] = []
+        is_awaited = False
+        for run in _runs(publications):
+            audiences = self.audiences.reached_by(run[0].kind, run[0].channel)
+            here = elsewhere = 0
+            for _, audience in audiences:
+                here += len(audience.clients)
+                elsewhere += audience.elsewhere
+            counts += [here + elsewhere] * len(run)
+            is_awaited = is_awaited or elsewhere > 0
+            if here:
+                self._send_or_queue(audiences, run)
+        self._compared += self._comparing * len(publications)
+        self.broadcast.publish(publications, is_awaited=is_awaited)
+        if not is_awaited and len(self.broadcast.unsent) == len(publications):  # they wait for the next tick
             self.wake()
+        return counts
+
+    def _send_or_queue(self, audiences: list[tuple[bytes | None, Audience]], run: list[Publication]) -> None:
         if self._queue or not self._may_send:
             self.deliver(run)
-        elif here:
+        else:
             self._queue.append((_send(audiences, run), _do_nothing))
             self._send_queued()
-        return here + elsewhere
 
     @property
     def _comparing(self) -> int:
