@@ -42,6 +42,7 @@ _COMBINED_BYTES: Final = 16 * BLOCK_BYTES
 _NUMPY_BYTES_MIN: Final = 4 * BLOCK_BYTES
 """Fewer bytes are counted faster without numpy."""
 
+_ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _ZEROS: Final = bytes(_COUNTED_BYTES)
 _ONES: Final = b"\xff" * _SEARCHED_BYTES
 _INVERTED: Final = bytes(range(255, -1, -1))
@@ -165,20 +166,22 @@ def bitcount(db: Database, argv: list[bytes]) -> Reply:
     if bits is None or (len(argv) > 2 and _is_reversed(argv[2], argv[3])):
         return 0
     if not (bits.first | bits.stop) & 7 and bits.stop - bits.first <= 8 * BLOCK_BYTES:
-        return count_ones(found[bits.first >> 3 : bits.stop >> 3])
+        return int.from_bytes(found[bits.first >> 3 : bits.stop >> 3]).bit_count()
     return sum(count_ones(block) for _, block in _blocks(found, bits, 0, _COUNTED_BYTES))
 
 
 def count_ones(data: bytes) -> int:
     if _ZEROS.startswith(data):  # most long strings have many zeros
         return 0
-    if len(data) <= BLOCK_BYTES:
-        return int.from_bytes(data, "big").bit_count()
+    counted = start = 0
     np = OPTIONAL_NUMPY.get() if len(data) >= _NUMPY_BYTES_MIN else None
-    if np is None or not hasattr(np, "bitwise_count"):  # numpy 1 lacks it
-        return sum(count_ones(data[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES))
-    words = np.frombuffer(data, "<u8", len(data) // 8)
-    return int(np.bitwise_count(words).sum(dtype="u4")) + count_ones(data[words.nbytes :])
+    if np is not None and hasattr(np, "bitwise_count"):  # numpy 1 lacks it
+        words = np.frombuffer(data, "<u8", len(data) // 8)
+        counted, start = int(np.bitwise_count(words).sum(dtype="u4")), words.nbytes
+    for at in range(start, len(data), BLOCK_BYTES):
+        if (block := data[at : at + BLOCK_BYTES]) != _ZERO_BLOCK:
+            counted += int.from_bytes(block).bit_count()
+    return counted
 
 
 def _string_for_range(db: Database, name: bytes, args: list[bytes], counts: tuple[int, ...]) -> String | None:

@@ -119,7 +119,7 @@ def _scores(db: Database, name: bytes) -> Mapping[bytes, float | None]:
 def _union(request: _Request) -> dict[bytes, float]:
     result: dict[bytes, float] = {}
     aggregate = request.aggregate
-    for each in sorted(request.inputs, key=lambda each: len(each.scores)):
+    for each in sorted([each for each in request.inputs if each.scores], key=lambda each: len(each.scores)):
         names = [*each.scores]
         for name, score in zip(names, each.weighted(names), strict=True):
             total = aggregate(result[name], score) if name in result else score
@@ -130,6 +130,8 @@ def _union(request: _Request) -> dict[bytes, float]:
 def _intersection(request: _Request) -> dict[bytes, float]:
     smallest, *others = sorted(request.inputs, key=lambda each: len(each.scores))
     names = [*within(smallest.scores, (each.scores for each in others))]
+    if not names:
+        return {}
     scores = smallest.weighted(names)
     for each in others:
         scores = _without_nan(map(request.aggregate, scores, each.weighted(names)))
