@@ -531,9 +531,7 @@ class Replica:
             or (pending.writes.clients or pending.reads.clients or pending.admin)  # requests wait for their turn
             or self.group.awake  # a part has work
             or node.transferring is not None  # the successor has a time limit
-            or (
-                node.role is Role.LEADER and node.has_commit_to_tell
-            )  # followers get the commit index when all is quiet
+            or (node.role is Role.LEADER and node.has_commit_to_tell)  # followers lack the commit index
             or node.role in (Role.CANDIDATE, Role.PRE_CANDIDATE)  # the election has a time limit
             or self.applier.rests  # committed entries wait
         ):
