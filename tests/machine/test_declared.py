@@ -480,6 +480,16 @@ def test_a_read_in_an_entry_takes_no_random_numbers_from_the_writes() -> None:
     assert leader.drawn == follower.drawn
 
 
+def test_a_read_behind_a_write_has_the_context_of_a_read() -> None:
+    class Clock(raftkv.Machine):
+        @raftkv.read
+        def times(self) -> list[int]:
+            return [self.context.now_ms, self.context.date_ms, self.context.index]
+
+    context = Context(index=3, term=1, time_ms=10, date_ms=25, seed=1)
+    assert Client(Clock()).machine.handle_write(context, [[b"TIMES"]]) == [[10, 25, 3]]
+
+
 def declare(**body: Any) -> Any:
     return lambda: type("Bad", (raftkv.Machine,), {"__module__": __name__, **body})
 

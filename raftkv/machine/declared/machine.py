@@ -448,13 +448,13 @@ def _fix_decimal_context(cls: type[Machine]) -> None:
 
 
 def _read_in_entry(machine: Machine, handler: _Handler, argv: list[bytes]) -> Reply:
-    """A read behind a write in a pipeline changes nothing, so only the member that replies runs it. It gets its own
-    random generator. Otherwise later writes would draw other numbers here than on the other members."""
+    """A read behind a write in a pipeline changes nothing, so only the member that replies runs it. It must not reach
+    the entry's context: if it drew a random number, later writes would draw others than on the other members."""
     context, meter = machine.context, machine._member_meter
     if not context.wants_replies:
         return None
-    shared = context._random, context._whole
-    context._random = context._whole = None
+    reading = ReadContext(context.time_ms, context.databases, context.date_ms - context.time_ms, context.index)
+    object.__setattr__(machine, "context", reading)
     try:
         if meter is None:
             return machine._execute(handler, argv)
@@ -462,7 +462,7 @@ def _read_in_entry(machine: Machine, handler: _Handler, argv: list[bytes]) -> Re
     except Refused as timed_out:
         return timed_out.reply
     finally:
-        context._random, context._whole = shared
+        object.__setattr__(machine, "context", context)
     return reply
 
 
