@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 import raftkv.frontend.fast_path  # noqa: F401 - has a compiled function
 from raftkv import compiled
-from raftkv.commands.replies import OK, Encoded, Error, Excerpt, NullArray, Pairs, SetReply, Simple
+from raftkv.commands.replies import OK, Encoded, Error, Excerpt, KeyedReplies, NullArray, Pairs, SetReply, Simple
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import NO_END
 from raftkv.redis.engine import database as database_module
@@ -138,6 +138,8 @@ REPLIES = st.recursive(
         st.lists(children, max_size=4),
         st.lists(children, max_size=4).map(SetReply),
         st.lists(st.tuples(children, children), max_size=5).map(Pairs),
+        st.lists(st.tuples(WORDS, children), max_size=5).map(KeyedReplies),
+        st.tuples(st.integers(-1, 2**128), st.lists(WORDS | children, max_size=4)),
         st.dictionaries(st.binary(max_size=3) | st.integers(), children, max_size=5),
     ),
     max_leaves=8,
@@ -150,6 +152,8 @@ REPLIES = st.recursive(
 @example([b""] * 20_000, False)
 @example([[None] * 16_380], True)
 @example([[None] * 20_000], True)
+@example([KeyedReplies([(b"s", [(2**128 - 1, [b"f", b"v"]), (0, [])])]), NullArray()], False)
+@example([KeyedReplies([(b"s", [(2**128 - 1, [])] * 9)]), (2**128, []), (-1, []), NullArray()], True)
 @example([Pairs([(None, None)] * 8200)], True)
 @example([Pairs([(b"name", 12.0)] * 5), Pairs([])], False)
 @example([[[[[[[[[[[[b"deep"]]]]]]]]]]]], False)

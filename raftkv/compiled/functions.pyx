@@ -26,9 +26,11 @@ from libc.string cimport memchr, memcmp, memcpy, memset
 from raftkv.commands.numbers import shortest_text as _shortest_text
 from raftkv.commands.failures import Failure as _Failure
 from raftkv.commands.replies import OK as _OK, Error as _Error, Pairs as _Pairs, SetReply as _SetReply
+from raftkv.commands.replies import KeyedReplies as _KeyedReplies, NullArray as _NullArray
 from raftkv.commands.replies import Encoded as _Encoded, Simple as _Simple
 
 cdef object OK = _OK, Error = _Error, Failure = _Failure, Pairs = _Pairs, SetReply = _SetReply, Simple = _Simple
+cdef object KeyedReplies = _KeyedReplies, NullArray = _NullArray
 cdef object Encoded = _Encoded, shortest_text = _shortest_text
 
 python = {}

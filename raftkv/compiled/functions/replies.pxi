@@ -6,6 +6,7 @@ cdef enum:
     DEPTH_MAX = 8
     SHORT_VALUE_BYTES_MAX = 4096  # Python may leave a longer one uncopied
     DOUBLE_BYTES_MAX = 32  # "$25", a sign, 17 digits and 7 zeros, and two line ends
+    ENTRY_HEAD_BYTES_MAX = 52  # "*2", "$41", a stream ID, and three line ends
 
 
 cdef object _status = None  # the function in resp_encode.py
@@ -48,8 +49,12 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
         return PyBytes_Size(_status(reply.text))
     if type(reply) is float:
         return DOUBLE_BYTES_MAX
+    if type(reply) is NullArray:
+        return 5
     if depth >= DEPTH_MAX:
         return -1
+    if type(reply) is tuple:
+        return _entry_bytes(reply, resp3, depth)
     if type(reply) is SetReply:
         return _encoded_bytes(reply.items, resp3, depth) if type(reply.items) is list else -1
     if type(reply) is list:
@@ -67,16 +72,33 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
             if total < 0:
                 return -1
         return total
-    if type(reply) is Pairs and type(reply.items) is list:
+    if (type(reply) is Pairs or type(reply) is KeyedReplies) and type(reply.items) is list:
         total = 1 + _digits(2 * len(reply.items)) + 2
+        size = 4 if _has_arrays(reply, resp3) else 0
         for pair in <list>reply.items:
             if type(pair) is not tuple or len(<tuple>pair) != 2:
                 return -1
-            total = _with_pair(total + (4 if resp3 else 0), (<tuple>pair)[0], (<tuple>pair)[1], resp3, depth)
+            total = _with_pair(total + size, (<tuple>pair)[0], (<tuple>pair)[1], resp3, depth)
             if total < 0:
                 return -1
         return total
     return -1
+
+
+cdef bint _has_arrays(object pairs, bint resp3) noexcept:
+    """Whether each pair of a `Pairs` or `KeyedReplies` is an array of its own."""
+    return resp3 if type(pairs) is Pairs else not resp3
+
+
+cdef Py_ssize_t _entry_bytes(tuple entry, bint resp3, int depth) except -2:
+    """Return the `_encoded_bytes` of a stream entry: (ID, fields)."""
+    if len(entry) != 2 or type(entry[0]) is not int or entry[0] >> 128 or type(entry[1]) is not list:
+        return -1
+    for field in <list>entry[1]:
+        if type(field) is not bytes:
+            return -1
+    cdef Py_ssize_t size = _encoded_bytes(entry[1], resp3, depth + 1)
+    return -1 if size < 0 else ENTRY_HEAD_BYTES_MAX + size
 
 
 cdef Py_ssize_t _with_pair(Py_ssize_t total, first, second, bint resp3, int depth) except -2:
@@ -141,18 +163,29 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
         memcpy(out + 1 + size, b"\r\n", 2)
         return out + size + 3
     if type(reply) is Pairs:
-        out = _put_header(out, c'*', len(reply.items) * (1 if resp3 else 2))
-        for pair in <list>reply.items:
-            if resp3:
-                out = _put_header(out, c'*', 2)
-            for item in <tuple>pair:
-                out = _put(out, item, resp3)
-        return out
+        return _put_pairs(_put_header(out, c'*', len(reply.items) * (1 if resp3 else 2)), reply, resp3)
+    if type(reply) is KeyedReplies:
+        return _put_pairs(_put_header(out, c'%' if resp3 else c'*', len(reply.items)), reply, resp3)
+    if type(reply) is tuple:
+        return _put_items(out, c'*', [_id_text(reply[0]), reply[1]], resp3)
+    if type(reply) is NullArray:
+        size = 3 if resp3 else 5
+        memcpy(out, b"_\r\n" if resp3 else b"*-1\r\n", size)
+        return out + size
     size = reply
     if size >= 0:
         return _put_header(out, c':', size)
     out[0] = c':'
     return _put_header(out + 1, c'-', -size)
+
+
+cdef char *_put_pairs(char *out, object pairs, bint resp3) except NULL:
+    for pair in <list>pairs.items:
+        if _has_arrays(pairs, resp3):
+            out = _put_header(out, c'*', 2)
+        for item in <tuple>pair:
+            out = _put(out, item, resp3)
+    return out
 
 
 cdef char *_put_items(char *out, char sign, list items, bint resp3) except NULL:

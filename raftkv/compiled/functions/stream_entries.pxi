@@ -17,17 +17,17 @@ cdef char *_put_before(char *end, unsigned long long number) noexcept:
             return end
 
 
-def id_texts(list entries not None):
+cdef bytes _id_text(object entry_id):
     cdef char text[48]
     cdef char *end = text + 48
-    cdef char *first
-    cdef list texts = []
-    for entry_id, _ in entries:
-        first = _put_before(end, PyLong_AsUnsignedLongLongMask(entry_id)) - 1
-        first[0] = c'-'
-        first = _put_before(first, entry_id >> 64)
-        texts.append(PyBytes_FromStringAndSize(first, end - first))
-    return texts
+    cdef char *first = _put_before(end, PyLong_AsUnsignedLongLongMask(entry_id)) - 1
+    first[0] = c'-'
+    first = _put_before(first, entry_id >> 64)
+    return PyBytes_FromStringAndSize(first, end - first)
+
+
+def id_texts(list entries not None):
+    return [_id_text(entry_id) for entry_id, _ in entries]
 
 
 def entries_alike(list commands not None, Py_ssize_t start, Py_ssize_t shared, ids):

@@ -594,13 +594,13 @@ def stream_read(db: Database, argv: list[bytes]) -> Cost:
         at += _OPTION_ARGS.get(arg, 1)
     names = argv[at + 1 :]
     del names[len(names) // 2 :]
-    sizes = {name: _stream_length(db, name) for name in names}
-    if argv[0].upper() == b"XREADGROUP":  # a group may still know deleted entries
-        sizes = {name: size + _pending(db, name, group_name) for name, size in sizes.items()}
-    sizes = {name: min(count, size) + 1 for name, size in sizes.items()}
-    if claims:
-        sizes = {name: size + _claiming(db, name, group_name, count) // ENTRY_COST for name, size in sizes.items()}
-    units = sum([sizes[name] for name in names])
+    is_group = argv[0].upper() == b"XREADGROUP"
+    sizes = dict.fromkeys(names, 0)
+    for name in sizes:
+        pending = _pending(db, name, group_name) if is_group else 0  # a group may still know deleted entries
+        claimed = _claiming(db, name, group_name, count) // ENTRY_COST if claims else 0
+        sizes[name] = min(count, _stream_length(db, name) + pending) + 1 + claimed
+    units = sum(map(sizes.__getitem__, names))
     return Cost(ENTRY_COST * units, ENTRY_COST * (units - sum(sizes.values())))
 
 

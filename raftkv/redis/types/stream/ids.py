@@ -14,7 +14,7 @@ from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.types.stream.node import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 
 _INVALID_ID: Final = Error("ERR Invalid stream ID specified as stream command argument")
-_SHORT_ID_LENGTH: Final = 20
+_SHORT_ID_LENGTH: Final = 19
 """Both parts of such an ID fit into 64 bits."""
 
 _ID_LENGTH_MAX: Final = 127
@@ -29,8 +29,8 @@ def parse_id(text: bytes, sequence: int = 0, *, takes_ends: bool = False) -> int
     time, dash, rest = text.partition(b"-")
     if len(text) > _ID_LENGTH_MAX:
         raise Refused(_INVALID_ID)
-    if len(text) <= _SHORT_ID_LENGTH and time.isdigit() and rest.isdigit():  # hot: XACK has many of these
-        return int(time) << SEQUENCE_BITS | int(rest)
+    if len(text) <= _SHORT_ID_LENGTH and time.isdigit() and (rest.isdigit() or not dash):  # hot: XACK has many IDs
+        return int(time) << SEQUENCE_BITS | (int(rest) if dash else sequence)
     return _unsigned(time) << SEQUENCE_BITS | (_unsigned(rest) if dash else sequence)
 
 
