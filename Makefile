@@ -139,6 +139,7 @@ fuzz: programs env ## run many more random cases of Lua, JSON, search, ACLs, blo
 		"tests.redis_machine.test_keys_of_commands 1000000 $(SEED)" "tests.redis_machine.changed_cases 2000 $(SEED)" \
 		"tests.redis_machine.long_waiting --first-seed $(SEED)"{," --streams"}{," --cluster 2"} \
 		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
+		"tests.frontend.test_random_blocking 100 $(SEED)" \
 		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)" \
 		"tests.search.commands.test_fuzz 50000 $(SEED)" "tests.search.test_query_language 100000 $(SEED)" \
 		"tests.search.test_index_against_scan 500 $(SEED)" "tests.frontend.test_random_sessions 300 $(SEED)" \

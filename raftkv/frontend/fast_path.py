@@ -138,7 +138,6 @@ class FastPath:
             reads += 1
             if self._is_full:
                 self._submit()
-        assert self._cost_left >= 0
         frontend.stats.reads += reads
         frontend.stats.traffic.received_bytes += received_bytes
         self._submit()

@@ -42,6 +42,7 @@ class ChunkedList:
     __slots__ = ("_chunks", "_length", "_shared")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
+        self._chunks: list[_Chunk] = []  # `__del__` needs it, even if reading the elements raises
         self._chunks = _in_chunks(elements)
         self._length = sum(map(len, self._chunks))
         self._shared: set[int] | None = None
