@@ -291,8 +291,9 @@ class Machine(StateMachine):
             return _read_in_entry(self, handler, argv)
         return self._execute(handler, argv)
 
-    def _execute(self, handler: _Handler, argv: list[bytes]) -> Reply:
-        """Call the handler. If it fails, undo its changes and return an error."""
+    def _execute(self, handler: _Handler, argv: list[bytes], around_read: Context | None = None) -> Reply:
+        """Call the handler. If it fails, undo its changes and return an error. `around_read`: the entry in which a read
+        runs, which collects its exception."""
         undo_log = self._undo_log
         effects_before = len(getattr(self.context, "effects", ()))
         undo_log.is_open = handler.writes
@@ -309,7 +310,7 @@ class Machine(StateMachine):
             self._roll_back(effects_before)
             if isinstance(error, Refused):
                 return error.reply
-            context = typing.cast(Context | ReadContext, self.context)
+            context = around_read or typing.cast(Context | ReadContext, self.context)
             if isinstance(context, Context):
                 context.exceptions.append((handler.signature.name, error))
             elif self._member_meter is not None:
@@ -457,8 +458,8 @@ def _read_in_entry(machine: Machine, handler: _Handler, argv: list[bytes]) -> Re
     object.__setattr__(machine, "context", reading)
     try:
         if meter is None:
-            return machine._execute(handler, argv)
-        reply: Reply = meter.run_client_read(machine._execute, handler, argv)
+            return machine._execute(handler, argv, context)
+        reply: Reply = meter.run_client_read(machine._execute, handler, argv, context)
     except Refused as timed_out:
         return timed_out.reply
     finally:
