@@ -160,7 +160,6 @@ class SimulatedMember:
         """All entries that this member has now, in memory, on disk or as part of its snapshot."""
         self.paused = self.is_gone = False
         self.has_room = True
-        self.tick_ms = scenario.tick_ms
         self.machine_version: int | None = None
         """From the next start on, the machine poses as this older version."""
         self.holds_upgrade = False
@@ -446,7 +445,7 @@ class SimulatedMember:
             yield False
         yield from self._turn(replica, quiet)
         self._lingers = driver.somebody_waits and not (quiet or driver.has_more)
-        self._sleep(LINGER_US if self._lingers else 1000 * max(driver.pause_ms, self.tick_ms))
+        self._sleep(LINGER_US if self._lingers else 1000 * max(driver.pause_ms, self._scenario.tick_ms))
         if driver.has_more or self._inbox or self._submitted:
             self._wake()
 

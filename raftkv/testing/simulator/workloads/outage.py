@@ -22,9 +22,6 @@ from raftkv.testing.simulator.workloads.base import CommandResult, Steps, Tally,
 REPAIR_MS: Final = 1000
 """Earlier faults have scheduled their repairs within this time."""
 
-IDLE_TICK_MS: Final = 250
-"""As in an idle real member. Minutes of fast ticks would take seconds of CPU time."""
-
 SCRIPT: Final = "return redis.call('INCR', KEYS[1])"
 
 
@@ -57,9 +54,9 @@ class Outage(Workload):
         self.clients.working = False
         self._take_down()
         end_ms, settings = self.now_ms + self.scenario.outage_ms, self.scenario.replica
-        yield from self._idle(settings.no_leader_wait_ms + 4 * settings.raft.election_timeout_ms_max + 1000)
+        yield from self.sleep(settings.no_leader_wait_ms + 4 * settings.raft.election_timeout_ms_max + 1000)
         yield from self._probe()
-        yield from self._idle(end_ms - self.now_ms)
+        yield from self.sleep(end_ms - self.now_ms)
         yield from self._probe()
         self.is_over = True
 
@@ -81,16 +78,6 @@ class Outage(Workload):
         for other in sorted(self.clients.members.keys() - {member.id}):
             self.testbed.network.cut(member.id, other)
             self.testbed.network.cut(other, member.id)
-
-    def _idle(self, duration_ms: float) -> Steps[None]:
-        self._set_ticks(min(IDLE_TICK_MS, self.scenario.replica.raft.heartbeat_interval_ms))
-        yield from self.sleep(duration_ms)
-        self._set_ticks(self.scenario.tick_ms)
-        yield from self.sleep(IDLE_TICK_MS)
-
-    def _set_ticks(self, interval_ms: int) -> None:
-        for member in self.clients.members.values():
-            member.tick_ms = interval_ms
 
     # ---- probes
 
