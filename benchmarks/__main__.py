@@ -25,23 +25,23 @@ from benchmarks import pages
 from benchmarks.conditions import conditions, first_line, is_in_memory, python_build, version_in
 from benchmarks.jobs import libraries
 from benchmarks.loadgen import Generator, GeneratorFailed, build
-from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
+from benchmarks.loads import NAMES, QUICK, Plan
 from benchmarks.peers import DEFAULT_PEERS, PEERS, Unavailable
 from benchmarks.peers.raftkv import of_checkout
 from benchmarks.peers.redis import RedisReplicas, redis8
 from benchmarks.report import print_report
 from benchmarks.runner import Runner, Visit, chosen_peers, schedule
 from benchmarks.samples import Result, summarize
-from benchmarks.targets import judge
+from benchmarks.targets import OURS, judge
 
 RESULTS = Path(__file__).with_name("results")
-LOAD_NAMES = ",".join(load.name for load in DEFAULT_LOADS)
+ONLY_HELP = f"What to measure, comma separated: {', '.join(NAMES)}. By default, what the manual shows."
 PEER_NAMES = ",".join(peer.name for peer in DEFAULT_PEERS)
 
 
 def main(
     quick: Annotated[bool, typer.Option("--quick", help="A trial run of one short round.")] = False,
-    only: Annotated[str, typer.Option(help=f"What to measure, comma separated: {', '.join(NAMES)}.")] = LOAD_NAMES,
+    only: Annotated[str, typer.Option(help=ONLY_HELP)] = "",
     peers: Annotated[str, typer.Option(help=f"Which systems, comma separated: {', '.join(PEERS)}.")] = PEER_NAMES,
     rounds: Annotated[int, typer.Option(min=0, help="Number of rounds; 0: the default.")] = 0,
     seconds: Annotated[float, typer.Option(min=0, help="Length of one load; 0: the default.")] = 0.0,
@@ -61,7 +61,7 @@ def main(
         load_s=seconds or plan.load_s,
         footprint_keys=keys or plan.footprint_keys,
     )
-    wanted = set(filter(None, only.split(",")))
+    wanted = set(filter(None, only.split(","))) or set(pages.SHOWN[OURS])
     if unknown := wanted - set(NAMES):
         raise typer.BadParameter(f"unknown: {', '.join(sorted(unknown))}; known are: {', '.join(NAMES)}")
     try:
@@ -79,8 +79,9 @@ def main(
                 system.check_available()
         except (pages.Unpublishable, Unavailable) as problem:
             raise typer.BadParameter(str(problem), param_hint="--update-docs") from None
+    visits = [visit for visit in schedule(systems, wanted, plan) if only or pages.needs(visit.peer.name, visit.load)]
     file = out / time.strftime("benchmark-%Y%m%d-%H%M%S.json")
-    if exit_code := _run(console, plan, wanted, schedule(systems, wanted, plan), file):
+    if exit_code := _run(console, plan, wanted, visits, file):
         raise typer.Exit(exit_code)
     if update_docs:
         pages.update_docs(file)

@@ -46,13 +46,13 @@ class Load:
 JOB_LOADS = [
     Load("bullmq", "job", CLIENTS, 1, "BullMQ job"),
     Load("celery", "job", CLIENTS, 1, "Celery task with a result"),
-    Load("limits", "job", CLIENTS, 1, "Rate limit check with limits"),
+    Load("limits", "job", CLIENTS, 1, "Rate limit check (limits)"),
     Load("stream-group", "job", CLIENTS, 1, "Stream entry for a group of 10"),
     Load("workers", "job", CLIENTS, 1, "Job for 50 blocked workers"),
     Load("fan-out", "job", CLIENTS, 1, "Message to 10 subscribers"),
 ]
 """These have their own clients, in `benchmarks.jobs`."""
-DEFAULT_LOADS = [
+LOADS = [
     Load("get", "get", CLIENTS, 1, "GET, 50 clients"),
     Load("get-p16", "get", CLIENTS, PIPELINE, "GET, 50 clients, pipelines of 16"),
     Load("get-c1", "get", 1, 1, "GET, 1 client"),
@@ -67,12 +67,9 @@ DEFAULT_LOADS = [
     Load("mix", "mix", CLIENTS, 1, "Production mix, 50 clients"),
     Load("mix-tls", "mix", CLIENTS, 1, "Production mix with TLS, 50 clients", with_tls=True),
     Load("set-p16", "set", CLIENTS, PIPELINE, "SET, 50 clients, pipelines of 16"),
-]
-LOADS = [
     Load("dirtyget", "dirtyget", CLIENTS, 1, "DIRTYGET, 50 clients"),
     Load("dirtyget-p16", "dirtyget", CLIENTS, PIPELINE, "DIRTYGET, 50 clients, pipelines of 16"),
     Load("script", "script", CLIENTS, 1, "EVALSHA of one GET and one SET, 50 clients"),
-    *DEFAULT_LOADS,
     *JOB_LOADS,
     Load("publish-p10", "publish", CLIENTS, 10, "PUBLISH without subscribers, 50 clients, pipelines of 10"),
     Load("xread", "xread", CLIENTS, 1, "XREAD of two streams of five entries, 50 clients"),

@@ -8,13 +8,13 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Sequence
 from pathlib import Path
+from statistics import median
 from typing import Annotated
 
 import typer
 
-from benchmarks.applications import APPLICATIONS
 from benchmarks.conditions import OPTIMIZED
-from benchmarks.loads import DEFAULT_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
+from benchmarks.loads import JOB_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.plot import Chart, write_svg
 from benchmarks.samples import Result, Samples, Summary, rounded
@@ -27,23 +27,29 @@ BLOCK = re.compile(r"(?s)<!-- benchmark: (\w+) -->.*?<!-- end -->")
 TITLES = {load.name: load.about.replace(", 50 clients", "") for load in LOADS}
 BASIC = ("set", "set-p16", "get", "get-p16")
 ONE_CLIENT = ("set-c1", "get-c1")
-APPLICATION_LOADS = tuple(load.name for load in DEFAULT_LOADS if load.kind in APPLICATIONS)
-THROUGHPUT = (*BASIC, *APPLICATION_LOADS)
+UNPIPELINED = ("set", "get", *ONE_CLIENT)
+APPLICATION_LOADS = ("queue", "limiter", "lock", "transaction", "watch", "watch-new", "mix", "mix-tls")
+JOBS = tuple(load.name for load in JOB_LOADS)
+OVERVIEW = ("set", "get", "bullmq", "celery", "limits")
+MEMORY = "memory"
+LEADER_CPU = "leader_cpu_us"
 
-SYSTEMS = {OURS: "raftkv", "redis-wait": "Redis + 2 replicas", "etcd": "etcd", "redis": "Single Redis"}
+REDIS = "redis-replicas"
+SYSTEMS = {OURS: "raftkv", REDIS: "Redis", "redis-wait": "Redis with WAIT", "etcd": "etcd"}
 VARIANTS = {OURS: "raftkv", "raftkv-leases": "raftkv with leases", "raftkv follower": "raftkv via a follower"}
 LABELS = VARIANTS | SYSTEMS
 SHOWN = {
-    OURS: (*THROUGHPUT, *ONE_CLIENT),
-    "raftkv-leases": ("get", "get-p16", "get-c1"),
-    "raftkv follower": (*BASIC, *ONE_CLIENT),
-    "redis-wait": (*THROUGHPUT, *ONE_CLIENT),
-    "etcd": (*BASIC, *ONE_CLIENT),
-    "redis": (*THROUGHPUT, *ONE_CLIENT),
+    OURS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS, *APPLICATION_LOADS),
+    "raftkv-leases": ("get", "get-c1"),
+    "raftkv follower": UNPIPELINED,
+    REDIS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS),
+    "redis-wait": ("set", "set-p16", "set-c1", *APPLICATION_LOADS),
+    "etcd": UNPIPELINED,
 }
 """Row -> the loads that the manual shows for it."""
 
-CONDITIONS = ("CPU", "Disk", "Kernel", "raftkv", "Python", "Python build", "Redis", "etcd", "Rounds", "Steal time")
+SOFTWARE = ("Kernel", "raftkv", "Python", "Python build", "Redis", "etcd", "Libraries")
+CONDITIONS = ("CPU", "Disk", *SOFTWARE, "Rounds", "Steal time")
 
 
 class Unpublishable(Exception):
@@ -60,9 +66,9 @@ def check_method(python_build: str, round_s: float, loads: Collection[str]) -> N
         raise Unpublishable(f"published runs also need {', '.join(missing)}")
 
 
-def _measured(samples: Samples, loads: Sequence[str]) -> list[str]:
-    """The published run may be older than a load."""
-    return [load for load in loads if samples.rows(load)]
+def needs(row: str, load: str) -> bool:
+    """Return whether a default run measures this. A system that the manual leaves out gets raftkv's loads."""
+    return load in SHOWN.get(row, SHOWN[OURS])
 
 
 def publishable(result: Result) -> Result:
@@ -72,13 +78,14 @@ def publishable(result: Result) -> Result:
     samples = Samples(result.samples)
     shown = []
     for row, loads in SHOWN.items():
-        for load in _measured(samples, loads):
+        for load in loads:
             rounds = samples.of(row, load)
-            if len(rounds) < ROUNDS_MIN:
-                raise Unpublishable(f"{row}, {load}: {len(rounds)} of {ROUNDS_MIN} rounds were measured")
+            rounds_min, figure = (1, "keys") if load == MEMORY else (ROUNDS_MIN, RATE)
+            if len(rounds) < rounds_min:
+                raise Unpublishable(f"{row}, {load}: {len(rounds)} of {rounds_min} rounds were measured")
             if samples.errors(row, load):
                 raise Unpublishable(f"{row}, {load}: some operations failed")
-            if not all(sample.values[RATE] for sample in rounds):
+            if not all(sample.values[figure] for sample in rounds):
                 raise Unpublishable(f"{row}, {load}: a round completed no operation")
             shown += rounds
     return Result(result.conditions, shown)
@@ -87,15 +94,16 @@ def publishable(result: Result) -> Result:
 def blocks(result: Result) -> dict[str, str]:
     """Return the Markdown of each block by its name."""
     samples = Samples(result.samples)
+    machine = f"All servers and clients share one machine: {result.conditions['CPU']}."
     return {
         "conditions": condition_list(result, CONDITIONS),
-        "machine": f"All servers and clients share one machine: {result.conditions['CPU']}.",
-        "overview": _overview_table(samples),
+        "overview": f"{_overview_table(samples)}\n\n{machine}",
+        "jobs": _table(samples, SYSTEMS, JOBS, RATE),
         "throughput": _table(samples, SYSTEMS, BASIC, RATE),
-        "variants": _table(samples, VARIANTS, BASIC, RATE),
+        "variants": _table(samples, VARIANTS, ("set", "get"), RATE),
         "applications": _table(samples, SYSTEMS, APPLICATION_LOADS, RATE),
         "latency": _latency_table(samples),
-        "cpu": _table(samples, SYSTEMS, SHOWN[OURS], "cpu_us"),
+        "cpu": _table(samples, SYSTEMS, (*BASIC, *JOBS, *APPLICATION_LOADS), LEADER_CPU),
         "batches": _batches_table(samples),
     }
 
@@ -105,21 +113,25 @@ def condition_list(result: Result, names: Sequence[str]) -> str:
 
 
 def _table(samples: Samples, labels: dict[str, str], loads: Sequence[str], value: str) -> str:
-    loads = _measured(samples, loads)
     rows = [row for row in labels if set(loads) & set(SHOWN[row])]
     lines = [[TITLES[load], *(_cell(samples.summary(row, load, value)) for row in rows)] for load in loads]
     return markdown(["Workload", *(labels[row] for row in rows)], lines)
 
 
 def _overview_table(samples: Samples) -> str:
-    rows = [row for row in LABELS if row != "raftkv follower"]
-    lines = []
-    for load in _measured(samples, THROUGHPUT):
-        rates = [_cell(samples.summary(row, load, RATE), with_range=False) for row in rows]
-        ratio = samples.ratio(OURS, "redis-wait", load, RATE)
-        assert ratio is not None
-        lines.append([TITLES[load], *rates, f"{ratio.median:.2f} ({ratio.low:.2f} to {ratio.high:.2f})"])
-    return markdown(["Workload", *(LABELS[row] for row in rows), "Ratio to Redis + 2 replicas (range)"], lines)
+    lines = [
+        [TITLES[load], *_beside_redis(samples, load, RATE), *_beside_redis(samples, load, LEADER_CPU, " µs")]
+        for load in OVERVIEW
+    ]
+    lines.append(["Memory per small key", "", "", "", *_beside_redis(samples, MEMORY, "bytes_per_key", " bytes")])
+    return markdown(["", "Per second: raftkv", "Redis", "Ratio", "Cost: raftkv", "Redis", "Ratio"], lines)
+
+
+def _beside_redis(samples: Samples, load: str, value: str, unit: str = "") -> list[str]:
+    """Return both medians and their ratio. It is that of the rounded figures, so that a reader gets the same."""
+    figures = [rounded(median(each.values[value] for each in samples.of(row, load))) for row in (OURS, REDIS)]
+    ours, theirs = (float(figure.replace(",", "")) for figure in figures)
+    return [*(figure + unit for figure in figures), f"{ours / theirs:.2f}"]
 
 
 def _latency_table(samples: Samples) -> str:
@@ -136,17 +148,15 @@ def _latency_table(samples: Samples) -> str:
 def _batches_table(samples: Samples) -> str:
     columns = {"Log entries": "entries_per_op", "Read rounds": "read_rounds_per_op"}
     lines = []
-    for load in _measured(samples, ("set", "get", *APPLICATION_LOADS)):
+    for load in (*OVERVIEW, "watch"):
         summaries = [samples.summary(OURS, load, value) for value in columns.values()]
         lines.append([TITLES[load], *("" if each is None else f"{each.median:.3f}" for each in summaries)])
     return markdown(["Workload", *columns], lines)
 
 
-def _cell(summary: Summary | None, with_range: bool = True) -> str:
+def _cell(summary: Summary | None) -> str:
     if summary is None:
         return ""
-    if not with_range:
-        return rounded(summary.median)
     return f"**{rounded(summary.median)}**<br>({rounded(summary.low)} to {rounded(summary.high)})"
 
 
@@ -179,19 +189,17 @@ def charts(result: Result) -> dict[Path, Chart]:
 
     return {
         Path("docs/pictures/throughput.svg"): {TITLES[load]: bars(load) for load in BASIC},
-        Path("docs/pictures/applications.svg"): {
-            TITLES[load]: bars(load) for load in _measured(samples, APPLICATION_LOADS)
-        },
+        Path("docs/pictures/applications.svg"): {TITLES[load]: bars(load) for load in JOBS},
     }
 
 
 def update_docs(file: Annotated[Path, typer.Argument(exists=True, dir_okay=False)] = CHECKOUT / PUBLISHED) -> None:
     """Make FILE the published result, and generate the manual's tables and charts from it."""
     try:
-        result = publishable(Result.read(file))
-        if file.resolve() != CHECKOUT / PUBLISHED:
-            round_s = min((sample.values.get("seconds", 0) for sample in result.samples), default=0)
-            check_method(result.conditions.get("Python build", ""), round_s, Samples(result.samples).loads())
+        run = Result.read(file)
+        round_s = min((sample.values.get("seconds", 0) for sample in run.samples if sample.load in TITLES), default=0)
+        check_method(run.conditions.get("Python build", ""), round_s, Samples(run.samples).loads())
+        result = publishable(run)
     except (Unpublishable, ValueError) as problem:
         raise SystemExit(f"error: {problem}. The docs are unchanged. Repeat `make bench` on an idle machine.") from None
     for path, chart in charts(result).items():

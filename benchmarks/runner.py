@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from benchmarks.applications import CACHE_KEYS, prepare_mix, prepare_xread
+from benchmarks.applications import APPLICATIONS, CACHE_KEYS, prepare_mix, prepare_xread
 from benchmarks.failover import measure_failover
 from benchmarks.footprint import measure_memory, measure_restart
 from benchmarks.jobs import JOBS
@@ -58,6 +58,11 @@ class Visit:
     @property
     def name(self) -> str:
         return f"{self.peer.name} {self.part}"
+
+    @property
+    def load(self) -> str:
+        """The name of its main sample."""
+        return "memory" if self.part == "footprint" else self.part
 
 
 def share(total: int, parts: int, at: int) -> int:
@@ -135,8 +140,9 @@ class Runner:
         progress(f"round {at + 1}: {peer.name}, {load.name}")
         keyspace = self._prepare(peer, load)
         rows = peer.rows()
+        at_followers = load.kind in ("set", "get", "script") and load.pipeline == 1  # to keep a run short
         for row, port in rows.items():
-            if row == peer.main_row or load.kind in ("set", "get", "script"):  # to keep a run short
+            if row == peer.main_row or at_followers:
                 meter = Meter(peer)
                 round_ = Round(peer.tls_port if load.with_tls else port, self.plan, self.generator, meter.start)
                 if load.name in JOBS:
@@ -152,8 +158,6 @@ class Runner:
 
     def _prepare(self, peer: Peer, load: Load) -> int:
         """Write the data that a load needs. Returns the size of its key space."""
-        if load.name in JOBS:
-            return 0
         if load.kind == "xread":
             prepare_xread(peer.main_port)
         if load.kind == "mix":
@@ -163,8 +167,10 @@ class Runner:
             write_long_string(peer.main_port)
             self._prefill(peer)  # meanwhile, a peer can take the snapshot that so much data causes
             return LONG_STRING_BITS
+        if load.name in JOBS or load.kind in APPLICATIONS:
+            return KEYSPACE
         keys = self._prefill(peer)
-        return KEYSPACE if load.kind in ("set", "watch-new") else keys
+        return KEYSPACE if load.kind == "set" else keys
 
     def _generate(self, peer: Peer, load: Load, round_: Round, keyspace: int, seed: int) -> LoadResult:
         generator = self.generator.with_tls() if load.with_tls else self.generator

@@ -67,8 +67,8 @@ TARGETS = [
     Target("SET, 50 clients, to etcd", "set", RATE, 3.0, other="etcd"),
     Target("SET, -P 16, to redis + WAIT 1", "set-p16", RATE, 1.7, other="redis-wait"),
     Target("SET, -P 16, to etcd", "set-p16", RATE, 5.0, other="etcd"),
-    Target("GET, 50 clients, to redis with replicas", "get", RATE, 0.85, other="redis-wait"),
-    Target("GET, -P 16, to redis with replicas", "get-p16", RATE, 1.0, other="redis-wait"),
+    Target("GET, 50 clients, to redis with replicas", "get", RATE, 0.85, other="redis-replicas"),
+    Target("GET, -P 16, to redis with replicas", "get-p16", RATE, 1.0, other="redis-replicas"),
     Target("GET, 50 clients, to a single redis", "get", RATE, 0.6, other="redis"),
     Target("GET, -P 16, to a single redis", "get-p16", RATE, 0.3, other="redis"),
     *(
@@ -78,6 +78,10 @@ TARGETS = [
     *(
         Target(f"{load}, log entries per operation", load, "entries_per_op", bound, at_least=False)
         for load, bound in ENTRIES_MAX.items()
+    ),
+    *(
+        Target(f"{load}, CPU time, to redis", load, "main_thread_us", 5.5, at_least=False, other="redis-replicas")
+        for load in ("publish-p10", "xread")
     ),
     Target("SETBIT on a string of 100 MB, to a single redis", "setbit", RATE, 1 / 3, other="redis"),
     Target("SET p50, 1 client, to redis + WAIT 1", "set-c1", "p50_us", 1.2, at_least=False, other="redis-wait"),

@@ -9,12 +9,14 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from random import Random
 
 import pytest
 from rich.console import Console
@@ -34,8 +36,8 @@ from benchmarks.loadgen import (
     parse_redis_benchmark,
     parse_redis_benchmark_set,
 )
-from benchmarks.loads import DEFAULT_LOADS, NAMES, QUICK, Plan
-from benchmarks.peers import PEERS
+from benchmarks.loads import NAMES, QUICK, Plan
+from benchmarks.peers import DEFAULT_PEERS, PEERS
 from benchmarks.report import load_rows, print_report, with_spread
 from benchmarks.resp import RespClient, as_mapping, ask, pack
 from benchmarks.runner import chosen_peers, sample_of, schedule, share
@@ -196,6 +198,8 @@ class TestPages:
         for row, loads in pages.SHOWN.items():
             for load in loads:
                 samples += rates(row, 1000, 9000, 2345.6, 2000, 3000, load=load)
+        for sample in samples:
+            sample.values.update(dict.fromkeys(("keys", "bytes_per_key", pages.LEADER_CPU), 1))
         return Result(dict.fromkeys(pages.CONDITIONS, "any"), samples)
 
     def test_figures_have_three_digits(self) -> None:
@@ -235,7 +239,20 @@ class TestPages:
             pages.update_docs(tmp_path / "run.json")
 
     def test_the_default_plan_can_be_published(self) -> None:
-        pages.check_method(OPTIMIZED, Plan().load_s, [load.name for load in DEFAULT_LOADS])
+        visits = schedule(list(DEFAULT_PEERS), set(pages.SHOWN["raftkv"]), Plan())
+        pages.check_method(OPTIMIZED, Plan().load_s, [visit.load for visit in visits])
+        for peer in DEFAULT_PEERS:
+            assert {visit.load for visit in visits if visit.peer is peer} >= set(pages.SHOWN[peer.name])
+
+    def test_each_ratio_of_the_readme_follows_from_the_figures_beside_it(self, result: Result) -> None:
+        random = Random(1)
+        for sample in result.samples:
+            sample.values.update({name: random.uniform(1, 5000) for name in sample.values})
+        figure = r"([\d,.]+)(?: \w+)? \| "
+        triples = re.findall(figure * 2 + r"([\d.]+) \|", pages.blocks(result)["overview"].replace(",", ""))
+        assert len(triples) == 2 * len(pages.OVERVIEW) + 1
+        for ours, theirs, ratio in triples:
+            assert f"{float(ours) / float(theirs):.2f}" == ratio
 
     def test_errors_are_refused(self, result: Result) -> None:
         result.samples.extend(rates("etcd", 1, errors=1))

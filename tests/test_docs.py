@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import memory_table, search_table
+from benchmarks import commands_table, memory_table, search_table
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
@@ -91,12 +91,13 @@ def test_a_dead_reference_is_found(form: str) -> None:
 
 
 def test_tables_and_charts_match_the_published_benchmark() -> None:
-    """`python -m benchmarks.pages` and `--update-docs` of `benchmarks.search` and `memory_table` regenerate them."""
+    """`python -m benchmarks.pages` and `--update-docs` of the other benchmarks regenerate them."""
     result = Result.read(ROOT / benchmark.PUBLISHED)
     assert benchmark.publishable(result) == result
     text = "".join((ROOT / path).read_text("utf-8") for path in benchmark.PAGES)
     blocks = benchmark.blocks(result) | search_table.blocks(Result.read(ROOT / search_table.PUBLISHED))
     blocks |= memory_table.blocks(Result.read(ROOT / memory_table.PUBLISHED))
+    blocks |= commands_table.blocks(Result.read(ROOT / commands_table.PUBLISHED))
     assert set(benchmark.BLOCK.findall(text)) == set(blocks)
     assert benchmark.with_blocks(text, blocks) == text
     for path, chart in benchmark.charts(result).items():

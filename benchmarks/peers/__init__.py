@@ -8,8 +8,8 @@ from benchmarks.peers.pysyncobj import PySyncObj, PySyncObjTuned
 from benchmarks.peers.raftkv import Raftkv, RaftkvWithLeases
 from benchmarks.peers.redis import Redis, RedisReplicas, RedisWait
 
-DEFAULT_PEERS: tuple[type[Peer], ...] = (Raftkv, RedisWait, RaftkvWithLeases, Redis, Etcd)
-OPTIONAL_PEERS: tuple[type[Peer], ...] = (RedisReplicas, PySyncObj, PySyncObjTuned)
+DEFAULT_PEERS: tuple[type[Peer], ...] = (Raftkv, RedisReplicas, RedisWait, RaftkvWithLeases, Etcd)
+OPTIONAL_PEERS: tuple[type[Peer], ...] = (Redis, PySyncObj, PySyncObjTuned)
 PEERS: dict[str, type[Peer]] = {peer.name: peer for peer in DEFAULT_PEERS + OPTIONAL_PEERS}
 
 __all__ = ["DEFAULT_PEERS", "PEERS", "Peer", "Unavailable"]
