@@ -11,6 +11,7 @@ from itertools import count
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY
+from raftkv.frontend.fast_path import FastPath
 from raftkv.machine.internal_commands import evict_command
 from raftkv.redis.engine.database import Database
 from raftkv.redis.machine import RedisMachine
@@ -111,6 +112,15 @@ def run_seeds(seeds):
 def test_no_update_is_lost():
     events = {"committed", "aborted", "renewed", "spoiled", "restored", "evicted", "expired", "move", "crash"}
     assert run_seeds(range(8)).keys() >= events
+
+
+@pytest.mark.deep
+def test_no_update_is_lost_on_the_fast_path(monkeypatch):
+    monkeypatch.setitem(SETTINGS, "log_slow_us_min", "-1")
+    batched = Counter()
+    count_calls(monkeypatch, batched, FastPath, "_add_watch", bool)
+    run_seeds(range(20))
+    assert batched[True]
 
 
 @pytest.mark.deep

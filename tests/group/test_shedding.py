@@ -69,6 +69,23 @@ def test_a_batch_of_several_clients_is_split(cluster, lines):
     assert [staying.receive() for _ in lines][-1] in (1, [1])
 
 
+def test_a_batched_blocking_pop_of_a_client_that_has_left_takes_no_job(cluster):
+    leaving, served, blocked = clients = [cluster.connect() for _ in range(3)]
+    served.ask("RPUSH q first")
+    for client in clients:
+        client.ask("LLEN q")
+    with queueing(cluster):
+        for client in clients:
+            client.post([b"BLPOP", b"q", b"0"])
+        cluster.run()
+        leaving._socket.shutdown(socket.SHUT_WR)
+        assert [each.clients for each in cluster.replicas[1].group.pending.writes] == [3]
+        work(cluster, 200)
+    assert leaving.receive() == SHED
+    cluster.connect().ask("RPUSH q second")
+    assert sorted([served.receive(), blocked.receive()]) == [[b"q", b"first"], [b"q", b"second"]]
+
+
 @pytest.mark.parametrize("at", [1, 2])
 def test_neither_earlier_work_nor_idle_waiting_counts(cluster, at):
     client = cluster.connect(at=at)
