@@ -121,8 +121,9 @@ def changed_user(db, writer):
 
 
 def rollback(db, writer):
+    """Uses client-side apply, with which a second rollback cannot clear a refused one."""
     one_group = _revision(db)
-    db.helm("upgrade", groups=2)
+    db.helm("upgrade", "--server-side=false", groups=2)
     two_groups, second = _revision(db), db.group(2)
     second.wait_whole()
     db.exec(1, "move", "--db", 0, "--to", 2, "--at", "localhost:6379")
@@ -130,8 +131,18 @@ def rollback(db, writer):
     before = _uids(second)
     with pytest.raises(AssertionError, match="the cluster has shard 2"):
         run("helm", "rollback", db.name, one_group, "--wait")
+    _run_remedy(kubectl("logs", f"job/{db.name}-rollback").stdout)
+    assert _revision(db) == two_groups
+    db.helm("upgrade")
     run("helm", "rollback", db.name, two_groups, "--wait")
     assert _uids(second) == before
+
+
+def _run_remedy(error):
+    commands = [line for line in str(error).splitlines() if line.startswith("  kubectl")]
+    assert commands, error
+    for command in commands:
+        run("sh", "-c", command)
 
 
 def _revision(db):
@@ -143,15 +154,13 @@ def _uids(db):
 
 
 def larger_volumes(db, writer):
-    """Runs the commands in the error. The lab's volumes are folders, so only the claims change."""
+    """The lab's volumes are folders, so only the claims change."""
     before = _uids(db)
     with pytest.raises(AssertionError, match="cannot shrink"):
         db.helm("upgrade", storage={"size": "4Gi"})
     with pytest.raises(AssertionError, match="cannot expand volumes from 8Gi") as refusal:
         db.helm("upgrade", storage={"size": "20.5Gi"})
-    for line in str(refusal.value).splitlines():
-        if line.startswith("  kubectl"):
-            run("sh", "-c", line)
+    _run_remedy(refusal.value)
     db.helm("upgrade", storage={"size": "20.5Gi"})
     db.helm("upgrade")  # the API server has changed the unit
     claims = get("pvc", f"--selector=app.kubernetes.io/instance={db.name}")["items"]

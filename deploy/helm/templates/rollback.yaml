@@ -37,6 +37,7 @@ spec:
               for group in $CLUSTER_GROUPS; do
                 case $group in {{ include "raftkv.groups" . | replace " " "|" }}) continue ;; esac
                 echo "{{ include "raftkv.droppedGroup" (set (omit $) "group" "$group") }}"
-                echo "Nothing was changed. If helm status shows pending-rollback, roll back to the deployed revision."
+                echo "Nothing was changed. If helm status shows pending-rollback, delete the record of this attempt:"
+                echo "  kubectl --namespace {{ .Release.Namespace }} delete secret --selector owner=helm,name={{ .Release.Name }},status=pending-rollback"
                 exit 1
               done
