@@ -219,7 +219,7 @@ def print_rounds(
         for peer, began, result, own_rates in zip(peers, before, results, rates, strict=True):
             if result is not None:
                 own_rates.append(result.ops_per_second)
-                seconds.append((peer.cpu_seconds() - began) / result.total_ops)
+                seconds.append((peer.cpu_seconds() - began) / max(1, result.total_ops))
         if len(peers) > 2 and results[-2] is not None:
             ratios.append(seconds[-1] / seconds[-2])
     name = shorten(command.replace("__key__", "name").replace("__score__", "score"), 40, placeholder=" ...")
