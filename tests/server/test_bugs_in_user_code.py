@@ -60,6 +60,7 @@ async def test_an_endless_read_of_an_extension_is_interrupted(tmp_path, command)
         assert await server.read("GET", "key") == b"value"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "pipeline"),
     [

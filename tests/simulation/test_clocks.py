@@ -72,6 +72,7 @@ def test_a_key_that_was_set_before_a_failover_to_a_member_with_a_wrong_clock(shi
     assert not any(has_key(member) for member in simulation.members.values() if member.is_up)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wrong_ms", [0, -HOUR_MS, YEAR_MS])
 def test_all_members_are_down_for_an_hour(wrong_ms: int) -> None:
     """Afterwards, keys with half an hour to live are gone, and keys with two hours are there, although one clock is
