@@ -226,7 +226,12 @@ def test_a_subchart_shares_no_name_or_label_with_its_parent(tmp_path):
     write_parent_chart(tmp_path)
     values = {"image": {"repository": "raftkv"}, "groups": 2, "alerts": True}
     own = values | {"enabled": True, "fullnameOverride": "db"}
-    assert objects("parent", chart=tmp_path, raftkv=own) == objects(**values)
+    expected = objects(**values)
+    # Helm records a rollback under the parent's release, so the hook's remedy must name that.
+    [hook] = expected["Job", "db-rollback"]["spec"]["template"]["spec"]["containers"]
+    assert "owner=helm,name=db," in hook["command"][-1]
+    hook["command"][-1] = hook["command"][-1].replace("owner=helm,name=db,", "owner=helm,name=parent,")
+    assert objects("parent", chart=tmp_path, raftkv=own) == expected
     assert objects("parent", chart=tmp_path, raftkv={"enabled": False}) == {}
 
 
