@@ -140,9 +140,8 @@ class Runner:
         progress(f"round {at + 1}: {peer.name}, {load.name}")
         keyspace = self._prepare(peer, load)
         rows = peer.rows()
-        at_followers = load.kind in ("set", "get", "script") and load.pipeline == 1  # to keep a run short
         for row, port in rows.items():
-            if row == peer.main_row or at_followers:
+            if row == peer.main_row or load.kind in ("set", "get", "script"):  # to keep a run short
                 meter = Meter(peer)
                 round_ = Round(peer.tls_port if load.with_tls else port, self.plan, self.generator, meter.start)
                 if load.name in JOBS:
