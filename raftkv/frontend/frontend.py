@@ -58,6 +58,7 @@ from raftkv.net.event_loop import Transport
 from raftkv.net.rate_limit import RateLimit
 from raftkv.net.tls import TlsSocket
 from raftkv.runtime.disk_watch import DiskWatch
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 from raftkv.settings import Settings
@@ -192,6 +193,15 @@ class Frontend(Member):
         """Pass an event of the Raft group on to the parts that it concerns."""
         for handler in self._handlers[type(event)]:
             handler(event)
+
+    @property
+    def pause_ms(self) -> int:
+        """How long the next tick may wait: a moment while a part is awake, or until a waiting client's time limit."""
+        if self.awake:
+            return TICK_INTERVAL_MS
+        if not self.waiting.deadlines:
+            return IDLE_TICK_INTERVAL_MS
+        return max(TICK_INTERVAL_MS, min(IDLE_TICK_INTERVAL_MS, self.waiting.deadlines[0][0] - self.now_ms()))
 
     def on_tick(self) -> None:
         now_ms = self.now_ms()

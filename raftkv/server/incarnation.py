@@ -603,13 +603,7 @@ class Incarnation:
 
     @property
     def pause_ms(self) -> int:
-        """How long the next tick may wait: a moment while a part is awake, or until a waiting client's time limit."""
-        frontend = self.frontend
-        if frontend.awake:
-            return TICK_INTERVAL_MS
-        if not frontend.waiting.deadlines:
-            return IDLE_TICK_INTERVAL_MS
-        return max(TICK_INTERVAL_MS, min(IDLE_TICK_INTERVAL_MS, frontend.waiting.deadlines[0][0] - frontend.now_ms()))
+        return self.frontend.pause_ms
 
     def on_tick(self) -> None:
         self.frontend.on_tick()
