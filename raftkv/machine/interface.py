@@ -312,13 +312,13 @@ class Context:
         `Changes.report_changes`. The state must not depend on which keys are tracked."""
         self.changed.append((key, self.origin))
 
-    def publish(self, channel: bytes, message: bytes, *, to_shard: bool = False) -> None:
+    def publish(self, channel: bytes | str, message: bytes | str | int, *, to_shard: bool = False) -> None:
         """Send `message` to the clients that have subscribed to `channel`. `to_shard`: like SPUBLISH.
 
         Every member calls this method, and delivers the message to its own subscribers. A replay after a restart does
         not redeliver it. The state must not depend on the subscribers.
         """
-        self.published.append((channel, message, to_shard))
+        self.published.append((_as_bytes(channel), _as_bytes(message), to_shard))
 
     def contain(self, argv: list[bytes], error: Exception) -> Error:
         """Return the reply to a command that raised an unexpected exception. Call this in the `except` block around
@@ -383,6 +383,11 @@ class Context:
         if self._random is None:
             self._random = Random(self.seed) if self._whole is None else self._whole.random
         return self._random
+
+
+def _as_bytes(text: object) -> bytes:
+    """Never refuses a type: an exception would change how the entries of earlier releases replay."""
+    return bytes(text) if isinstance(text, bytes | bytearray | memoryview) else str(text).encode(errors="replace")
 
 
 class ReadContext(msgspec.Struct, frozen=True, gc=False):

@@ -54,6 +54,9 @@ class Harness:
         self.effects: list[Effect] = []
         """The effects that commands and timers have requested, in order. They are not run."""
 
+        self.messages: list[tuple[bytes, bytes]] = []
+        """The (channel, message) pairs that commands and timers have published, in order."""
+
         self._time_ms = time_ms
         self._random = Random(seed)
         self._index = 0
@@ -154,6 +157,7 @@ class Harness:
 
     def _take_results(self, context: Context) -> None:
         self.effects += [effect for _, effect in context.effects]
+        self.messages += [(channel, message) for channel, message, _ in context.published]
         for _, error in context.exceptions:
             raise error
 

@@ -294,8 +294,8 @@ class Machine(StateMachine):
     def _execute(self, handler: _Handler, argv: list[bytes], around_read: Context | None = None) -> Reply:
         """Call the handler. If it fails, undo its changes and return an error. `around_read`: the entry in which a read
         runs, which collects its exception."""
-        undo_log = self._undo_log
-        effects_before = len(getattr(self.context, "effects", ()))
+        undo_log, entry = self._undo_log, self.context
+        before = (len(entry.effects), len(entry.published), len(entry.changed)) if handler.writes else None
         undo_log.is_open = handler.writes
         try:
             arguments, options = handler.signature.convert(argv)
@@ -307,7 +307,7 @@ class Machine(StateMachine):
             # parts, the same code needs fewer frames.
             raise
         except Exception as error:
-            self._roll_back(effects_before)
+            self._roll_back(before)
             if isinstance(error, Refused):
                 return error.reply
             context = around_read or typing.cast(Context | ReadContext, self.context)
@@ -322,9 +322,9 @@ class Machine(StateMachine):
             )
         else:
             if type(reply) is Error:
-                self._roll_back(effects_before)
-            elif handler.writes:
-                name, entry = handler.signature.name, self.context
+                self._roll_back(before)
+            elif before is not None:
+                name, effects_before = handler.signature.name, before[0]
                 if undo_log.net_changes:
                     entry.record_change(name, self._stored_form.stored_changes(undo_log.net_changes))
                 if len(entry.effects) > effects_before:
@@ -334,11 +334,13 @@ class Machine(StateMachine):
             undo_log.forget()
             undo_log.is_open = False
 
-    def _roll_back(self, effects_before: int) -> None:
-        """Undo all changes of the present command. `effects_before`: how many effects were requested before it."""
+    def _roll_back(self, before: tuple[int, int, int] | None) -> None:
+        """Undo the present command. `before`: how many effects, messages and invalidations its entry had before it.
+        None: it is a read."""
         self._undo_log.roll_back()
-        if isinstance(self.context, Context):
-            del self.context.effects[effects_before:]
+        if before is not None:
+            entry, (effects, published, changed) = self.context, before
+            del entry.effects[effects:], entry.published[published:], entry.changed[changed:]
 
     def run_effect(self, effect: Effect, effect_id: str) -> Any:
         form = self._stored_form
