@@ -46,7 +46,8 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
     use_release(member, checkout)
     with cluster:
         call(cluster, write)
-        answer = "nothing is pending" if release == LAST_RELEASE else "member 1 runs 0.5.0 or earlier"
+        knows_formats = release in ("906ae97a", LAST_RELEASE)
+        answer = "nothing is pending" if knows_formats else "member 1 runs 0.5.0 or earlier"
         assert answer in finalize(member, "--yes")[1]
 
         restart(member, None)
@@ -66,7 +67,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
             member.log.write_text("")
             restart(member, checkout)
             assert member.wait_exit(60) == 3, source
-            remedy = "use that release" if release == LAST_RELEASE else "start this member with the newer software"
+            remedy = "use that release" if knows_formats else "start this member with the newer software"
             assert remedy in member.log_text()
             restart(member, None)
             assert call(cluster, "RAFT.SNAPSHOT NOW", read) == expected

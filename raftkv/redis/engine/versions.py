@@ -138,5 +138,5 @@ UNORDERED_CHANGES_SINCE: Final = 15
 STANDARD_TYPES_SINCE: Final = 15
 """Extensions follow `machine/declared/standard_types.py` and `decimals.py` in their replies and values."""
 
-NEWEST: Final = 15
-"""Version 11 is that of raftkv 0.3.0, 12 that of 0.4.0, 13 that of 0.5.0, and 14 that of 0.6.0. 15 is unreleased."""
+NEWEST: Final = 16
+"""Versions 11 to 15 are those of raftkv 0.3.0 to 0.7.0. 16 is unreleased."""
