@@ -130,7 +130,7 @@ class EarlySnapshots:
         """Return why the snapshot has failed, if it has."""
         while self._replica.applied < self._replica.node.log.commit:  # noqa: ASYNC110 (bounded)
             await trio.sleep(POLL_S)
-        number = self._snapshots.request(self._replica.applied)
+        number = self._snapshots.request_last(self._user_index)
         self._wake()
         while (outcome := self._snapshots.outcome_of(number)) is None:  # noqa: ASYNC110 (bounded)
             await trio.sleep(POLL_S)

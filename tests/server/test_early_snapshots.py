@@ -34,6 +34,19 @@ async def test_an_edit_after_a_clean_stop_changes_only_later_writes(tmp_path, so
     assert "changed_code" not in caplog.text
 
 
+async def test_a_stop_does_not_wait_for_an_outdated_snapshot(tmp_path):
+    endless_at_first = {
+        "yield self.state_hash()": "yield (first := self.state_hash())\n        while first == b'1': yield b''"
+    }
+    async with serve(tmp_path, edited(LOW_LEVEL_COUNTER, endless_at_first), {"snapshot.idle_bytes_max": 0}) as server:
+        replica = replica_of(server)
+        await server.write("ADD")
+        replica.snapshots.request(replica.applied)
+        await let_run_until("the snapshot has begun", lambda: replica.snapshots.is_taking)
+        await server.write("ADD")
+    assert replica.snapshots.newest_index == replica.applied
+
+
 async def test_a_member_without_user_code_takes_no_snapshot(tmp_path):
     async with raftkv.open_server(data=tmp_path, settings=FAST) as server:
         await server.write("JSON.SET", "key", "$", "1")

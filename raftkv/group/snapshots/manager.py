@@ -195,6 +195,16 @@ class Snapshots(Part):
             self.wake()
         return self._requested
 
+    def request_last(self, index: int) -> int:
+        """Like `request`, for a member that stops. It waits neither for a snapshot that lacks entry `index`, nor for
+        another walk over the state."""
+        if self.taker.in_flight and self._covered[0] >= index:
+            self._serving = self._requested = self._requested + 1
+            return self._requested
+        if self.end_other_walk is not None:
+            self.end_other_walk()
+        return self.begin_at_once() or self.request(self.group.state.applied)
+
     def stop_proposing(self) -> None:
         """The member is about to take its last snapshot. Even if it leads, it lets the log come to rest."""
         self.group.is_stopping = True
