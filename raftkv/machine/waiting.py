@@ -6,6 +6,8 @@ The spec of such a command has `wait_ms`. The machine serves the clients that an
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 import msgspec
 
 from raftkv.commands.replies import Reply
@@ -78,4 +80,15 @@ class Waiting:
 
 class KeylessWaiting(Waiting):
     """For commands that any entry may unblock. `awaited_keys` only names their queues, and the leader calls `can_serve`
-    for the first client of each queue after every entry."""
+    for the first client of each of `queues_to_check` after every entry."""
+
+    def on_queue_added(self, key: bytes) -> None:
+        """The leader has a new queue for this result of `awaited_keys`."""
+        return
+
+    def on_queue_removed(self, key: bytes) -> None:
+        return
+
+    def queues_to_check(self) -> Collection[bytes] | None:
+        """Return all queues except those for which `can_serve` has returned False and would do so again. None: all."""
+        return None

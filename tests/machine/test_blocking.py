@@ -106,7 +106,7 @@ def test_a_write_evaluates_the_condition_once_for_all_its_clients(cluster, clien
     for number in range(1, 11):
         blocked(cluster, f"RAFT.ONCE {session} {number} ACQUIRE a w{number} 0")
     EVALUATED.clear()
-    client.ask("RELEASE 1 b")
+    client.ask("RELEASE 0 a")
     assert EVALUATED == ["a"]
 
 

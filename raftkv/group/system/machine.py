@@ -142,11 +142,11 @@ class SystemMachine(SystemState):
     def can_serve(self, waiter: Waiter) -> bool:
         """Whether this client can get a reply now: from the state machine, or because its session has the reply or has
         ended."""
-        if waiter.session:
-            session = self.sessions.table.get(waiter.session)
-            if session is None or session.find(waiter.seq) is not NEW:
-                return True
-        return waiting_of(self.machine).can_serve(waiter)
+        return (waiter.session != 0 and self.session_answers(waiter)) or waiting_of(self.machine).can_serve(waiter)
+
+    def session_answers(self, waiter: Waiter) -> bool:
+        session = self.sessions.table.get(waiter.session)
+        return session is None or session.find(waiter.seq) is not NEW
 
     def _answer_repeats(self, context: Context) -> list[Waiter]:
         """Answer the waiting clients whose numbered command was executed before, or whose session has expired. Return

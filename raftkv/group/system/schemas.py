@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
 from raftkv.group.system.machine_record import MachineRecord
-from raftkv.machine.declared.machine import Machine, declared_machine
+from raftkv.machine.declared.machine import Machine, declared_machine, wake_all
 from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.interface import Effect, StateMachine
@@ -75,6 +75,7 @@ class LoadedSchemas:
             self._follow_declared(self._declared, record, keeps_state=keeps_state)
 
     def _follow_declared(self, machine: Machine, record: MachineRecord | None, *, keeps_state: bool) -> None:
+        wake_all(machine)  # each new version, option and schema comes with a record
         form = machine._stored_form
         if keeps_state:
             apply_schema(machine, _of_machine(record))

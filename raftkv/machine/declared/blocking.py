@@ -1,9 +1,10 @@
 """Blocking commands of a declared machine: ``@write(wait_until=condition)``.
 
 The *condition* is a method that only reads, and takes some of the command's arguments. Clients with the same condition
-and arguments form one queue at the leader (`group/parts/blocking/queue.py`). After each entry, the leader evaluates the
-condition once per queue. If it holds, the next entry names the first clients. Every member then evaluates it again
-for each of them, and executes the command only if it still holds.
+and arguments form one queue at the leader (`group/parts/blocking/queue.py`). The leader evaluates the condition once
+per queue, and again after each entry that changes what it has read (`dependencies.py`). If it holds, the next entry
+names the first clients. Every member then evaluates it again for each of them, and executes the command only if it
+still holds.
 
 A client that wants to wait always joins its queue, even if the condition holds already. A first try as an ordinary
 write would overtake the queue, and could not tell a false condition from a command that returns None.
@@ -13,12 +14,13 @@ from __future__ import annotations
 
 import inspect
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
 from raftkv.commands.refusals import Refused
+from raftkv.machine.declared.dependencies import Dependencies
 from raftkv.machine.declared.signatures import DeclarationError, Signature, is_union
 from raftkv.machine.waiting import KeylessWaiting, Waiter
 
@@ -39,6 +41,9 @@ class Condition:
         for name in self._names:
             if name not in parameters:
                 raise DeclarationError(f"{where} has no parameter {name!r}, which its condition takes")
+        self._defaults = {name: each.default for name, each in parameters.items() if each.default is not each.empty}
+        self._positional = [name for name, each in parameters.items() if each.kind < each.VAR_POSITIONAL]
+        self._rest = next((name for name, each in parameters.items() if each.kind is each.VAR_POSITIONAL), None)
         timeout = parameters.get(TIMEOUT)
         if timeout is None or timeout.annotation is not int or timeout.kind is timeout.VAR_POSITIONAL:
             raise DeclarationError(f"{where} blocks, so it needs a parameter such as {TIMEOUT}: int | None = None")
@@ -65,9 +70,12 @@ class Condition:
         return msgspec.msgpack.encode([id(self._function), *(values[name] for name in self._names)])
 
     def _by_name(self, arguments: Sequence[Any], options: dict[str, Any]) -> Mapping[str, Any]:
-        bound = self._command.parameters.bind(*arguments, **options)
-        bound.apply_defaults()
-        return bound.arguments
+        """`inspect.Signature.bind` would take longer than most conditions."""
+        values = self._defaults | options
+        values.update(zip(self._positional, arguments, strict=False))
+        if self._rest is not None:
+            values[self._rest] = tuple(arguments[len(self._positional) :])
+        return values
 
 
 def _overridden(cls: type, function: Callable[..., object]) -> Callable[..., object]:
@@ -78,14 +86,32 @@ def _overridden(cls: type, function: Callable[..., object]) -> Callable[..., obj
 
 
 class ConditionWaiting(KeylessWaiting):
-    """`conditions`: by the command's name. `is_ready`: whether a command would get a reply in the present state."""
+    """`conditions`: by the command's name. `is_ready`: whether a command would get a reply in the present state. It
+    reads through the proxy of `dependencies`."""
 
-    def __init__(self, conditions: Mapping[bytes, Condition], is_ready: Callable[[list[bytes]], bool]) -> None:
+    def __init__(
+        self, conditions: Mapping[bytes, Condition], is_ready: Callable[[list[bytes]], bool], dependencies: Dependencies
+    ) -> None:
         self._conditions = conditions
         self._is_ready = is_ready
+        self._dependencies = dependencies
 
     def awaited_keys(self, command: list[bytes]) -> list[bytes]:
         return [self._conditions[command[0].lower()].queue_of(command)]
 
     def can_serve(self, waiter: Waiter) -> bool:
-        return self._is_ready(waiter.command)
+        self._dependencies.reads.clear()
+        if self._is_ready(waiter.command):
+            return True
+        self._dependencies.sleep(*self.awaited_keys(waiter.command))
+        return False
+
+    def on_queue_added(self, key: bytes) -> None:
+        self._dependencies.add(key)
+
+    def on_queue_removed(self, key: bytes) -> None:
+        self._dependencies.remove(key)
+
+    def queues_to_check(self) -> Collection[bytes]:
+        self._dependencies.check_attributes()
+        return self._dependencies.awake

@@ -58,6 +58,7 @@ from raftkv.machine.declared.decorators import (
     declared_migrations,
     marked_methods,
 )
+from raftkv.machine.declared.dependencies import Dependencies
 from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
@@ -139,6 +140,7 @@ class Machine(StateMachine):
     _undo_log: UndoLog
     _stored_form: StoredForm
     _member_meter: Meter | None = None
+    _wake_ups: Dependencies | None = None
     _in_system_write = False
     _in_blocking_command = False
     _position: int
@@ -327,6 +329,8 @@ class Machine(StateMachine):
                 name, effects_before = handler.signature.name, before[0]
                 if undo_log.net_changes:
                     entry.record_change(name, self._stored_form.stored_changes(undo_log.net_changes))
+                if self._wake_ups is not None and self._wake_ups.sleeping:
+                    self._wake_ups.on_changed(undo_log.touched)
                 if len(entry.effects) > effects_before:
                     _record_effects(entry, name, effects_before)
             return reply
@@ -399,6 +403,7 @@ class Machine(StateMachine):
         put, maps, form = object.__setattr__, self._maps(), self._stored_form
         time_ms, stored = msgspec.msgpack.decode(next(slices))
         plain = form.loaded_plain(stored)
+        wake_all(self)
         for content in maps.values():
             content.empty()
         for name, first in self._first_values.items():
@@ -625,13 +630,29 @@ def _as_blocking(spec: Command, handler: _Handler, condition: Condition) -> tupl
 
 
 def _waiting_part(machine: Machine) -> ConditionWaiting:
+    if machine._wake_ups is None:
+        machine._wake_ups = Dependencies(machine)
+    proxy = machine._wake_ups.proxy
+
     def is_ready(argv: list[bytes]) -> bool:
         condition = machine._handlers[argv[0].lower()].condition
         assert condition is not None
         object.__setattr__(machine, "context", ReadContext(machine.time_ms))
-        return machine._execute(condition, argv) is not False
+        through_proxy = _Handler(
+            condition.signature,
+            lambda _, /, *arguments, **options: condition.call(proxy, *arguments, **options),
+            False,
+            False,
+        )
+        return machine._execute(through_proxy, argv) is not False
 
-    return ConditionWaiting(machine._conditions_by_command, is_ready)
+    return ConditionWaiting(machine._conditions_by_command, is_ready, machine._wake_ups)
+
+
+def wake_all(machine: Machine) -> None:
+    """Have all conditions evaluated again, because something has changed outside of a write."""
+    if machine._wake_ups is not None:
+        machine._wake_ups.wake_all()
 
 
 def _serve_waiters(machine: Machine, context: Context) -> None:

@@ -18,7 +18,7 @@ the order of insertion. So the order does not depend on what was deleted, undone
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, overload
 
@@ -90,6 +90,11 @@ class UndoLog:
         """Like `record`, for all `count` items of a Map. Storing an original value again is a change from now on."""
         self.record((field,), 0, count, undo)
         self._has_cleared = self._has_cleared or count > 0
+
+    @property
+    def touched(self) -> Iterable[Item]:
+        """The items that were assigned or deleted, even if they have their first values again."""
+        return self._originals
 
     def forget(self) -> None:
         """Accept all changes. They cannot be undone any more."""
@@ -199,6 +204,10 @@ class Map(MutableMapping[K, V], Generic[K, V]):
             if self._changes != changes:
                 raise StateError(f"{self._name} was changed during iteration: iterate over list({self._name}) instead")
 
+    def stored_key(self, key: K) -> K:
+        """Return a key that is equal to the one under which `key` is or would be stored."""
+        return key
+
     def __repr__(self) -> str:
         return f"Map({{{', '.join(f'{key!r}: {value!r}' for key, value in self.items())}}})"
 
@@ -298,6 +307,9 @@ class _NormalizingMap(Map[K, V]):
 
     def __delitem__(self, key: K) -> None:
         super().__delitem__(self._checked_key(key))
+
+    def stored_key(self, key: K) -> K:
+        return self._checked_key(key)
 
     def _checked_key(self, key: K) -> K:
         key = super()._checked_key(key)

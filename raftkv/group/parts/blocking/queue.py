@@ -72,6 +72,9 @@ have room for another one."""
 SESSIONS_KEY: Final = b"(session)"
 """The key of the queues in which a numbered command waits together with its retries."""
 
+SESSION_CHECK_MS: Final = 250
+"""How often the leader checks whether the sessions of clients that wait for a condition have ended or have a reply."""
+
 Order = tuple[int, int]
 """(when the client began to wait, a number that tells clients of the same millisecond apart)"""
 
@@ -132,7 +135,15 @@ class WaitingQueue(Part):
         self._node = group.node
         self._state = group.state
         self._machine = group.state.machine
-        self._is_keyless = isinstance(waiting_of(self._machine), KeylessWaiting)
+        waiting = waiting_of(self._machine)
+        self._is_keyless = isinstance(waiting, KeylessWaiting)
+        self._keyless = waiting if isinstance(waiting, KeylessWaiting) else KeylessWaiting()
+        self._sessions_checked = (0, 0)
+        """(applied index, time)"""
+
+        self._queues: dict[bytes, list[_Queue]] = {}
+        """Key -> its queues, of all databases."""
+
         self._room_bytes = 0
         """The room for the commands of further clients in the entry that is being made, once it names one."""
 
@@ -165,9 +176,9 @@ class WaitingQueue(Part):
         for client in self.clients.values():
             client.queues = []  # a reference cycle
         self.clients = {}
-        self._queues: dict[bytes, list[_Queue]] = {}
-        """Key -> its queues, of all databases."""
-
+        for key in self._queues:
+            self._keyless.on_queue_removed(key)
+        self._queues = {}
         self._follow_ups: deque[_FollowUp] = deque()
         """What follows from entries that are not applied yet."""
 
@@ -268,6 +279,8 @@ class WaitingQueue(Part):
             if queue.database == database and queue.kind == kind:
                 return queue
         queues.append(_Queue(database, key, kind))
+        if key != SESSIONS_KEY:
+            self._keyless.on_queue_added(key)
         return queues[-1]
 
     def _forget(self, client: _Client) -> None:
@@ -289,6 +302,7 @@ class WaitingQueue(Part):
         queues.remove(queue)
         if not queues:
             del self._queues[queue.key]
+            self._keyless.on_queue_removed(queue.key)
 
     # ---- entries
 
@@ -414,10 +428,13 @@ class WaitingQueue(Part):
         if not self._to_look_at:
             if self._is_any_changed and not self._others:
                 self._is_any_changed = False
-                self._others, self._passed = list(self._queues), set()
-                if self._is_keyless and SESSIONS_KEY in self._queues:
-                    self._others.remove(SESSIONS_KEY)  # otherwise each entry would cost a look per client
+                self._others, self._passed = self._keys_to_check(), set()
             self._look_at_others(chosen)
+
+    def _keys_to_check(self) -> list[bytes]:
+        if (keys := self._keyless.queues_to_check()) is not None:
+            return list(keys)
+        return [key for key in self._queues if not self._is_keyless or key != SESSIONS_KEY]  # see `_check_sessions`
 
     def _look_at_others(self, chosen: dict[_Client, None]) -> None:
         keys_left = LOOKS_MAX * KEYS_PER_LOOK
@@ -525,3 +542,15 @@ class WaitingQueue(Part):
             self._to_look_at.update(self._silent)
             self._silent.clear()
             self.wake()
+        if self._is_keyless:
+            self._check_sessions()
+
+    def _check_sessions(self) -> None:
+        """After each entry, this would cost a look per client."""
+        index, at_ms = self._sessions_checked
+        if self._state.applied > index and self._node.now_ms >= at_ms + SESSION_CHECK_MS:
+            self._sessions_checked = self._state.applied, self._node.now_ms
+            for queue in self._queues.get(SESSIONS_KEY, ()):
+                if self._state.system_machine.session_answers(queue.clients[0].waiter):
+                    self._to_look_at[queue] = None
+                    self.wake()
