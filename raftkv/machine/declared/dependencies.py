@@ -26,7 +26,7 @@ _ANY_KEY: Final = object()
 _VALUE: Final = object()
 """In place of a key: the attribute itself, which is no Map."""
 
-_IMMUTABLE: Final[tuple[type, ...]] = (*PLAIN_TYPES, *TEXT_TYPES.values(), enum.Enum)
+_IMMUTABLE: Final[tuple[Any, ...]] = (*PLAIN_TYPES, *TEXT_TYPES.values(), enum.Enum)
 _UNKNOWN: Final = ("", None)
 """Stands for anything whose changes are not reported."""
 
