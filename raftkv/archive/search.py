@@ -17,6 +17,7 @@ from raftkv.group.moments import US_PER_MS
 from raftkv.machine.envelope import inside_once
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
+from raftkv.machine.transactions import commands_inside
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
 from raftkv.sharding.transactions.entries import ExecutedBranch
@@ -71,7 +72,7 @@ def writes_of(
     inner = inside_once(whole)
     if inner and inner[0] == ADD_LIBRARIES:
         inner = [b"FUNCTION", b"RESTORE", *reversed(inner[1:])]
-    for argv in machine.commands_in(inner) if inner else ():
+    for argv in commands_inside(machine, inner) if inner else ():
         spec = machine.commands.get(argv[0].lower()) if argv else None
         if spec is not None and spec.kind is Kind.WRITE:
             yield Sent(archived.entry.index, archived.moment_us, position, database, argv)

@@ -26,8 +26,6 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     """All commands that clients may send to a member: the group's, and the connection's own. A member without a cluster
     knows the same commands, but executes only those that need no data."""
     own = LOCAL_COMMANDS
-    if not replica.machine_view.has_transactions:
-        own = {name: spec for name, spec in own.items() if spec.group != "transactions"}
     table = {**replica.commands, **own}
     for name in own.keys() & replica.commands.keys():
         table[name] = _joined(own[name], replica.commands[name])  # MEMORY

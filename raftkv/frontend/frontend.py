@@ -521,7 +521,10 @@ class ClientState(Transport, ABC):
         tracking = self.tracking
         if tracking is None or not tracking.signs or kind is not Kind.WRITE or unwrap(argv)[0] == WATCH:
             return argv
-        return replace(decode_envelope(argv), origin=tracking.ticket).encode()
+        envelope = decode_envelope(argv)
+        if envelope.is_transaction and not self.frontend.replica.machine_view.has_transactions:
+            return argv  # raftkv would not find a transaction inside a wrapper
+        return replace(envelope, origin=tracking.ticket).encode()
 
     @property
     def gets_messages(self) -> bool:

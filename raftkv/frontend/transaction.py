@@ -8,6 +8,7 @@ EXEC and WATCH become one internal command each, which the machine executes amon
 transactions have only commands for the machine, and the machine's array is EXEC's reply. Otherwise the transaction goes
 alone (`TransactionRequest`): once the machine has certainly executed its commands, the connection executes its
 own ones, and puts their replies between the machine's. `procedure_transactions.py` executes transactions that search.
+For a machine without `has_transactions`, raftkv unwraps the internal EXEC (`machine/transactions.py`).
 """
 
 from __future__ import annotations
@@ -78,8 +79,9 @@ def _limit_refusal(frontend: Frontend, transaction: Transaction, size_bytes: int
     if is_slow and transaction.slow_commands >= OWN_COMMANDS_MAX:
         return TOO_MANY_OWN
     # As in Redis, nothing is queued above maxmemory. At the automatic limit, the leader judges the whole transaction,
-    # so that workers can drain their queues.
-    if frontend.replica.memory_is_full and frontend.settings.redis.memory_bytes_max:
+    # so that workers can drain their queues. It also does for a custom machine, whose commands may all be exempt.
+    replica = frontend.replica
+    if replica.memory_is_full and frontend.settings.redis.memory_bytes_max and replica.machine_view.has_transactions:
         return OUT_OF_MEMORY
     if len(transaction.queue) >= frontend.settings.client.transaction_commands_max:
         return TOO_MANY
@@ -107,7 +109,6 @@ def whole_transaction(
     queued = commands[start + 1 : stop]
     if (
         len(multi) > 1
-        or multi[0] not in frontend.commands  # the machine has no transactions
         or not frontend.commands.checked_in_multi.isdisjoint(map(_name_of, queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
         or frontend.replica.memory_is_full  # queuing may be refused

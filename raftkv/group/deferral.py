@@ -22,6 +22,7 @@ from raftkv.commands.replies import Encoded, Reply
 from raftkv.group.request import BYTES_PER_COST, LONG_WEIGHT, Request, Responder, Submit, apart, part_of, split_weight
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import DEFERRED
+from raftkv.machine.transactions import commands_inside
 from raftkv.wire.resp_encode import encode
 
 
@@ -31,7 +32,7 @@ def estimated_cost(state: ReplicatedState, commands: list[list[bytes]], database
     machine, cost = state.machine, 0
     with state.meter.contained("estimating costs"):
         for position, argv in enumerate(commands):
-            for inner in machine.commands_in(state.system_machine.inner(argv) or argv):
+            for inner in commands_inside(machine, state.system_machine.inner(argv) or argv):
                 cost += machine.steps_of(inner, databases.get(position, 0))
     return cost
 

@@ -37,6 +37,7 @@ from raftkv.group.speculation import SpeculativeReads
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command
 from raftkv.machine.interface import Batch, Origin, Waiter
+from raftkv.machine.transactions import commands_inside
 from raftkv.raft.node import Node
 
 REMOVAL_PAUSE_MS: Final = 5
@@ -198,9 +199,9 @@ class Proposer(Part):
             self._keep_up_with_expiry(commands, sum(request.cost for request in requests))
 
     def _keep_up_with_expiry(self, commands: list[list[bytes]], cost: int) -> None:
-        inner, commands_in = self._state.system_machine.inner, self._state.machine.commands_in
+        inner, machine = self._state.system_machine.inner, self._state.machine
         with self._state.meter.contained("estimating costs"):
-            cost += sum(len(part) for argv in commands for part in commands_in(inner(argv) or argv))
+            cost += sum(len(part) for argv in commands for part in commands_inside(machine, inner(argv) or argv))
         for _ in range(min(cost // ARGUMENTS_PER_REMOVAL, REMOVALS_MAX)):
             self._propose_time()
 

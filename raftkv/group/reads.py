@@ -45,11 +45,12 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import DIVERGED, Failure
 from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
-from raftkv.group.admission import read_one_by_one
+from raftkv.group.admission import NO_TRANSACTIONS_YET, read_one_by_one
 from raftkv.group.callbacks import internal_error
 from raftkv.group.part import ReplicaContext
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age, join, part_ids, prepare
+from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.reads import ROUND_PATIENCE_MS
@@ -214,9 +215,22 @@ class ReadExecutor:
         if self._group.is_outvoted:
             return [DIVERGED] * len(commands)
         context = ReadContext(self._time.now_ms, databases, self._time.applied_date_ahead_ms, self._group.state.applied)
+        handle = self._handle if self._machine.has_transactions else self._handle_unwrapped
         if self._admission.version_check is None:
+            return handle(context, commands)
+        return self._admission.read_admitted(handle, context, commands)
+
+    def _handle_unwrapped(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        """Like `_handle`, for a machine that does not execute transactions itself."""
+        if not transaction_positions(commands):
             return self._handle(context, commands)
-        return self._admission.read_admitted(self._handle, context, commands)
+        transaction = transaction_in(commands[0])
+        if transaction is None or len(commands) > 1:
+            return read_one_by_one(self._handle_unwrapped, context, commands)
+        if not self._group.state.system_machine.unwraps_transactions:
+            return [NO_TRANSACTIONS_YET]
+        self._meter.add_calls(commands)
+        return [self._handle(msgspec.structs.replace(context, databases=transaction.databases), transaction.commands)]
 
     def _handle(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         mark = self._meter.begin()

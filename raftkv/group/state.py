@@ -144,7 +144,7 @@ class ReplicatedState:
         self.time.applied_moment_us = batch.moment_us
         if batch.guard is not None and self.machine._provisional_watches is not None:
             self.machine._provisional_watches.apply(batch.guard, batch.time_ms)
-        execute = self.system_machine.handle_write if batch.system else self.machine.handle_write
+        execute = self.system_machine.handle_write if batch.system else self.system_machine.write_to_machine
         extension = self.system_machine.extension
         is_watched = extension.watches_entries
         if is_watched:

@@ -21,6 +21,7 @@ from raftkv.group.system.levels import active_versions, pending_versions
 from raftkv.machine.declared.browsing import StateBrowser
 from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.interface import changes_of, waiting_of
+from raftkv.machine.transactions import commands_inside
 
 
 class KeyView:
@@ -109,7 +110,7 @@ class MachineView:
         return self._system_machine.version
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
-        return self._machine.commands_in(argv)
+        return commands_inside(self._machine, argv)
 
     def give_back(self, argv: list[bytes], reply: Reply) -> list[bytes] | None:
         return waiting_of(self._machine).give_back(argv, reply)

@@ -209,6 +209,18 @@ def commands_in(command: list[bytes]) -> list[list[bytes]]:
     return [envelope.sent] if transaction is None else [*map(unwrap, transaction.commands)]
 
 
+# ---- transactions without wrappers, which raftkv unwraps for a custom machine
+
+
+def transaction_in(argv: list[bytes]) -> WatchedTransaction | None:
+    return Envelope(argv).transaction()
+
+
+def transaction_positions(commands: list[list[bytes]]) -> list[int]:
+    """Hot."""
+    return [position for position, argv in enumerate(commands) if len(argv) == 2 and argv[0] == EXEC]
+
+
 # ---- RAFT.ONCE alone, for the layers that serve any state machine, and for commands that are not checked yet
 
 

@@ -335,8 +335,7 @@ class Context:
 
     def part(self, first: int, stop: int, *, session: int = 0, wants_replies: bool | None = None) -> Context:
         """Return the context of the commands from `first` up to, but not including, `stop`. Their positions count from
-        0 again. The random generator and the lists, such as `effects`, are shared with the whole entry. Call this on
-        the context of a whole entry only."""
+        0 again. The random generator and the lists, such as `effects`, are shared with the whole entry."""
         databases = {
             position - first: number for position, number in self.databases.items() if first <= position < stop
         }
@@ -363,7 +362,7 @@ class Context:
         part.changed = self.changed
         part.published = self.published
         part.exceptions = self.exceptions
-        part._first = first
+        part._first = self._first + first
         return part
 
     def for_base(self) -> Context:
@@ -441,8 +440,8 @@ class StateMachine(ABC):
     None: see `option_defaults.py`. When a value changes, raftkv calls `__init__` again, and keeps the state."""
 
     has_transactions: ClassVar[bool] = False
-    """Whether the machine executes the internal commands EXEC and WATCH (`redis/transactions.py`). Clients can then
-    use MULTI."""
+    """Whether the machine executes the internal commands EXEC and WATCH itself (`redis/transactions.py`). Otherwise
+    raftkv passes it the commands of a transaction in one call, and refuses WATCH."""
 
     long_commands: ClassVar[Container[bytes]] = frozenset()
     """Names, in lower case, of commands that may take long even if they have few arguments."""
@@ -483,8 +482,8 @@ class StateMachine(ABC):
         return 0
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
-        """Return the commands inside `argv`. For a transaction these are its queued commands, for any other command it
-        is the command itself. raftkv checks each of them before `argv` goes into the log."""
+        """Return the commands inside `argv`: with `has_transactions` those of a transaction, and otherwise the command
+        itself. raftkv checks each of them before `argv` goes into the log."""
         return [argv]
 
     def use_meter(self, meter: Meter) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 from raftkv.commands.command import Command
 from raftkv.commands.replies import printable
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.transactions import commands_inside
 from raftkv.wording import counted
 
 KEY_CHARACTERS_MAX: Final = 40
@@ -21,7 +22,7 @@ def summary(commands: Sequence[list[bytes]], machine: StateMachine | None) -> li
     """Return one text for each command. `machine` is needed to know which arguments are keys; without it no keys are
     shown."""
     if machine is not None:
-        commands = [inner for argv in commands for inner in machine.commands_in(argv)]
+        commands = [inner for argv in commands for inner in commands_inside(machine, argv)]
     specs = {} if machine is None else machine.commands
     texts = [_text(argv, specs) for argv in commands[:COMMANDS_MAX]]
     rest = Counter(_name(argv) for argv in commands[COMMANDS_MAX:])

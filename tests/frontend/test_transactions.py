@@ -635,12 +635,6 @@ def test_hidden_replies(client: Client) -> None:
     assert [client.receive(), client.receive()] == [QUEUED, [2]]
 
 
-def test_a_machine_without_transactions(make_cluster: MakeCluster) -> None:
-    client = make_cluster(machine="register").connect()
-    assert client.ask("MULTI").text.startswith("ERR unknown command 'MULTI'")
-    assert client.ask("COMMAND INFO watch exec") == [None, None]
-
-
 # ---- redirects, and CLIENT LIST
 
 

@@ -20,6 +20,9 @@ EXEC_WITHOUT_MULTI: Final = Error("ERR EXEC without MULTI")
 DISCARD_WITHOUT_MULTI: Final = Error("ERR DISCARD without MULTI")
 WATCH_INSIDE_MULTI: Final = Error("ERR WATCH inside MULTI is not allowed")
 ABORTED: Final = Error("EXECABORT Transaction discarded because of previous errors.")
+NO_WATCH: Final = Error(
+    "ERR this state machine has no WATCH: give it a command of your own that checks and writes, which is atomic"
+)
 TOO_MANY_WATCHED: Final = Error(
     f"ERR a connection can watch at most {WATCHED_KEYS_MAX} keys, and {WATCHED_BYTES_MAX} bytes of their names"
 )
@@ -63,6 +66,8 @@ def discard(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if client.transaction is not None:
         return WATCH_INSIDE_MULTI
+    if not client.frontend.replica.machine_view.has_transactions:
+        return NO_WATCH
     keys = argv[1:]
     if client.watched or len(keys) > 1 or len(keys[0]) > WATCHED_BYTES_MAX:  # usually there is only one key
         keys = [key for key in dict.fromkeys(keys) if client.watched.get((client.db, key)) is None]

@@ -51,6 +51,7 @@ from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
 from raftkv.machine.meter import Meter
+from raftkv.machine.transactions import write_unwrapped
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
 """(context of the entry, position of the command in it, argv) -> reply"""
@@ -209,17 +210,23 @@ class SystemMachine(SystemState):
             handler = handlers.get(argv[0].lower()) if argv else None
             if handler is not None:
                 if first < position:
-                    replies += self.machine.handle_write(context.part(first, position), commands[first:position])
+                    replies += self.write_to_machine(context.part(first, position), commands[first:position])
                 first = position + 1
                 is_deferred = bool(replies) and replies[-1] is DEFERRED
                 replies.append(DEFERRED if is_deferred else self._execute(handler, context, position, argv))
         # This call is needed even if no commands are left, because an entry tells the state machine the time.
-        replies += self.machine.handle_write(context.part(first, len(commands)), commands[first:])
+        replies += self.write_to_machine(context.part(first, len(commands)), commands[first:])
         if waiters:
             self._keep_replies(context, context.waiters)
             context.waiters = waiters
             self._answer_repeats(context)
         return replies
+
+    def write_to_machine(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+        """Execute committed commands, none of which is for the system machine."""
+        if self.unwraps_transactions:
+            return write_unwrapped(self.machine, self.meter, context, commands)
+        return self.machine.handle_write(context, commands)
 
     def _execute(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
         entered = self.meter.enter(argv)

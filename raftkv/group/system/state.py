@@ -13,7 +13,7 @@ import msgspec
 from raftkv.acl.old_categories import VERSION_0_5
 from raftkv.errors import MachineTooOld, ReplayNeeded, WrongMachine
 from raftkv.group.system.extension import StateExtension, StoredFields
-from raftkv.group.system.formats import NEWEST_FORMAT
+from raftkv.group.system.formats import FORMAT_0_8, NEWEST_FORMAT
 from raftkv.group.system.machine_record import MachineRecord, base_version_of_writer, check_unrecorded
 from raftkv.group.system.outbox import Outbox
 from raftkv.group.system.schemas import LoadedSchemas
@@ -139,6 +139,11 @@ class SystemState:
     def format(self) -> int:
         """The newest format that this group may write (`formats.py`)."""
         return 0 if self.record is None else self.record.format
+
+    @property
+    def unwraps_transactions(self) -> bool:
+        """Whether raftkv executes transactions for the machine (`machine/transactions.py`)."""
+        return not self.machine.has_transactions and self.format >= FORMAT_0_8
 
     @property
     def logged_version(self) -> int:

@@ -11,6 +11,7 @@ import msgspec
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.group.system.machine import SystemMachine
+from raftkv.machine.transactions import commands_inside
 
 _SCRIPTS: Final = "scripting"
 
@@ -67,7 +68,7 @@ class KeyFinder:
         if self._system_machine.is_system(argv):
             written.is_all = written.is_all or self._system_machine.extension.may_serve_waiters(argv)
             argv = self._system_machine.inner(argv) or []
-        for inner in self._machine.commands_in(argv):
+        for inner in commands_inside(self._machine, argv):
             if len(inner) > 1 and inner[0] in self._write_one and inner[1] not in awaited:
                 continue
             spec = self._machine.commands.get(inner[0].lower()) if inner else None
