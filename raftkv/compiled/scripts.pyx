@@ -26,7 +26,7 @@ python = {}
 cdef object Table = None, OK = None, Error = None
 cdef Py_ssize_t BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
 cdef Py_ssize_t ELEMENT_STEPS, SHORT_TEXT_BYTES
-cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
+cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX, COMPACT_LENGTH
 
 
 cdef int _import_lua() except -1:
@@ -44,13 +44,14 @@ cdef int _import_lua() except -1:
 
 
 cdef int _import_scripting() except -1:
-    global OK, Error, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX
+    global OK, Error, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX, COMPACT_LENGTH
     if OK is None:
         from raftkv.redis.scripting import conversions, library
 
         _import_lua()
         COMMAND_STEPS, FREE_WORDS = len(library._COMMAND_STEPS), library.FREE_WORDS
         LONG_BYTES, REPLY_DEPTH_MAX = conversions.LONG_BYTES, conversions.REPLY_DEPTH_MAX
+        COMPACT_LENGTH = int(conversions.COMPACT_LENGTH)
         OK, Error = library.OK, library.Error
     return 0
 
@@ -214,9 +215,9 @@ cdef object _lua_value(reply, bint resp3, runtime):
 cpdef _list(items, Py_ssize_t count, bint resp3, runtime):
     cdef double place = 0
     cdef dict fields = {}
-    if resp3:
-        return python["_list"](items, count, resp3, runtime)
     _import_scripting()
+    if resp3 or count >= COMPACT_LENGTH:
+        return python["_list"](items, count, resp3, runtime)
     if not _note_unreported(runtime, <int64_t>count * ELEMENT_STEPS):
         runtime.note_read(<int64_t>count * ELEMENT_STEPS, 0)
     _spend(runtime, count)

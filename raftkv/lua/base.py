@@ -21,6 +21,7 @@ from raftkv.lua.arguments import (
     text_argument,
     to_int,
 )
+from raftkv.lua.list_fields import ListFields
 from raftkv.lua.numbers import TEXT_MAX, parse_number, to_number, to_text
 from raftkv.lua.operations import index, metamethod
 from raftkv.lua.values import (
@@ -269,7 +270,8 @@ def _with_large_values(runtime: Runtime) -> dict[bytes, Function]:
         if stop - begin + 1 > STACK_MAX - arguments:
             raise LuaError(b"too many results to unpack")
         runtime.spend((stop - begin) // runtime.rules.moved_elements)
-        if fields.hash.__class__ is not dict:  # it takes longer to read a `ListFields`
+        kind: type = type(fields.hash)
+        if kind is ListFields:  # it takes longer to read
             runtime.spend((stop - begin) // runtime.rules.moved_elements)
         get = fields.hash.get
         return [get(place) for place in range(begin, stop + 1)]

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from raftkv.compiled import has_compiled
 from raftkv.lua import elementary
+from raftkv.lua.list_fields import COMPACT_LENGTH, compacted
 from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import (
     BYTES_PER_STEP,
@@ -196,6 +197,8 @@ def assign(runtime: Runtime, table: Value, key: Value, value: Value, name: str =
                 return
             if key == table.length + 1 and table.meta is None and key + 1.0 not in fields:
                 runtime.allocate(runtime.field_bytes)
+                if key == COMPACT_LENGTH:
+                    fields = table.hash = compacted(fields, table.length)
                 fields[key] = value  # the next element of an array
                 table.length += 1
                 return
@@ -481,8 +484,9 @@ class GenericForLoop:
         return self._general(width, callable_value(function), state, control)
 
     def _fields(self, table: Table) -> Iterator[tuple[Value, Value]]:
-        keys = list(table.hash)  # The script may change the table.
-        self._runtime.spend(len(keys) // 32)
+        fields: Any = table.hash
+        keys = list(fields) if fields.__class__ is dict else fields.present_keys()  # The script may change the table.
+        self._runtime.spend(len(fields) // 32)
         for key in keys:
             value = table.hash.get(key)
             if value is not None:

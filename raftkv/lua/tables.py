@@ -15,7 +15,7 @@ from raftkv.lua.arguments import (
     text_argument,
     to_int,
 )
-from raftkv.lua.list_fields import ListFields
+from raftkv.lua.list_fields import COMPACT_LENGTH, CompactFields, ListFields, compacted
 from raftkv.lua.numbers import to_text
 from raftkv.lua.operations import less
 from raftkv.lua.values import (
@@ -119,7 +119,10 @@ def _insert(runtime: Runtime) -> Function:
         if len(values) == 1:
             place = fields.length + 1
             if fields.__class__ is Table and values[0] is not None and place + 1 not in fields.hash:
-                fields.hash[float(place)] = values[0]  # what `set` does, but twice as fast
+                key = float(place)
+                if key == COMPACT_LENGTH:
+                    fields.hash = compacted(fields.hash, fields.length)
+                fields.hash[key] = values[0]  # what `set` does, but twice as fast
                 fields.length = place
             else:
                 fields.set(float(place), values[0])
@@ -153,19 +156,22 @@ def _shift(runtime: Runtime, table: Table, start: int, end: int, way: int) -> No
     """Move the elements from `start` to `end` by one place, up or down."""
     if start > end:
         return
-    wants_list = runtime.rules.is_for_long_scripts and (end - start >= _LONG_MOVE or table.hash.__class__ is not dict)
+    fields: Any = table.hash
+    wants_list = runtime.rules.is_for_long_scripts and (end - start >= _LONG_MOVE or fields.__class__ is ListFields)
     if wants_list and start >= 1 and table.__class__ is Table and _shift_in_list(runtime, table, start, end, way):
         return
     runtime.spend((end - start) // runtime.rules.moved_elements)
     runtime.spend_newly(2)
     if table.__class__ is not Table:
         raise LuaError(b"Attempt to modify a readonly table", 0)
-    get = table.hash.get
+    get = fields.get
     if start >= 1:
         if way > 0:
             table.set(float(end + 1), get(end))
             end -= 1
-        if table.hash.__class__ is dict and move_elements(table.hash, start, end, way):
+        if fields.__class__ is dict and move_elements(fields, start, end, way):
+            return
+        if fields.__class__ is CompactFields and fields.move_elements(start, end, way):
             return
     runtime.spend_newly((end - start) // 2)
     values = [get(place) for place in range(start, end + 1)]
@@ -177,7 +183,7 @@ def _shift(runtime: Runtime, table: Table, start: int, end: int, way: int) -> No
 def _shift_in_list(runtime: Runtime, table: Table, start: int, end: int, way: int) -> bool:
     """Do what `_shift` does, in a `ListFields`. If the array has gaps, move nothing, and return False."""
     fields: Any = table.hash
-    if fields.__class__ is dict or len(fields.elements) < end:
+    if fields.__class__ is not ListFields or len(fields.elements) < end:
         runtime.spend(len(fields) // 2)
         fields = ListFields(fields)
         if len(fields.elements) < end:

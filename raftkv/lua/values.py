@@ -163,7 +163,7 @@ class Table(msgspec.Struct, eq=False):
 
     hash: key -> value. The keys `true` and `false` are TRUE_KEY and FALSE_KEY. Keys keep the order in which they were
         added, and `pairs` uses this order. A field that was set to nil stays as None until the table is walked again,
-        so that a script may remove fields while it walks the table. A `ListFields` may take the place of the dict.
+        so that a script may remove fields while it walks the table. `list_fields.py` has replacements for the dict.
     length: a border, as the operator # gives it: `hash[length]` is not None, and `hash[length + 1]` is None or missing.
         0 for an empty array.
     meta: the metatable, or None.

@@ -32,7 +32,18 @@ from raftkv.commands.replies import (
 )
 from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
-from raftkv.lua.values import BYTES_PER_STEP, ELEMENT_STEPS, FIELD_BYTES, TABLE_BYTES, Runtime, Table, Value, shown_key
+from raftkv.lua.list_fields import COMPACT_LENGTH, CompactFields
+from raftkv.lua.values import (
+    BYTES_PER_STEP,
+    ELEMENT_STEPS,
+    FIELD_BYTES,
+    TABLE_BYTES,
+    Runtime,
+    Table,
+    Value,
+    array,
+    shown_key,
+)
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN
 
 REPLY_DEPTH_MAX: Final = 100
@@ -104,14 +115,16 @@ def _list(items: Iterable[Reply], count: int, resp3: bool, runtime: Runtime) -> 
     runtime.note_read(count * ELEMENT_STEPS, 0)
     runtime.spend(count)
     runtime.allocate(TABLE_BYTES + count * FIELD_BYTES)
-    table = Table()
-    fields = {float(place): lua_value(item, resp3, runtime) for place, item in enumerate(items, 1)}
-    if resp3 and None in fields.values():
-        for place, value in fields.items():
-            table.set(place, value)
-    else:
-        table.hash, table.length = fields, len(fields)
-    return table
+    values = [lua_value(item, resp3, runtime) for item in items]
+    if resp3 and None in values:
+        table = Table()
+        for place, value in enumerate(values, 1):
+            table.set(float(place), value)
+        return table
+    if count < COMPACT_LENGTH:
+        return array(values)
+    fields: Any = CompactFields(values)
+    return Table(fields, len(values))
 
 
 def _map(pairs: Iterable[tuple[Any, Any]], count: int, resp3: bool, runtime: Runtime) -> Table:
