@@ -135,6 +135,7 @@ class Keyspace:
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
     script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
+    script_pattern: the glob pattern that the running script has matched last, or b"". None: no script is running.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
     scripts: the scripts and function libraries that clients have loaded.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
@@ -183,6 +184,7 @@ class Keyspace:
         "ready",
         "registry",
         "script_keys",
+        "script_pattern",
         "script_seed",
         "script_steps",
         "scripts",
@@ -237,6 +239,7 @@ class Keyspace:
         self.meter = Meter()
         self.observers: KeyObservers | None = None
         self.script_keys: set[tuple[int, bytes]] = set()
+        self.script_pattern: bytes | None = None
         self.script_seed = 0
         self.script_steps = 0
         self.is_scripting = False

@@ -138,5 +138,9 @@ UNORDERED_CHANGES_SINCE: Final = 15
 STANDARD_TYPES_SINCE: Final = 15
 """Extensions follow `machine/declared/standard_types.py` and `decimals.py` in their replies and values."""
 
+CLEANUP_SCRIPTS_SINCE: Final = 16
+"""In a script, DEL earns steps without an account, and a SCAN loop pays for translating its pattern once. The error of
+an aborted script has the whole command that raises the limit."""
+
 NEWEST: Final = 16
 """Versions 11 to 15 are those of raftkv 0.3.0 to 0.7.0. 16 is unreleased."""

@@ -87,6 +87,9 @@ _SEEK_COST: Final = 8
 _PATTERN_BYTE_COST: Final = 16
 """The cost units to translate one byte of a pattern such as ``user:*``."""
 
+_TRANSLATED_BYTES_PER_UNIT: Final = 32
+"""How many bytes of a pattern are examined in one cost unit, if it is translated already."""
+
 
 def spending(spec: Command, handler: Handler) -> Handler:
     """Return a handler that first takes the cost units of the command from the budget, if the spec asks for that."""
@@ -280,11 +283,17 @@ def _scan(cursor_position: int) -> CostFunction:
         members = _members(db, argv[1]) if cursor_position == 2 else len(db.values)
         args = argv[cursor_position + 1 :]
         is_in_pairs = not (db.keyspace.has_0_3_options and asks_for_names(args))
-        pattern_bytes = sum(map(len, args[1::2] if is_in_pairs else args))
         names = min(_count_option(argv, cursor_position + 1, 0), members)
-        return Cost(names + pattern_bytes * _PATTERN_BYTE_COST)
+        return Cost(names + sum([_pattern_cost(db, each) for each in (args[1::2] if is_in_pairs else args)]))
 
     return cost
+
+
+def _pattern_cost(db: Database, pattern: bytes) -> int:
+    """Only a script's last pattern counts as translated, because a script can use more than the cache holds."""
+    if pattern == db.keyspace.script_pattern:
+        return len(pattern) // _TRANSLATED_BYTES_PER_UNIT
+    return len(pattern) * _PATTERN_BYTE_COST
 
 
 scan_keys: Final = _scan(cursor_position=1)

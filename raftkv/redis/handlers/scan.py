@@ -17,7 +17,7 @@ from raftkv.commands.replies import Error, Reply, as_replies
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX, type_name
-from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
+from raftkv.redis.engine.versions import CLEANUP_SCRIPTS_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import NAMES_ONLY, asks_for_names, integer
 from raftkv.redis.types.dict_collection import DictCollection
@@ -56,6 +56,9 @@ def keys(db: Database, argv: list[bytes]) -> Reply:
 
 def _matching(db: Database, pattern: bytes, names: Collection[bytes]) -> list[bytes]:
     """Return the `names` that match. Raises Refused."""
+    keyspace = db.keyspace
+    if keyspace.script_pattern is not None and not keyspace.is_before(CLEANUP_SCRIPTS_SINCE):
+        keyspace.script_pattern = pattern
     if must_search(pattern):
         costs.add_bytes(db, names, _SEARCH_TIMES)
     return matching(pattern, names)

@@ -3,6 +3,7 @@
 Each key has an account, which is opened with the size of the key when a command first names it. Replies earn steps
 until the account is empty. So stored data earns once, and data that a script has created earns nothing. The keys of one
 command share an account from then on, because RENAME, LMOVE or ZUNIONSTORE carry data from one to the other.
+DEL opens no account, because it would take more memory than the key that it deletes.
 
 All members must count the same. So only lengths and contents matter here, and never how a value is stored.
 Any change needs a new version of the machine.
@@ -23,6 +24,7 @@ from raftkv.lua.values import ELEMENT_STEPS, FIELD_BYTES
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.values import Collection, Packed, Stored
+from raftkv.redis.engine.versions import CLEANUP_SCRIPTS_SINCE
 from raftkv.redis.handlers.costs import PAYLOAD_BYTES_PER_UNIT, length_of
 from raftkv.redis.scripting.allowance import ScriptAllowance
 from raftkv.redis.types.module.value import ModuleValue
@@ -110,6 +112,9 @@ class Earnings:
         self._accounts = defaultdict[int, dict[bytes, _Account]](dict)
         self._listings = {db.number: _account_for(len(db.values)) for db in databases if db.values}
         """For the commands that return the names of keys."""
+
+        self._deletions_left = sum(len(db.values) for db in databases)
+        """How many keys DEL may still earn for. A key can come back without an account, as a change stream does."""
 
         # The rest describes the present command.
         self._command = _Traits("")
@@ -222,9 +227,7 @@ class Earnings:
         if command.name in _LISTING_KEYS:
             return self._listings.get(db.number)
         if command.name in _DELETING:
-            for name in self._argv[1:]:
-                if name in db.values:
-                    self._account_of(db, name, False)
+            self._earn_deletions(db, self._argv[1:])
             return None
         shared = None
         for db, name in self._keys():
@@ -234,6 +237,17 @@ class Earnings:
             elif account is not None and account is not shared:
                 shared.merge(account)
         return shared
+
+    def _earn_deletions(self, db: Database, names: list[bytes]) -> None:
+        """A key that a command has named or created has an account, and earns nothing more."""
+        accounts = self._accounts[db.number]
+        unknown = [name for name in dict.fromkeys(names) if name in db.values and name not in accounts]
+        if db.keyspace.is_before(CLEANUP_SCRIPTS_SINCE):
+            for name in unknown:
+                self._account_of(db, name, False)
+        elif count := min(len(unknown), self._deletions_left):
+            self._deletions_left -= count
+            self.allowance.grant(count * KEY_STEPS, 0)
 
     def _account_of(self, db: Database, name: bytes, may_create: bool) -> _Account | None:
         """A missing key needs an account only if the command may create it."""

@@ -20,7 +20,7 @@ from raftkv.lua.values import FIRST_SLICE_STEPS, RULES, OutOfMemory, OutOfSteps,
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, ENTRY_COST_MAX, Budget
 from raftkv.redis.engine.script_store import STEPS_MAX
-from raftkv.redis.engine.versions import ALLOWANCE_SINCE
+from raftkv.redis.engine.versions import ALLOWANCE_SINCE, CLEANUP_SCRIPTS_SINCE
 from raftkv.redis.scripting.allowance import SHARED_STEPS_MIN, ScriptAllowance
 from raftkv.redis.scripting.earnings import Earnings
 from raftkv.redis.scripting.library import Caller, TooMuchWork
@@ -29,6 +29,7 @@ from raftkv.redis.scripting.old_limits import old_step_limit
 _TRANSACTION_USED_UP: Final = Error(
     "BUSY the scripts of this transaction have used up their steps (script-steps-max); this one was not carried out"
 )
+_RAISE_LIMIT: Final = "CONFIG SET script-steps-max 1000000000"
 _READ_STEPS_MIN: Final = 2000
 """A read-only script gets this many steps even behind an endless one, which another client may have sent."""
 
@@ -91,6 +92,7 @@ class ScriptLimits:
             budget.units = 0
         self._runtime.begin(steps_max, 0, RULES)
         self._running = keyspace, name, keys, args, is_read
+        keyspace.script_pattern = b""
         if outer.script_steps and (outer.earnings is not None or outer.script_steps >= SHARED_STEPS_MIN):
             self._on_long_run()
 
@@ -108,12 +110,13 @@ class ScriptLimits:
             return reason, advice
         if keyspace.scripts.steps_max:
             return reason, " Do less in one script, or restore the automatic limit with CONFIG SET script-steps-max 0."
-        return reason, " Look for an endless loop, or set a higher limit with CONFIG SET."
+        command = "CONFIG SET" if keyspace.is_before(CLEANUP_SCRIPTS_SINCE) else _RAISE_LIMIT
+        return reason, f" Look for an endless loop, or set a higher limit with {command}."
 
     def end(self, keyspace: Keyspace) -> int:
         """Return the work of the script. Hot."""
         outer = keyspace.budget = self._outer
-        self._running = None
+        self._running = keyspace.script_pattern = None
         work = self._runtime.steps_used()
         if self._budget.units > work:
             work = self._budget.units
