@@ -1029,7 +1029,7 @@ def recover(
         str, typer.Option(metavar="1=HOST:PORT,...", help="Peer addresses of the members that survived.")
     ] = "",
     without_entry: Annotated[
-        int, typer.Option(metavar="INDEX", help="Index of a log entry that crashes the members.")
+        int, typer.Option(metavar="INDEX", help="Index of a log entry that crashes or blocks the members.")
     ] = 0,
     founders: Annotated[
         str,
@@ -1050,7 +1050,8 @@ def recover(
     stopped, start them instead. If several survived, compare them with `raftkv wal verify`, and recover the one whose
     last entry has the highest term, and then the highest index. Let the others join it with new IDs.
 
-    --without-entry: use it on every member when all of them crash while applying the same log entry.
+    --without-entry: use it on every member when all of them crash while applying the same log entry, or after you
+    have killed them during an endless script. It first says whether the member has finished the entry, and then asks.
 
     The member in DIR may be running if it has no leader. It pauses for the repair and resumes automatically.
 

@@ -2,7 +2,7 @@
 stopped, or that knows no leader (`datadir/hold.py`).
 
 --members         the majority of the members is lost: a survivor becomes the cluster (`datadir/recovery.py`)
---without-entry   members crash at an entry of the log: skip this entry (`datadir/skip_entry.py`)
+--without-entry   an entry of the log crashes the members, or is endless: skip it (`datadir/skip_entry.py`)
 
 Both can lose acknowledged writes. So the command first says what it is going to do, and asks. Afterwards a file in the
 data directory says what was done.
@@ -31,8 +31,15 @@ from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
 
 NOT_KNOWN_TO_BE_COMMITTED = """
-This member does not know whether the entry was ever committed. Skip it only if members crashed at it: their logs name
-this index and term."""
+This member does not know whether the entry was ever committed. Skip it only if members crashed at it, or were killed
+while they ran its script: their logs name this index."""
+
+HAS_FINISHED = {
+    False: "NOT FINISHED: this member has not finished the entry. Skip a long script only if every member says so.",
+    True: "FINISHED: this member has finished the entry, so clients may have seen its results. If it has a long script,"
+    " skip it nowhere: start all members, and wait.",
+    None: "UNKNOWN: the file APPLYING is missing or damaged, so this member may have finished the entry.",
+}
 
 STOP_THE_OTHERS = (
     "Stop all other members, and never start them again with their old data: they could go on as the old cluster."
@@ -90,7 +97,8 @@ def _what_is_skipped(skipping: SkipOperation) -> str:
     return f"""\
 Member {owner.member_id} of cluster {owner.cluster_id} will skip entry {entry.index} of term {entry.term}, which has:
 {commands}
-LOST: these commands, even if they were acknowledged. Later commands that need their results will give other results.
+{HAS_FINISHED[skipping.has_finished]}
+LOST: all these commands, even if they were acknowledged. Later commands that need their results will give other ones.
 KEPT: everything else. The entry stays in the log.{doubt}"""
 
 

@@ -1,5 +1,5 @@
-"""Makes a member that does not run skip an entry at which members crash. `skipped_entries.py` explains what follows
-from that.
+"""Makes a member that does not run skip an entry at which members crash, or that has an endless script.
+`skipped_entries.py` explains what follows from that.
 
 The directory stays locked until this is done. So exactly the entry is skipped that the operator was shown.
 """
@@ -15,6 +15,7 @@ from raftkv.machine.interface import Batch, StateMachine
 from raftkv.machine.summary import summary
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
+from raftkv.storage.applying import last_finished
 from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.files import Files
 from raftkv.storage.interface import LogStore
@@ -22,7 +23,7 @@ from raftkv.storage.interface import LogStore
 
 class SkipOperation:
     """The decision to skip one entry. `entry`: this entry. `others`: ids of the other members, as far as this member
-    knows them."""
+    knows them. `has_finished`: whether this member has ever applied the whole entry; None if that is unknown."""
 
     def __init__(self, data_dir: str, index: int) -> None:
         """Raises YourFault when the log does not have the entry, or the member has already applied it and taken a
@@ -37,6 +38,8 @@ class SkipOperation:
             [found] = self._wal.read(index, index, 1)
             self.entry = SkippedEntry(index, found.term, describe_entry(found, _machine(self.owner.machine)))
             self.is_committed = index <= self._wal.recovered.hard_state.commit
+            finished = last_finished(files, data_dir)
+            self.has_finished = None if finished is None else index <= finished
             self.is_skipped = self._skipped.terms.get(index) == found.term
             known = self._wal.recovered.memberships
             membership = newest_membership(files, data_dir, self.owner, snapshot, known)
@@ -60,8 +63,9 @@ class SkipOperation:
         if 0 < index <= snapshot_index:
             raise YourFault(
                 f"member {own_id} has already applied entry {index}: its snapshot goes up to entry"
-                f" {snapshot_index}. If other members crash at entry {index}, make them skip it. Then"
-                " start this member with --rebuild yes --join HOST:PORT"
+                f" {snapshot_index}. If the entry has a long script, skip it nowhere: start all members, and wait. If"
+                f" other members crash at entry {index}, make them skip it. Then start this member with --rebuild yes"
+                " --join HOST:PORT"
             )
         if not 0 < index <= recovered.last_index:
             raise YourFault(

@@ -74,7 +74,7 @@ class Applier:
                 taken_ns = state.meter.taken_ns(began_ns)
                 if budget <= 0 or taken_ns >= APPLY_NS_MAX:
                     break
-            self.applying.end(min(state.applied, node.log.synced))
+            self.applying.end(min(state.applied, node.log.synced), state.applied)
         replayed_bytes = taken_ns * REPLAYED_BYTES_PER_S // 1_000_000_000
         state.applied_bytes = max(state.applied_bytes, bytes_before + replayed_bytes)
         # By itself, the meter counts only entries with clients of this member.

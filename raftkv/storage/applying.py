@@ -9,6 +9,7 @@ nothing more to apply. If the file can be mapped into memory (`Files.map`), this
     byte 16   index and term of the entry at which the previous process died,
               and how many processes in a row died at this entry
     byte 40   the last entry that was applied and durable on this member's disk
+    byte 48   the last entry that any process has finished. A replay does not lower it
 
 A busy process that is killed for another reason names an innocent entry. The next process gets past that entry, so it
 is not named a second time.
@@ -33,8 +34,9 @@ _ENTRY: Final = struct.Struct("<QQ")
 _DEATHS: Final = struct.Struct("<QQQ")
 _INDEX: Final = struct.Struct("<Q")
 _DURABLE_AT: Final = _ENTRY.size + _DEATHS.size
-APPLYING_BYTES: Final = _DURABLE_AT + _INDEX.size
-_note_entry, _note_durable = _ENTRY.pack_into, _INDEX.pack_into
+_PROGRESS: Final = struct.Struct("<QQ")
+APPLYING_BYTES: Final = _DURABLE_AT + _PROGRESS.size
+_note_entry, _note_progress = _ENTRY.pack_into, _PROGRESS.pack_into
 _INDEX_MAX: Final = 2**63 - 1
 """No log has more entries. A higher index comes from a damaged disk, which often returns bytes FF."""
 
@@ -46,6 +48,7 @@ class Applying:
     def __init__(self, memory: bytearray | memoryview | None = None, files: Files | None = None, fd: int = -1) -> None:
         self._memory = bytearray(APPLYING_BYTES) if memory is None else memory
         self._files, self._fd = files, fd
+        self._finished_before = _finished(bytes(self._memory))
 
     @property
     def index(self) -> int:
@@ -63,9 +66,10 @@ class Applying:
         if self._files is not None:
             self._write(self._files)
 
-    def end(self, durable: int) -> None:
-        """No entry is being applied. `durable`: the last one that was applied and is durable."""
-        _note_durable(self._memory, _DURABLE_AT, durable)
+    def end(self, durable: int, applied: int = 0) -> None:
+        """No entry is being applied. `applied`: the last one that was. `durable`: the last of them that is durable."""
+        finished = applied if applied > self._finished_before else self._finished_before  # hot: `max` is a call
+        _note_progress(self._memory, _DURABLE_AT, durable, finished)
         self.begin(0, 0)
 
     def _write(self, files: Files) -> None:
@@ -95,7 +99,8 @@ def open_applying(files: Files, directory: str) -> tuple[Applying, Deaths]:
     try:
         old = files.pread(fd, APPLYING_BYTES, 0).ljust(APPLYING_BYTES, b"\0")
         deaths = _count_deaths(old)
-        data = bytes(_ENTRY.size) + _DEATHS.pack(deaths.index, deaths.term, deaths.count) + old[_DURABLE_AT:]
+        progress = _PROGRESS.pack(_INDEX.unpack_from(old, _DURABLE_AT)[0], _finished(old))
+        data = bytes(_ENTRY.size) + _DEATHS.pack(deaths.index, deaths.term, deaths.count) + progress
         with contextlib.suppress(OSError):  # a full disk may refuse the write, and then the file must not be mapped
             files.pwritev(fd, [data], 0)
             mapped = files.map(fd, APPLYING_BYTES)
@@ -117,6 +122,24 @@ def check_log_end(applying: Applying, last_index: int, data_dir: str) -> None:
             f" So the disk has lost the end of the log. What to do: {HOW_TO_REBUILD}. If there is no other member,"
             f" restore a backup, or delete the file {APPLYING} to go on without the missing writes"
         )
+
+
+def last_finished(files: Files, directory: str) -> int | None:
+    """Return the last entry that a stopped member has ever finished. None: the file is missing or damaged."""
+    try:
+        with files.closing(files.open_read(f"{directory}/{APPLYING}")) as fd:
+            content = files.pread(fd, APPLYING_BYTES, 0)
+    except OSError:
+        return None
+    if len(content) < _DURABLE_AT or _ENTRY.unpack_from(content)[0] > _INDEX_MAX:
+        return None
+    return _finished(content.ljust(APPLYING_BYTES, b"\0"))
+
+
+def _finished(content: bytes) -> int:
+    """Entries are applied in order, so the one before the present one is finished, too."""
+    indexes = (_ENTRY.unpack_from(content)[0] - 1, *_PROGRESS.unpack_from(content, _DURABLE_AT))
+    return max((index for index in indexes if 0 < index < _INDEX_MAX), default=0)
 
 
 def _count_deaths(old: bytes) -> Deaths:

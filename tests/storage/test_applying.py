@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import StorageCorrupt
-from raftkv.storage.applying import APPLYING, Deaths, check_log_end, open_applying
+from raftkv.storage.applying import APPLYING, Deaths, check_log_end, last_finished, open_applying
 from raftkv.storage.files import Buffer, Files
 
 NONE = Deaths(0, 0, 0)
@@ -92,3 +92,20 @@ def test_files_of_older_versions_and_damaged_ones_forbid_nothing(tmp_path: Path)
     for content in (bytes(40), b"\xff" * 48):
         (tmp_path / APPLYING).write_bytes(content)
         check_log_end(open_applying(Files(), str(tmp_path))[0], 0, str(tmp_path))
+
+
+def test_a_replay_does_not_hide_that_an_entry_was_finished(tmp_path: Path) -> None:
+    files, directory = Files(), str(tmp_path)
+    assert last_finished(files, directory) is None
+    applying, _ = open_applying(files, directory)
+    applying.begin(7, 1)
+    assert last_finished(files, directory) == 6
+    applying.end(6, 7)  # this member's disk is behind
+    assert last_finished(files, directory) == 7
+    applying.begin(9, 1)
+    applying, _ = open_applying(files, directory)
+    applying.end(2, 2)
+    applying.begin(7, 1)
+    assert last_finished(files, directory) == 8
+    (tmp_path / APPLYING).write_bytes(b"\xff" * 56)
+    assert last_finished(files, directory) is None
