@@ -119,6 +119,22 @@ def test_a_full_cluster_fits_into_its_containers(tmp_path, kind) -> None:
         assert [info(member, "maxmemory_effective") for member in cluster] == [256 * MB] * 3
 
 
+DELETE_ALL = """
+local keys = redis.call('KEYS', '*')
+for at = 1, #keys, 5000 do redis.call('DEL', unpack(keys, at, math.min(at + 4999, #keys))) end
+"""
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("size", [1, 100])
+def test_a_script_deletes_all_keys_of_a_full_member(tmp_path, size) -> None:
+    with in_containers(Cluster(tmp_path, 1), 512) as cluster, cluster.wait_leader().client(PATIENCE_S) as client:
+        assert write(client, islice(strings(size), 2000)) < 2000
+        client("EVAL", DELETE_ALL, 0)
+        assert client("DBSIZE") == 0
+        assert_peaks(cluster, "deleted", 512)
+
+
 LOOPS = {
     "set": ("'sadd', 'a', i", "SUNIONSTORE b a", 200),
     "hash": ("'hset', 'a', i, i", "COPY a b REPLACE", 200),
