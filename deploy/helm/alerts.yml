@@ -44,6 +44,13 @@ groups:
           summary: "No member answers"
           description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
 
+      - alert: RaftkvScriptRunning
+        expr: max by (job, group, script) (raftkv_script_running_seconds) > 30
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is running the long script {{ $labels.script }}: clients wait"
+          description: "Do not restart the members, because they would run it again. raftkv status says how to skip an endless one."
+
       - alert: RaftkvGroupOutOfReach
         expr: raftkv_other_group_has_leader == 0 and on (job, other_group) label_replace(raftkv_is_leader == 1, "other_group", "$1", "group", "(.+)")
         for: 1m

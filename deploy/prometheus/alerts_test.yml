@@ -593,3 +593,20 @@ tests:
             exp_annotations:
               summary: "No member answers"
               description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
+
+  - name: a long script
+    interval: 1m
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "1x5"}
+      - {series: 'raftkv_script_running_seconds{job="raftkv", instance="a", group="2", script="sha"}', values: "10 70 130 stale"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvScriptRunning}
+      - {eval_time: 2m, alertname: RaftkvClusterDown}
+      - eval_time: 2m
+        alertname: RaftkvScriptRunning
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2", script: sha}
+            exp_annotations:
+              summary: "Shard 2 is running the long script sha: clients wait"
+              description: "Do not restart the members, because they would run it again. raftkv status says how to skip an endless one."
+      - {eval_time: 4m, alertname: RaftkvScriptRunning}

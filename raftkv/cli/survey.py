@@ -4,14 +4,16 @@ through the others."""
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 import msgspec
 
 from raftkv.cli.options import explained
 from raftkv.client.admin import REACH_S, AdminClient, status_by
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.blocking import TIMED_OUT, BlockingConnection
 from raftkv.client.protocol import Unreachable
+from raftkv.client.running_script import BusyWithScript, running_script
 from raftkv.client.status import Answers, MemberStatus, statuses_in
 from raftkv.errors import RaftkvError
 from raftkv.health.problems import ClusterHealth, assess
@@ -43,7 +45,16 @@ def survey(addresses: Sequence[str], password: str, timeout_s: float = REACH_S) 
     answers = dict(admin.statuses(addresses, timeout_s, ask))
     while more := unasked(answers):  # a member with a broken link may not know every address
         answers |= admin.statuses(more, timeout_s, ask)
-    return Survey(answers, assess(reports))
+    busy = _busy_with_scripts(answers, timeout_s)
+    return Survey(answers | busy, assess(reports, scripts=[each.script for each in busy.values()]))
+
+
+def _busy_with_scripts(answers: Answers, timeout_s: float) -> dict[str, BusyWithScript]:
+    """Ask the members that have timed out whether a script is the reason."""
+    silent = [at for at, each in answers.items() if isinstance(each, Unreachable) and TIMED_OUT in each.reason]
+    with ThreadPoolExecutor(max_workers=len(silent) or 1) as pool:
+        scripts = pool.map(lambda address: running_script(address, timeout_s), silent)
+        return {at: BusyWithScript(script) for at, script in zip(silent, scripts, strict=True) if script}
 
 
 def _archive_fields(info: Info) -> Mapping[str, Any] | None:

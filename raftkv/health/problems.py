@@ -10,7 +10,9 @@ from typing import Final
 
 import msgspec
 
+from raftkv.client.running_script import RunningScript
 from raftkv.errors import HOW_TO_DEPLOY, HOW_TO_REPAIR_MIGRATION
+from raftkv.health import long_scripts
 from raftkv.health.agreement import differences
 from raftkv.health.groups import Group, groups_of
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
@@ -56,6 +58,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         CRITICAL,
         f"Keep all data directories, and choose one side: see {_TROUBLESHOOTING}#different-histories",
     ),
+    "script_running": (CRITICAL, long_scripts.WAIT_FOR_SCRIPT),
     "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
     "results_differ": (CRITICAL, _KEEP_ONE),
@@ -140,13 +143,18 @@ class ClusterHealth(msgspec.Struct, frozen=True):
         return {"verdict": self.verdict, "summary": self.summary, "problems": msgspec.to_builtins(self.problems)}
 
 
-def assess(reports: Iterable[MemberReport], unheard: Collection[int] = ()) -> ClusterHealth:
-    """`groups_of` explains `unheard`."""
+def assess(
+    reports: Iterable[MemberReport], unheard: Collection[int] = (), scripts: Collection[RunningScript] = ()
+) -> ClusterHealth:
+    """`groups_of` explains `unheard`. `scripts`: those of members that are too busy to report, but are not down."""
     groups = groups_of(reports, unheard)
-    if not groups:
+    if not groups and not scripts:
         return ClusterHealth("critical", "critical: no member reports its status", [], groups)
-    problems = [problem for group in groups.values() for rule in _RULES for problem in rule(group, groups)]
-    problems.sort(key=lambda problem: list(KINDS).index(problem.kind))
+    busy = {script.member for script in scripts}
+    judged = {at: msgspec.structs.replace(each, down=sorted({*each.down} - busy)) for at, each in groups.items()}
+    problems = [problem for group in judged.values() for rule in _RULES for problem in rule(group, judged)]
+    problems += _scripts(scripts, groups)
+    problems.sort(key=lambda problem: (problem.severity != CRITICAL, list(KINDS).index(problem.kind)))
     if not problems:
         members = sum(len(group.members) for group in groups.values())
         return ClusterHealth("healthy", f"healthy: {counted(members, 'member')}, no problems", [], groups)
@@ -206,6 +214,19 @@ def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
     if group.leader is None:
         yield _problem("no_leader", group, "has no leader, so its commands wait or fail")
     yield from _at_members("member_down", group, "is incomplete: no answer from {}", missing)
+
+
+def _scripts(scripts: Collection[RunningScript], groups: Groups) -> Iterator[Problem]:
+    """If the leader answers, it has finished the script. Then the group works, and the entry must not be skipped."""
+    for number in sorted({script.group for script in scripts}):
+        own, group = [script for script in scripts if script.group == number], groups.get(number)
+        members = sorted({script.member for script in own})
+        name = group.name if group else "the cluster" if number == FIRST_GROUP else f"shard {number}"
+        severity, next_step = CRITICAL, long_scripts.way_out(own)
+        if group is not None and group.leader_report is not None:
+            severity, next_step = WARNING, long_scripts.WAIT_FOR_SCRIPT
+        text = f"{name} {long_scripts.described(own, _named(members))}"
+        yield Problem("script_running", severity, number, members, text, next_step)
 
 
 def _commits(group: Group, _groups: Groups) -> Iterator[Problem]:

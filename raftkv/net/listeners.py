@@ -153,10 +153,11 @@ async def _accept_from(
                     await trio.sleep(OUT_OF_RESOURCES_WAIT_S)
                     break
                 continue  # the client has closed its connection already
-            _admit(connection, add)
+            admit(connection, add)
 
 
-def _admit(connection: socket.socket, add: Callable[[socket.socket, str, str], None]) -> None:
+def admit(connection: socket.socket, add: Callable[[socket.socket, str, str], None]) -> None:
+    """Prepare a client's new connection, and pass it to `add` with its two addresses."""
     try:
         close_on_fork(connection.fileno())
         connection.setblocking(False)

@@ -255,6 +255,15 @@ class Node(RaftState):
         everything is committed and nothing has arrived for a moment."""
         self.awaiting_commit.add(peer)
 
+    def take_commit_notices(self) -> list[tuple[int, RaftMessage]]:
+        """Return the messages that tell all followers the commit index. Otherwise they would begin a long entry only
+        when the leader has finished it. Other output stays, so this may be called while an entry is applied."""
+        waiting, self._now = self._now, []
+        if self.role is Role.LEADER:
+            replication.send_commits(self)
+        notices, self._now = self._now, waiting
+        return notices
+
     def on_quiet(self) -> bool:
         """Nothing has arrived for a moment. Returns whether there is something to send now."""
         if self.role is not Role.LEADER or not self.has_commit_to_tell:

@@ -233,6 +233,13 @@ def _send_commit(state: RaftState, peer: int, progress: Progress) -> None:
         state.send(peer, Append(state.term, log.commit, log.term(log.commit), log.commit, [], only_tells_commit=True))
 
 
+def send_commits(state: RaftState) -> None:
+    """Send a new commit index to each follower that gets entries."""
+    for peer, progress in state.progress.items():
+        if peer not in state.resting and progress.mode is Mode.REPLICATE:
+            _send_commit(state, peer, progress)
+
+
 def tell_commit(state: RaftState) -> None:
     """Tell the followers what is committed, because no entry has done so for a moment.
 

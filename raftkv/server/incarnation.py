@@ -342,7 +342,7 @@ class Incarnation:
         """Serve until cancelled. A member without a cluster serves until it knows which cluster it belongs to: see
         `decided`."""
         with contextlib.ExitStack() as stack:
-            scripts = LongScripts(self.frontend, ports, self._liveness.note_progress)
+            scripts = LongScripts(self.frontend, ports, self.client_port, self._liveness.note_progress)
             stack.callback(scripts.close)
             self.replica.meter.on_script_progress = scripts.on_progress
             self.replica.meter.on_partial_write = PartialWriteLog(self.frontend).add

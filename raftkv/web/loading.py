@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from raftkv.web.http_port import GRACE_MS, Answer, HttpRequest, HttpServer, Place
+from raftkv.web.http_port import GRACE_MS, METRICS, Answer, HttpRequest, HttpServer, Place
 
 CLOSE: Final = (("Connection", "close"),)
 
@@ -25,10 +25,10 @@ def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) 
 
 
 def liveness_checks(
-    listeners: list[trio.SocketListener], is_alive: Callable[[], bool], log: Any
+    listeners: list[trio.SocketListener], is_alive: Callable[[], bool], metrics: Callable[[], bytes], log: Any
 ) -> AbstractContextManager[None]:
     """Like `health_checks`, for a member that is busy with a script."""
-    return _in_thread(_Busy(is_alive, log), listeners)
+    return _in_thread(_Busy(is_alive, metrics, log), listeners)
 
 
 @contextmanager
@@ -69,14 +69,18 @@ class _Loading(HttpServer):
 
 
 class _Busy(_Loading):
-    """Other requests than /livez wait, as they do behind any long command. All members run the same script, so a quick
-    503 would make a load balancer drop all of them within seconds."""
+    """Other requests than /livez and /metrics wait, as they do behind any long command. All members run the same
+    script, so a quick 503 would make a load balancer drop all of them within seconds."""
 
-    def __init__(self, is_alive: Callable[[], bool], log: Any) -> None:
+    def __init__(self, is_alive: Callable[[], bool], metrics: Callable[[], bytes], log: Any) -> None:
         super().__init__("this member was busy with a script", log)
         self._is_alive = is_alive
+        self._metrics = metrics
 
     async def _answer(self, request: HttpRequest, place: Place, address: str) -> Answer:
-        if request.path.partition("?")[0] != "/livez" or not self._is_alive():
+        path = request.path.partition("?")[0]
+        if path not in ("/livez", "/metrics") or not self._is_alive():
             await self._has_ended.wait()
+        elif path == "/metrics":
+            return Answer(200, self._metrics(), METRICS, CLOSE)
         return await super()._answer(request, place, address)

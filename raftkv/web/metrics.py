@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from raftkv.client.running_script import RunningScript
 from raftkv.commands.slots import count_slots
 from raftkv.frontend.cluster_view import peers
 from raftkv.frontend.frontend import Frontend
@@ -131,22 +132,38 @@ FROM_INFO: Final = (*_table("gauge", _GAUGES), *_table("counter", _COUNTERS))
 
 def metrics_of(frontend: Frontend) -> str:
     """Return the whole text."""
+    return _text(frontend, _parts(frontend))
+
+
+def metrics_during(frontend: Frontend, script: RunningScript) -> str:
+    """Return the text for a member that is in the middle of a script, and so cannot look at its data. Without its role
+    and its quorum, alerts would take it for missing."""
+    status, named = frontend.replica.status(), {"script": script.name}
+    known = {"raft_term": status.term, "raft_quorum": status.quorum}
+    figures = (
+        ("script_running_seconds", "How long the present script has run", script.running_ms / 1000),
+        ("script_entry_index", "The log entry of that script; 0 for a read", script.entry),
+        ("script_steps_left", "The steps after which it is aborted, unless it earns more", script.steps_left),
+    )
+    parts = [_metric(name, "gauge", about, [(named, value)]) for name, about, value in figures]
+    return _text(frontend, (*parts, *_from_info(known), *_group(frontend)))
+
+
+def _text(frontend: Frontend, parts: Iterable[Lines]) -> str:
     groups = frontend.replica.groups
     common = {"group": groups.number} if groups.are_several else {}
     return "".join(
         f"{line}\n"
         if isinstance(line, str)
         else f"raftkv_{line.name}{_spelled({**common, **line.labels})} {line.value}\n"
-        for part in _parts(frontend)
+        for part in parts
         for line in part
     )
 
 
 def _parts(frontend: Frontend) -> Iterator[Lines]:
     fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "cpu", "raft", "shard")
-    for metric in FROM_INFO:
-        if metric.field in fields:
-            yield _metric(metric.name, metric.kind, metric.about, [({}, float(str(fields[metric.field])))])
+    yield from _from_info(fields)
     cpu_s = float(str(fields["used_cpu_user"])) + float(str(fields["used_cpu_sys"]))
     yield _metric("cpu_seconds_total", "counter", "CPU time of this process", [({}, cpu_s)])
     yield _problems(frontend)
@@ -161,6 +178,12 @@ def _parts(frontend: Frontend) -> Iterator[Lines]:
     yield _metric("keys", "gauge", "Keys", [({"db": db}, float(each["keys"])) for db, each in keys.items()])
     expiring = [({"db": db}, float(each["expires"])) for db, each in keys.items()]
     yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
+
+
+def _from_info(fields: Mapping[str, object]) -> Iterator[Lines]:
+    for metric in FROM_INFO:
+        if metric.field in fields:
+            yield _metric(metric.name, metric.kind, metric.about, [({}, float(str(fields[metric.field])))])
 
 
 def _problems(frontend: Frontend) -> Lines:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.client.running_script import RunningScript
 from raftkv.client.status import read_status
 from raftkv.errors import RaftkvError
 from raftkv.health.problems import KINDS, assess
@@ -106,13 +107,26 @@ HARMLESS = {
 }
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind != "script_running"])  # see below
 def test_each_problem_is_reported_once_with_its_group(kind) -> None:
     health = assess(CASES[kind])
     [problem] = health.problems
     assert (problem.kind, problem.group) == (kind, 2)
     assert problem.text.startswith("shard 2 ")
     assert health.verdict == {"critical": "critical", "warning": "degraded"}[problem.severity]
+
+
+@pytest.mark.parametrize(
+    ("busy", "entry", "verdict", "may_skip"),
+    [((4, 5, 6), 9, "critical", True), ((4,), 0, "critical", False), ((6,), 9, "degraded", False)],
+)
+def test_members_that_run_a_script_are_not_down(busy, entry, verdict, may_skip) -> None:
+    scripts = [RunningScript(member, 2, "{sha}", entry, 7000, 1234) for member in busy]
+    health = assess(everybody(without=busy), scripts=scripts)
+    [problem] = health.problems
+    assert (problem.kind, problem.group, problem.members, health.verdict) == ("script_running", 2, [*busy], verdict)
+    assert problem.text.startswith("shard 2 has been running script {sha} for 7")
+    assert ("--without-entry 9" in problem.next_step) == may_skip
 
 
 @pytest.mark.parametrize("case", HARMLESS)

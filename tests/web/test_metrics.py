@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.client.running_script import RunningScript
 from raftkv.commands.replies import OK
 from raftkv.frontend.handlers.info import fields_of
 from raftkv.frontend.health_watch import own_report
 from raftkv.health.problems import KINDS
 from raftkv.storage.disk_space import DiskSpace
-from raftkv.web.metrics import metrics_of
+from raftkv.web.metrics import metrics_during, metrics_of
 from raftkv.wire.peer import BackupOffer
 from tests.frontend.test_groups import ask, revive
 from tests.support.certificates import CertificateAuthority
@@ -83,7 +84,9 @@ def all_series(cluster: Cluster) -> set[str]:
     leave_a_lock(cluster)
     begin_move_to_a_dead_group(cluster)
     cluster.frontend.reports.problems = cluster.frontend.reports.assess(own_report(cluster.frontend)).problems
-    return {*alone, *samples_of(cluster), *samples_of(cluster, 4)}
+    busy = metrics_during(cluster.frontend, RunningScript(1, 1, "sha", 9, 7000, 1)).splitlines()
+    during_script = (line.rpartition(" ")[0] for line in busy if not line.startswith("#"))
+    return {*alone, *samples_of(cluster), *samples_of(cluster, 4), *during_script}
 
 
 def test_metrics_and_info_name_groups_only_if_there_are_several(cluster: Cluster) -> None:

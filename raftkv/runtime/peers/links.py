@@ -149,8 +149,12 @@ class Link(Transport):
     def send_promise(self, frame: bytes) -> bool:
         """Send a short frame from the disk thread. Returns False if only the event loop can send it: bytes wait before
         it, the connection is broken, or it is encrypted. OpenSSL must not be used by two threads."""
+        return not isinstance(self.sock, TlsSocket) and self.try_send(frame)
+
+    def try_send(self, frame: bytes) -> bool:
+        """Send a short frame, unless bytes wait before it or the connection is broken. Never closes the link."""
         with self._guard:
-            if self.closed or self.has_kept or isinstance(self.sock, TlsSocket):
+            if self.closed or self.has_kept:
                 return False
             try:
                 sent = self.send_some(frame)
@@ -293,6 +297,12 @@ class Links:
             link.outgoing += pieces
         for link in touched:
             link.send_outgoing()
+
+    def send_during_entry(self, sends: Sequence[tuple[int, RaftMessage]]) -> None:
+        """Send short messages that may be lost. No link is closed, because the replica is applying an entry."""
+        for peer_id, message in sends:
+            if (link := self._links.get(peer_id)) is not None:
+                link.try_send(encode_frame(message))
 
     def send_promises(self, promises: Promises) -> Promises:
         """Send messages from the disk thread. Returns those that only the event loop can send."""
