@@ -21,10 +21,10 @@ import pytest
 from tests.applications.failover import CROSS_SLOT, Members
 from tests.integration.cluster import Member
 from tests.integration.groups import GroupedCluster
-from tests.integration.test_verify import verify
 from tests.support.certificates import CertificateAuthority, certificate_of
 from tests.support.node import install
 from tests.support.redis_server import start_redis_server
+from tests.support.verdicts import verify
 from tests.support.waiting import wait_until
 
 SCRIPTS = Path(__file__).parent / "node"

@@ -18,8 +18,8 @@ import pytest
 
 from raftkv.commands.replies import Error
 from tests.applications.failover import Members, RedisServer
-from tests.integration.test_verify import verify
 from tests.support.redis_server import RespConnection
+from tests.support.verdicts import verify
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.whole

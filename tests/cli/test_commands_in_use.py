@@ -18,7 +18,6 @@ from raftkv.cli.commands_in_use import (
 )
 from raftkv.commands.replies import OK, Error
 from raftkv.commands.slots import SPREAD, DatabaseOwner
-from tests.frontend.test_groups import ask
 from tests.support.cluster import Cluster
 
 HALVES = DatabaseOwner(SPREAD, 1, ((8192, 1), (8192, 2)))
@@ -80,13 +79,13 @@ def test_what_is_named(cluster, commands, found):
 
 @pytest.mark.slow
 def test_a_spread_database_refuses_what_is_named_and_nothing_else():
-    with closing(Cluster(voters=3, newest=True)) as cluster:
+    with closing(Cluster(voters=3)) as cluster:
         cluster.add_group(2, [4])
-        assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+        assert cluster.connect().ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
         for commands, found in CASES.items():
             first, second = cluster.connect(), cluster.connect()
-            assert ask(first, "FLUSHALL") == OK
-            replies = [ask(second, line[2:]) if line[:2] == "B " else ask(first, line) for line in commands.split("|")]
+            assert first.ask("FLUSHALL") == OK
+            replies = [second.ask(line[2:]) if line[:2] == "B " else first.ask(line) for line in commands.split("|")]
             errors = [each.text for each in replies if isinstance(each, Error)]
             is_refused = any(word in text for text in errors for word in ("CROSSSLOT", "spread", "group"))
             assert is_refused == (found is not None and found[1] != SCRIPT), (commands, errors)

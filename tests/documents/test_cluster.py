@@ -11,21 +11,20 @@ from raftkv.group.system.stored_replies import pack, unpack
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing import EmbeddedCluster, Harness
-from tests.frontend.test_groups import ask, pipeline
 from tests.support.extensions import STOCK, restart_with
 from tests.support.moving import SPREAD
 
 
 @pytest.fixture
 def sharded(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
-    assert ask(cluster.connect(), SPREAD) == OK
+    assert cluster.connect().ask(SPREAD) == OK
     return cluster
 
 
 def test_writes_keep_the_ttl_and_only_changes_notify(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, listener = cluster.connect(), cluster.connect()
     client.pipeline("JSON.SET k $ {}", "PEXPIRE k 500", "CONFIG SET notify-keyspace-events KA")
     listener.ask("SUBSCRIBE __keyspace@0__:k")
@@ -36,7 +35,7 @@ def test_writes_keep_the_ttl_and_only_changes_notify(make_cluster):
 
 
 def test_only_keys_need_permissions(make_cluster):
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     assert client.pipeline("ACL SETUSER ann on nopass ~a* +@json", "AUTH ann any") == [OK, OK]
     assert client.pipeline("JSON.MSET a1 $ 1 a2 $ 2", "JSON.MGET a1 a2 .") == [OK, [b"1", b"2"]]
     for line in ("JSON.MSET a1 $ 1 b $ 2", "JSON.MGET a1 b .", "JSON.DEBUG MEMORY b"):
@@ -47,34 +46,34 @@ def test_only_keys_need_permissions(make_cluster):
 @pytest.mark.parametrize("member", [1, 2])
 def test_commands_across_shards_are_atomic(sharded, member):
     client = sharded.connect(at=member, resp3=member == 2)
-    assert pipeline(client, "JSON.MSET a $ [1] b $ [2]", "JSON.MGET b a c a [0]") == [OK, [b"2", b"1", None, b"1"]]
+    assert client.pipeline("JSON.MSET a $ [1] b $ [2]", "JSON.MGET b a c a [0]") == [OK, [b"2", b"1", None, b"1"]]
     assert [[*each.machine.keyspace.databases[0].values] for each in sharded.replicas.values()] == [[b"b"], [b"a"]]
-    assert "out of range" in ask(client, "JSON.MSET a $[0] 5 b $[1] 5").text
-    assert "invalid JSON path" in ask(client, "JSON.MGET a b $[").text
-    replies = pipeline(client, "MULTI", "JSON.NUMINCRBY a [0] 2", "JSON.MSET a [0] 4 c $ 0", "JSON.MGET a b .", "EXEC")
+    assert "out of range" in client.ask("JSON.MSET a $[0] 5 b $[1] 5").text
+    assert "invalid JSON path" in client.ask("JSON.MGET a b $[").text
+    replies = client.pipeline("MULTI", "JSON.NUMINCRBY a [0] 2", "JSON.MSET a [0] 4 c $ 0", "JSON.MGET a b .", "EXEC")
     assert replies[-1] == [[3] if member == 2 else b"3", OK, [b"[4]", b"[2]"]]
 
 
 def test_mset_across_shards_keeps_ttls_and_notifies(sharded):
     client, listener = sharded.connect(), sharded.connect(at=2)
-    pipeline(client, "JSON.SET a $ 0", "EXPIRE a 100", "CONFIG SET notify-keyspace-events Ed")
+    client.pipeline("JSON.SET a $ 0", "EXPIRE a 100", "CONFIG SET notify-keyspace-events Ed")
     listener.ask("SUBSCRIBE __keyevent@0__:json.mset")
     sharded.advance(300, 50)
-    assert ask(client, "JSON.MSET a $ 1 b $ 2") == OK
+    assert client.ask("JSON.MSET a $ 1 b $ 2") == OK
     sharded.advance(100)
-    assert ask(client, "TTL a") > 90
+    assert client.ask("TTL a") > 90
     assert {listener.receive()[2] for _ in "ab"} == {b"a", b"b"}
 
 
 def test_limits_are_shared_by_shards_and_kept_in_snapshots(sharded):
     client = sharded.connect(at=2, resp3=True)
-    assert ask(client, "CONFIG GET json-*") == {b"json-bytes-max": b"16777216", b"json-values-max": b"500000"}
-    assert "between 1 and 2000000" in ask(client, "CONFIG SET json-values-max 2000001").text
-    assert pipeline(client, "JSON.SET a $ [1,2,3,4]", "CONFIG SET json-values-max 3") == [OK, OK]
+    assert client.ask("CONFIG GET json-*") == {b"json-bytes-max": b"16777216", b"json-values-max": b"500000"}
+    assert "between 1 and 2000000" in client.ask("CONFIG SET json-values-max 2000001").text
+    assert client.pipeline("JSON.SET a $ [1,2,3,4]", "CONFIG SET json-values-max 3") == [OK, OK]
     sharded.advance(300, 50)
     for line in ("JSON.SET a $ [1,2,3]", "JSON.SET b $ [1,2,3]", "JSON.MSET a $ 1 b $ [1,2,3]"):
-        assert "at most 3 values" in ask(client, line).text
-    assert pipeline(client, "JSON.ARRPOP a", "JSON.GET a") == [b"4", b"[1,2,3]"]
+        assert "at most 3 values" in client.ask(line).text
+    assert client.pipeline("JSON.ARRPOP a", "JSON.GET a") == [b"4", b"[1,2,3]"]
     restored = RedisMachine()
     restored.restore(sharded.replicas[2].machine.snapshot())
     assert restored.settings()["json-values-max"] == 3
@@ -86,20 +85,20 @@ def test_a_session_stores_both_shapes_of_a_reply():
 
 
 def test_own_extensions_add_to_the_defaults(make_cluster):
-    client = make_cluster(newest=True, extension=STOCK).connect(resp3=True)
+    client = make_cluster(extension=STOCK).connect(resp3=True)
     modules = {each[b"name"]: each[b"ver"] for each in client.ask("MODULE LIST")}
     assert (modules[b"ReJSON"], modules[b"stock"], len(modules)) == (20819, 1, len(default_extensions()) + 1)
     assert b"json.get" in client.ask("COMMAND LIST FILTERBY MODULE ReJSON")
 
 
 def test_the_defaults_become_active_with_the_last_member_and_stay(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, redis_default_extensions="no")
+    cluster = make_cluster(voters=3, redis_default_extensions="no")
     assert cluster.connect().pipeline("MODULE LIST", "COMMAND INFO json.set", "CONFIG GET json-*") == [[], [None], []]
     cluster._flags["redis-default-extensions"] = "yes"
     restart_with(cluster, "", 1, 2)
-    assert "member 3 has not reported it" in ask(cluster.connect(at=1), "JSON.SET k $ 1").text
+    assert "member 3 has not reported it" in cluster.connect(at=1).ask("JSON.SET k $ 1").text
     restart_with(cluster, "", 3)
-    assert ask(cluster.connect(at=1), "JSON.SET k $ 1") == OK
+    assert cluster.connect(at=1).ask("JSON.SET k $ 1") == OK
     cluster._flags["redis-default-extensions"] = "no"
     with pytest.raises(WrongMachine, match="default_extensions"):
         restart_with(cluster, "", 3)
@@ -145,8 +144,8 @@ def use_every_command(json, protocol):
 def test_debug_memory_tells_sizes_in_any_shard(sharded, key):
     client = sharded.connect()
     lines = [f"JSON.DEBUG MEMORY {key} {path}" for path in ("", "$.*", "space", "$.none")]
-    assert [ask(client, line) for line in lines] == [0, [], 0, []]
-    ask(client, f'JSON.SET {key} $ {{"space":[1,2],"n":7}}')
-    assert [ask(client, line) for line in lines] == [21, [5, 1], 5, []]
-    assert "does not exist" in ask(client, f"JSON.DEBUG MEMORY {key} .none").text
-    assert "JSON.DEBUG HELP" in ask(client, "JSON.DEBUG MEMORY").text
+    assert [client.ask(line) for line in lines] == [0, [], 0, []]
+    client.ask(f'JSON.SET {key} $ {{"space":[1,2],"n":7}}')
+    assert [client.ask(line) for line in lines] == [21, [5, 1], 5, []]
+    assert "does not exist" in client.ask(f"JSON.DEBUG MEMORY {key} .none").text
+    assert "JSON.DEBUG HELP" in client.ask("JSON.DEBUG MEMORY").text

@@ -65,7 +65,7 @@ def encoded(expected):
 @pytest.mark.parametrize("resp3", [False, True], ids=["RESP2", "RESP3"])
 @pytest.mark.parametrize("way", ["plain", "MULTI", "script"])
 def test_replies(make_cluster, way, resp3):
-    client = make_cluster(newest=True).connect(resp3=resp3)
+    client = make_cluster().connect(resp3=resp3)
     script = f"EVAL redis.setresp({2 + resp3});return(redis.pcall(unpack(ARGV))) 0"
     ask = {
         "plain": client.ask,

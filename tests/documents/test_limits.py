@@ -39,7 +39,7 @@ def nested(depth, inner=b""):
     ids=["values", "values with a long string", "bytes"],
 )
 def test_the_exact_limit_applies_to_input_and_to_edits(make_cluster, setting, largest, too_large, limit):
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     client.ask(f"CONFIG SET {setting}")
     assert client.call(b"JSON.SET", b"k", b"$", largest).text == "OK"
     assert limit in client.call(b"JSON.SET", b"k", b"$", too_large).text
@@ -69,7 +69,7 @@ def test_an_entry_defers_edits_by_the_size_of_the_document():
 
 def test_a_transaction_of_too_many_large_edits_is_refused_whole(make_cluster, monkeypatch):
     lower_transaction_limits(monkeypatch)
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     client.ask("""EVAL redis.call('JSON.SET','k','$','[0,"'..('x'):rep(1e6)..'"]') 0""")
     assert "too much work" in client.pipeline("MULTI", *["JSON.NUMINCRBY k [0] 1"] * 100, "EXEC")[-1].text
     assert client.ask("JSON.GET k [0]") == b"0"

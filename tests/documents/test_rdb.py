@@ -11,8 +11,8 @@ from raftkv.redis.rdb.fields import encoded_string
 from raftkv.redis.types.module.rdb import MODULE_ID
 from tests.integration.cluster import Cluster
 from tests.migration.files import FOOTER_BYTES, key, rdb, store
-from tests.migration.test_loading import MachineCarrier, load
 from tests.redis_machine.rdb.made import length, payload
+from tests.support.carrier import MachineCarrier, load
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import RespConnection, encode_command
 

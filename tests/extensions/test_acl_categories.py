@@ -21,7 +21,7 @@ def wiping(version=1, previous=None, **options):
 
 
 def test_an_application_user_cannot_drop_an_index(make_cluster):
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     assert client.pipeline("ACL SETUSER app on nopass ~* +@all -@dangerous", "AUTH app x") == [OK, OK]
     assert client.ask("FT.CREATE i SCHEMA title TEXT") == OK
     assert "NOPERM" in str(client.ask("FT.DROPINDEX i"))

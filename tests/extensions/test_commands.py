@@ -12,9 +12,7 @@ from tests.support.extensions import BLOOM, PROBE, STOCK
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(
-        voters=3, at=2, newest=True, extension=f"{STOCK},{BLOOM},{PROBE}", redis_default_extensions="no"
-    )
+    cluster = make_cluster(voters=3, at=2, extension=f"{STOCK},{BLOOM},{PROBE}", redis_default_extensions="no")
     yield cluster
     cluster.advance(200, 100)
     replicas = [*cluster.replicas.values(), cluster.replayed(1)]
@@ -114,7 +112,7 @@ def test_full_memory_refuses_only_writes_that_use_it(cluster, client):
 
 
 def test_values_are_evicted_by_their_size(make_cluster):
-    cluster = make_cluster(newest=True, extension=BLOOM, redis_eviction_policy="allkeys-lru")
+    cluster = make_cluster(extension=BLOOM, redis_eviction_policy="allkeys-lru")
     client = cluster.connect()
     client.pipeline(*(f"BLOOM.ADD {number} a" for number in range(100)))
     eviction = cluster.replicas[1].eviction
@@ -147,10 +145,7 @@ def test_dump_and_restore(client, make_cluster):
     payload = client.pipeline("PROBE.NOTE k a", "DUMP k")[1]
     assert client.call(b"RESTORE", b"copy", b"0", payload) == OK
     assert client.ask("PROBE.NOTE copy b") == [b"a", b"b"]
-    assert (
-        "'probe.notes' needs version 1"
-        in make_cluster(newest=True).connect().call(b"RESTORE", b"k", b"0", payload).text
-    )
+    assert "'probe.notes' needs version 1" in make_cluster().connect().call(b"RESTORE", b"k", b"0", payload).text
     for end in range(1, len(payload) - FOOTER_BYTES - 2):
         assert (
             client.call(b"RESTORE", b"cut", b"0", with_footer(payload[:end] + b"\xff" * 30)).text

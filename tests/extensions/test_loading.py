@@ -68,7 +68,7 @@ def test_wrong_settings(flags, error):
 
 
 def test_strict_mode_watches_extensions(make_cluster):
-    client = make_cluster(newest=True, extension=f"{BLOOM},{__name__}:clock", machine_strict="yes").connect()
+    client = make_cluster(extension=f"{BLOOM},{__name__}:clock", machine_strict="yes").connect()
     assert client.ask("BLOOM.ADD k a") == 1
     with pytest.raises(NonDeterministic, match=r"time\.time"):
         client.ask("CLOCK.NOW k")

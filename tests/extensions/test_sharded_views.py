@@ -10,10 +10,9 @@ from raftkv.redis.extensions.views.keeper import LINGER_MS
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
 from tests.extensions.test_versions import restart_with
-from tests.frontend.test_groups import ask, pipeline, says, wait
 from tests.frontend.test_lost_groups import interrupt, load, lose, run, stop, table
-from tests.support.cluster import kill
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 from tests.support.views import STEERED, use_shortest_slices, views_at
 
 pytestmark = pytest.mark.slow
@@ -26,10 +25,10 @@ WRITES = ("HSET u:{a} color red", "HSET u:{b} color red", "LOOKUP.INDEX u: color
 @pytest.fixture
 def cluster(make_cluster, monkeypatch):
     use_shortest_slices(monkeypatch)
-    cluster = make_cluster(newest=True, extension=STEERED)
+    cluster = make_cluster(extension=STEERED)
     cluster.add_group(2, [2])
     cluster.add_group(3, [3])
-    assert pipeline(cluster.connect(at=3), SPREAD, *WRITES) == [OK, 1, 1, OK]
+    assert cluster.connect(at=3).pipeline(SPREAD, *WRITES) == [OK, 1, 1, OK]
     return cluster
 
 
@@ -62,7 +61,7 @@ def test_shards_with_keys_keep_their_views_without_queries(cluster):
     cluster.advance(1500, 100)
     views = [views_at(cluster, at) for at in (1, 2, 3)]
     assert [len(each) for each in views] == [1, 1, 0]
-    kill(cluster, 1)
+    cluster.kill(1)
     cluster.advance(2 * LINGER_MS, 250)
     assert views_at(cluster, 2) == views[1]
 
@@ -71,13 +70,13 @@ def test_shards_with_keys_keep_their_views_without_queries(cluster):
 @pytest.mark.parametrize("line", ["LOOKUP.DROP u: red", "FLUSHDB", "FLUSHALL"])
 def test_a_drop_reaches_all_shards(cluster, line):
     cluster.advance(1500, 100)
-    assert pipeline(cluster.connect(at=2), line, "LOOKUP.NAMES", "DBSIZE") == [OK, [], 0]
+    assert cluster.connect(at=2).pipeline(line, "LOOKUP.NAMES", "DBSIZE") == [OK, [], 0]
     cluster.advance(2 * LINGER_MS, 250)
     assert not any(views_at(cluster, at) for at in (1, 2, 3))
 
 
 def test_a_shard_that_is_down_gives_an_error(cluster):
-    kill(cluster, 2)
+    cluster.kill(2)
     assert says(run(cluster, FIND), "CLUSTERDOWN", "group 2")
 
 
@@ -92,7 +91,7 @@ def test_a_result_from_before_a_move_is_not_used(cluster, move):
     assert run(cluster, f"RAFT.GROUP MOVE 0 {move}") == OK
     assert client.is_silent
     slow.load_modules = lambda _: True
-    assert wait(client) == BOTH
+    assert client.wait() == BOTH
 
 
 def test_a_query_waits_for_a_transaction_that_another_shard_has_committed(cluster, monkeypatch):
@@ -110,7 +109,7 @@ def test_a_query_waits_for_a_transaction_that_another_shard_has_committed(cluste
         client.send(FIND.encode().split())
         cluster.advance(200)
         assert client.is_silent
-    assert wait(client) == []
+    assert client.wait() == []
 
 
 def test_a_catalog_in_transit_is_backed_up_and_returns_if_the_target_is_lost(cluster):
@@ -133,19 +132,19 @@ def test_the_catalog_of_a_lost_shard_is_restored_with_its_keys(cluster):
 
 
 def test_no_member_redirects_a_procedure(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, extension=STEERED, client_routing="redirect")
-    pipeline(cluster.connect(), *WRITES[:2])
-    assert pipeline(cluster.connect(at=2), WRITES[2], FIND) == [OK, BOTH]
+    cluster = make_cluster(voters=3, extension=STEERED, client_routing="redirect")
+    cluster.connect().pipeline(*WRITES[:2])
+    assert cluster.connect(at=2).pipeline(WRITES[2], FIND) == [OK, BOTH]
     cluster.add_group(2, [4, 5])
     assert run(cluster, SPREAD) == OK
     assert [run(cluster, FIND, at) for at in (1, 2, 4, 5)] == [BOTH] * 4
-    assert pipeline(cluster.connect(at=5), "LOOKUP.DROP u: red", WRITES[2], FIND) == [OK, OK, []]
+    assert cluster.connect(at=5).pipeline("LOOKUP.DROP u: red", WRITES[2], FIND) == [OK, OK, []]
 
 
 def test_a_procedure_waits_for_the_activation(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     restart_with(cluster, STEERED, 1, 2)
     client = cluster.connect(at=2)
-    assert says(ask(client, WRITES[2]), "unknown command for now", "member 3")
+    assert says(client.ask(WRITES[2]), "unknown command for now", "member 3")
     restart_with(cluster, STEERED, 3)
-    assert pipeline(client, *WRITES, FIND)[-1] == BOTH
+    assert client.pipeline(*WRITES, FIND)[-1] == BOTH

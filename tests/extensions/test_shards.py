@@ -12,7 +12,6 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.state import shard_state
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.files import Files
-from tests.frontend.test_groups import ask, pipeline
 from tests.support.extensions import BLOOM, PROBE
 from tests.support.moving import SPREAD
 
@@ -21,18 +20,18 @@ ADD_TO_BOTH = ("MULTI", "BLOOM.ADD a x", "BLOOM.ADD b x", "EXEC")
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(newest=True, extension=f"{BLOOM},{PROBE}")
+    cluster = make_cluster(extension=f"{BLOOM},{PROBE}")
     cluster.add_group(2, [2])
-    assert ask(cluster.connect(), SPREAD) == OK
+    assert cluster.connect().ask(SPREAD) == OK
     return cluster
 
 
 def test_commands_are_routed_by_their_keys(cluster):
     client = cluster.connect(at=2)
-    assert pipeline(client, *ADD_TO_BOTH)[-1] == [1, 1]
+    assert client.pipeline(*ADD_TO_BOTH)[-1] == [1, 1]
     assert [list(each.machine.keyspace.databases[0].values) for each in cluster.replicas.values()] == [[b"b"], [b"a"]]
-    assert pipeline(client, "BLOOM.EXISTS a x", "BLOOM.EXISTS b x", "PROBE.COUNT b {b}2") == [1, 1, 1]
-    assert ask(client, "PROBE.COUNT a b") == 2
+    assert client.pipeline("BLOOM.EXISTS a x", "BLOOM.EXISTS b x", "PROBE.COUNT b {b}2") == [1, 1, 1]
+    assert client.ask("PROBE.COUNT a b") == 2
 
 
 def test_a_backup_finishes_a_committed_transaction_or_refuses(cluster, tmp_path):

@@ -15,7 +15,6 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.runtime.module_loader import ModuleLoader
 from raftkv.testing import Harness
 from raftkv.web.http_port import problem_of
-from tests.frontend.test_groups import ask, pipeline, wait
 from tests.support.views import STEERED, steered, use_shortest_slices, views_at
 
 FIND = "LOOKUP.FIND u: red"
@@ -24,8 +23,8 @@ FIND = "LOOKUP.FIND u: red"
 @pytest.fixture
 def cluster(make_cluster, monkeypatch):
     use_shortest_slices(monkeypatch)
-    cluster = make_cluster(voters=3, newest=True, extension=STEERED)
-    assert pipeline(cluster.connect(), "HSET u:1 color red", "LOOKUP.INDEX u: color") == [1, OK]
+    cluster = make_cluster(voters=3, extension=STEERED)
+    assert cluster.connect().pipeline("HSET u:1 color red", "LOOKUP.INDEX u: color") == [1, OK]
     cluster.advance(600)
     return cluster
 
@@ -114,32 +113,32 @@ def test_wrong_declarations_are_refused():
 
 @pytest.mark.parametrize("resp3", [False, True])
 def test_a_pipeline_keeps_its_order_at_a_follower(cluster, resp3):
-    replies = pipeline(cluster.connect(at=2, resp3=resp3), FIND, "RENAME u:1 u:2", FIND, "DEL u:2", FIND)
+    replies = cluster.connect(at=2, resp3=resp3).pipeline(FIND, "RENAME u:1 u:2", FIND, "DEL u:2", FIND)
     assert replies == [[b"u:1"], OK, [b"u:2"], 1, []]
 
 
 def test_no_result_can_reach_the_state(cluster):
     client = cluster.connect()
-    assert "not allowed inside a transaction" in pipeline(client, "MULTI", FIND, "DISCARD")[1].text
-    assert "Unknown Redis command" in ask(client, "EVAL return(redis.call('lookup.names')) 0").text
-    assert "unknown command" in ask(client, f"RAFT.ONCE 1 1 {FIND}").text
+    assert "not allowed inside a transaction" in client.pipeline("MULTI", FIND, "DISCARD")[1].text
+    assert "Unknown Redis command" in client.ask("EVAL return(redis.call('lookup.names')) 0").text
+    assert "unknown command" in client.ask(f"RAFT.ONCE 1 1 {FIND}").text
     for internal in ("QUERYVIEW x", "READCATALOG x", "CHANGECATALOG a b c"):
-        assert "unknown command" in ask(client, internal).text
+        assert "unknown command" in client.ask(internal).text
 
 
 def test_concurrent_changes_of_the_catalog_are_all_kept(cluster):
     clients = [cluster.connect(at=member) for member in (1, 1, 2, 3)]
     for number, client in enumerate(clients):
         client.post([b"LOOKUP.INDEX", b"%d" % number, b"color"])
-    assert [wait(client) for client in clients] == [OK] * 4
-    assert ask(clients[0], "LOOKUP.NAMES") == [b"0", b"1", b"2", b"3", b"u:"]
+    assert [client.wait() for client in clients] == [OK] * 4
+    assert clients[0].ask("LOOKUP.NAMES") == [b"0", b"1", b"2", b"3", b"u:"]
 
 
 def test_the_catalog_goes_with_the_keys_of_its_database(cluster):
     client = cluster.connect()
-    assert pipeline(client, "SWAPDB 0 1", "LOOKUP.NAMES", "SELECT 1", FIND) == [OK, [], OK, [b"u:1"]]
+    assert client.pipeline("SWAPDB 0 1", "LOOKUP.NAMES", "SELECT 1", FIND) == [OK, [], OK, [b"u:1"]]
     for flush in ("FLUSHDB", "FLUSHALL"):
-        assert pipeline(client, flush, "LOOKUP.NAMES", "LOOKUP.INDEX u: color", FIND) == [OK, [], OK, []]
+        assert client.pipeline(flush, "LOOKUP.NAMES", "LOOKUP.INDEX u: color", FIND) == [OK, [], OK, []]
 
 
 def test_the_catalog_is_in_snapshots_and_digests(cluster):
@@ -153,9 +152,9 @@ def test_the_catalog_is_in_snapshots_and_digests(cluster):
 
 def test_a_dropped_view_lingers_and_then_costs_nothing(cluster):
     client, before = cluster.connect(), views_at(cluster, 1)
-    pipeline(client, "LOOKUP.DROP u:", "RENAME u:1 u:2")
+    client.pipeline("LOOKUP.DROP u:", "RENAME u:1 u:2")
     cluster.advance(1000, step_ms=100)
-    assert pipeline(client, "LOOKUP.INDEX u: color", FIND, "LOOKUP.DROP u:") == [OK, [b"u:2"], OK]
+    assert client.pipeline("LOOKUP.INDEX u: color", FIND, "LOOKUP.DROP u:") == [OK, [b"u:2"], OK]
     assert views_at(cluster, 1) == before
     cluster.advance(keeper.LINGER_MS + 1000, step_ms=100)
     for member, replica in cluster.replicas.items():
@@ -166,9 +165,9 @@ def test_a_dropped_view_lingers_and_then_costs_nothing(cluster):
 def test_a_query_waits_until_overdue_keys_are_removed(cluster, monkeypatch):
     client = cluster.connect()
     monkeypatch.setattr(database, "SWEEP_KEYS_MAX", 1)
-    pipeline(client, *(line for at in range(40) for line in (f"HSET u:{at} color red", f"PEXPIRE u:{at} 5")))
+    client.pipeline(*(line for at in range(40) for line in (f"HSET u:{at} color red", f"PEXPIRE u:{at} 5")))
     cluster.now_ms += 10
-    assert ask(client, FIND) == []
+    assert client.ask(FIND) == []
 
 
 @pytest.mark.internal_errors("ZeroDivisionError")
@@ -176,16 +175,16 @@ def test_a_view_that_raises_is_rebuilt_with_backoff(cluster, monkeypatch):
     client = cluster.connect()
     with monkeypatch.context() as patch:
         patch.setattr(ByValue, "update", lambda *_: 1 / 0)
-        assert ask(client, "RENAME u:1 u:2") == OK
-        assert "internal error in the view 'u:'" in ask(client, FIND).text
+        assert client.ask("RENAME u:1 u:2") == OK
+        assert "internal error in the view 'u:'" in client.ask(FIND).text
     cluster.advance(2000, step_ms=100)
-    assert ask(client, FIND) == [b"u:2"]
+    assert client.ask(FIND) == [b"u:2"]
 
 
 @pytest.mark.internal_errors("a query of the extension lookup", "lookup.drop")
 def test_an_exception_in_a_query_or_procedure_costs_only_that_command(cluster):
     before = views_at(cluster, 1)
-    query, procedure, found = pipeline(cluster.connect(), "LOOKUP.FIND u: bug", "LOOKUP.DROP missing", FIND)
+    query, procedure, found = cluster.connect().pipeline("LOOKUP.FIND u: bug", "LOOKUP.DROP missing", FIND)
     assert "internal error in the view" in query.text
     assert "internal error in 'lookup.drop' (KeyError)" in procedure.text
     assert (found, views_at(cluster, 1)) == ([b"u:1"], before)
@@ -229,7 +228,7 @@ def test_a_restarted_member_is_not_ready_and_gives_no_partial_result(cluster):
     cluster.advance(100)
     assert not problem_of(client.connection.frontend)
     views.load_modules = lambda _: False
-    assert pipeline(client, FIND, "LOOKUP.INDEX v: color") == [[b"u:1"], OK]
+    assert client.pipeline(FIND, "LOOKUP.INDEX v: color") == [[b"u:1"], OK]
     assert not problem_of(client.connection.frontend)
 
 
@@ -239,7 +238,7 @@ def test_writes_wait_for_a_view_that_is_behind(cluster):
     steps(cluster, 10)
     begin(cluster, other := cluster.connect(), "SET a 1")
     assert len(live.backlog) > keeper.BACKLOG_KEYS_MAX
-    assert wait(other) == OK
+    assert other.wait() == OK
 
 
 def test_views_count_as_data_and_full_memory_allows_only_drops(cluster):
@@ -267,26 +266,26 @@ def test_views_count_as_data_and_full_memory_allows_only_drops(cluster):
 def test_a_user_needs_all_keys_of_the_prefix(cluster, rules, is_allowed):
     client = cluster.connect()
     assert client.call(*b"ACL SETUSER ann on nopass".split(), *map(str.encode, rules)) == OK
-    reply = pipeline(client, "AUTH ann x", FIND)[1]
+    reply = client.pipeline("AUTH ann x", FIND)[1]
     assert reply == [b"u:1"] if is_allowed else reply.text.startswith("NOPERM")
 
 
 def test_calls_and_running_queries_follow_the_permissions(cluster):
     client, admin = cluster.connect(), cluster.connect()
-    assert pipeline(client, "ACL SETUSER ann on nopass +@all %R~*", "AUTH ann x") == [OK, OK]
-    assert ask(client, "LOOKUP.DROP u: red").text.startswith("NOPERM")
+    assert client.pipeline("ACL SETUSER ann on nopass +@all %R~*", "AUTH ann x") == [OK, OK]
+    assert client.ask("LOOKUP.DROP u: red").text.startswith("NOPERM")
     views = cluster.replicas[1].machine_view.extensions.views
     views.load_modules = lambda _: False
-    assert ask(admin, "LOOKUP.INDEX u color") == OK
+    assert admin.ask("LOOKUP.INDEX u color") == OK
     begin(cluster, client, "LOOKUP.FIND u red")
-    assert ask(admin, "ACL SETUSER ann resetkeys") == OK
+    assert admin.ask("ACL SETUSER ann resetkeys") == OK
     views.load_modules = lambda _: True
-    assert wait(client).text.startswith("NOPERM")
+    assert client.wait().text.startswith("NOPERM")
 
 
 def test_a_pause_of_writes_stops_procedures_that_write(cluster):
     client = cluster.connect()
-    assert pipeline(client, "CLIENT PAUSE 9000 WRITE", FIND) == [OK, [b"u:1"]]
+    assert client.pipeline("CLIENT PAUSE 9000 WRITE", FIND) == [OK, [b"u:1"]]
     begin(cluster, client, "LOOKUP.DROP u:")
 
 

@@ -15,6 +15,7 @@ from raftkv.frontend.access import DENIED, is_denied
 from raftkv.frontend.handlers.login import WRONG_PASSWORD
 from raftkv.frontend.parts.limits import RESERVED_DESCRIPTORS, SHARE_BYTES_MIN, clients_bytes_max, clients_max
 from raftkv.net.rate_limit import SELDOM_MS, RateLimit
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.settings import ClientSettings as ClientSettings
 from raftkv.settings import RedisSettings, Settings
 from raftkv.wire.resp_encode import encode
@@ -61,12 +62,12 @@ def test_a_client_that_does_not_log_in_is_disconnected_after_a_while(make_cluste
     cluster.advance(900)
     assert later.ask("auth secret") == Simple("OK")
     assert not unauthenticated.connection.closed
-    cluster.advance(200)
+    cluster.advance(100 + IDLE_TICK_INTERVAL_MS)
     assert current(unauthenticated.connection.closed)
     assert known.ask("reset") == Simple("RESET")
     cluster.advance(900)
     assert not known.connection.closed
-    cluster.advance(200)
+    cluster.advance(100 + IDLE_TICK_INTERVAL_MS)
     assert [known.connection.closed, later.connection.closed] == [True, False]
     assert not cluster.frontend.limits.unauthenticated
 
@@ -192,7 +193,7 @@ def test_config_knows_redis_names(cluster: Cluster) -> None:
 
 def test_after_a_new_password_subscribers_are_disconnected(make_cluster: Callable[..., Cluster]) -> None:
     """Otherwise a client that knows only the old password would still see changes of the data."""
-    cluster = make_cluster(newest=True, client_requirepass="secret")
+    cluster = make_cluster(client_requirepass="secret")
     clients = [cluster.connect() for _ in range(4)]
     for client, line in zip(clients, ("SUBSCRIBE a", "MONITOR", "BLPOP q 0", "PING"), strict=True):
         client.ask("AUTH secret")

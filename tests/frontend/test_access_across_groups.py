@@ -6,9 +6,8 @@ import pytest
 
 from raftkv.commands.failures import ACCESS_UNCONFIRMED
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask, revive, says
-from tests.frontend.test_groups import groups as groups
-from tests.support.cluster import kill
+from tests.support.replies import says
+from tests.support.two_groups import groups as groups
 
 NEW_USER = "ACL SETUSER old on >secret ~* +@all"
 
@@ -21,26 +20,26 @@ def behind(client) -> list[int]:
 @pytest.mark.parametrize("change", ["ACL DELUSER old", "ACL SETUSER old off", "CONFIG SET requirepass new"])
 def test_a_shard_that_has_missed_a_change_is_named(groups, change) -> None:
     client = groups.connect(at=2, resp3=True)
-    assert ask(client, NEW_USER) == OK
+    assert client.ask(NEW_USER) == OK
     assert behind(client) == []
-    kill(groups, 4, 5, 6)
+    groups.kill(4, 5, 6)
     for _ in range(2):  # the second time, nothing changes in shard 1
-        assert ask(client, change) == ACCESS_UNCONFIRMED.format(group=2)
+        assert client.ask(change) == ACCESS_UNCONFIRMED.format(group=2)
     assert behind(client) == [2]
-    revive(groups, 4, 5, 6)
+    groups.revive(4, 5, 6)
     assert behind(client) == []
-    assert ask(client, change) in (OK, 0)
+    assert client.ask(change) in (OK, 0)
 
 
 def test_changes_that_take_no_access_away_need_no_other_shard(groups) -> None:
-    kill(groups, 4, 5, 6)
-    assert [ask(groups.connect(), line) for line in (NEW_USER, "CONFIG SET maxmemory-samples 7")] == [OK, OK]
+    groups.kill(4, 5, 6)
+    assert [groups.connect().ask(line) for line in (NEW_USER, "CONFIG SET maxmemory-samples 7")] == [OK, OK]
 
 
 @pytest.mark.parametrize(("at", "down"), [(1, 4), (5, 6)])
 def test_a_minority_that_is_down_does_not_fail_a_change(groups, at, down) -> None:
     client = groups.connect(at=at)
-    assert ask(client, NEW_USER) == OK
-    kill(groups, down)
-    assert ask(client, "ACL DELUSER old") == 1
-    assert says(ask(groups.connect(at=5), "AUTH old secret"), "WRONGPASS")
+    assert client.ask(NEW_USER) == OK
+    groups.kill(down)
+    assert client.ask("ACL DELUSER old") == 1
+    assert says(groups.connect(at=5).ask("AUTH old secret"), "WRONGPASS")

@@ -11,6 +11,7 @@ import pytest
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.group.request import Request
+from raftkv.redis.engine.versions import NEWEST
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -207,7 +208,7 @@ def test_new_rules_hold_for_the_next_command(cluster: Cluster) -> None:
 
 
 def test_blocking_commands(make_cluster: MakeCluster) -> None:
-    client = logged_in(make_cluster(newest=True), "~a* +@all -blmove")
+    client = logged_in(make_cluster(), "~a* +@all -blmove")
     assert client.ask("blpop b 1") == NO_KEY
     assert client.ask("blmove a a left left 1") == no_command("blmove")
     client.ask("rpush a 1")
@@ -217,7 +218,7 @@ def test_blocking_commands(make_cluster: MakeCluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_scripts_have_the_rights_of_their_user(make_cluster: MakeCluster, at: int) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client = logged_in(cluster, "~a* &news +@all -incr", at)
     prefix = "ERR The user executing the script can't "
 
@@ -261,7 +262,7 @@ KEYS_THAT_REDIS_OVERLOOKS: Final = [
 @pytest.mark.parametrize("line", KEYS_THAT_REDIS_OVERLOOKS)
 def test_keys_that_redis_overlooks(make_cluster: MakeCluster, line: str) -> None:
     """With one of these commands, a user of redis-server 7.0 can replace any key."""
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, admin = logged_in(cluster, "~a* ~get ~by +@all"), cluster.connect()
     admin.pipeline("rpush a1 3 1 2", "geoadd a2 1 1 x", "set b secret")
     assert client.ask(line) == NO_KEY
@@ -330,7 +331,7 @@ def test_clients_end_that_may_no_longer_hear(cluster: Cluster) -> None:
 
 def test_clients_stop_waiting_for_keys_of_others(make_cluster: MakeCluster) -> None:
     """Otherwise they would get an element, or the name of a key, hours after the rules have changed."""
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     lines = ("blpop q 0", "xread block 0 streams q $", "client tracking on bcast", "blpop a 0", "client tracking on")
     clients = [logged_in(cluster, "~* +@all") for _ in lines]
     for client, line in zip(clients, lines, strict=True):
@@ -373,7 +374,7 @@ def test_changes_at_the_same_time_are_all_kept(make_cluster: MakeCluster) -> Non
     for number, client in enumerate(clients):
         client.post(f"acl setuser app ~key{number} +get|{number}".encode().split())
     cluster.run()
-    assert [client.receive() for client in clients] == [OK] * 3
+    assert [client.wait() for client in clients] == [OK] * 3
     shown = clients[0].ask("acl getuser app")
     assert sorted(shown[7].split()) == [b"~key0", b"~key1", b"~key2"]
 
@@ -390,7 +391,7 @@ def test_a_change_is_not_tried_again_without_the_right_to_it(make_cluster: MakeC
     admin.post(change.encode().split())
     cluster.run()
     assert operator.receive() == no_command("acl|setuser", "operator")
-    admin.receive()
+    admin.wait()
     assert b"intruder" not in admin.ask("acl users")
 
 
@@ -407,7 +408,7 @@ def connect_again(cluster: Cluster, member: int) -> None:
 @pytest.mark.parametrize("line", ["set a 2", "get a", "eval return(redis.call('set','a',2)) 0"])
 def test_a_member_that_was_away_does_not_let_old_rights_count(make_cluster: MakeCluster, line: str) -> None:
     """Its clients send their commands after the change was confirmed, and before the member knows of it."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client, admin = logged_in(cluster, "~* +@all", at=3), cluster.connect()
     assert client.ask("set a 1") == OK
     cluster.cut_off = {3}
@@ -421,7 +422,7 @@ def test_a_member_that_was_away_does_not_let_old_rights_count(make_cluster: Make
 
 
 def test_old_rights_do_not_count_if_a_snapshot_brings_the_new_ones(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(voters=3, newest=True, snapshot_log_entries_max="5", storage_log_cache_bytes_max="0")
+    cluster = make_cluster(voters=3, snapshot_log_entries_max="5", storage_log_cache_bytes_max="0")
     cluster.does_jobs = True
     client, admin = logged_in(cluster, "~* +@all", at=3), cluster.connect()
     assert client.ask("set a 1") == OK
@@ -445,7 +446,7 @@ def test_old_rights_do_not_count_if_a_snapshot_brings_the_new_ones(make_cluster:
 def test_a_member_that_was_away_does_not_run_scripts_with_old_rights(
     make_cluster: MakeCluster, rules: str, line: str
 ) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client, admin = logged_in(cluster, rules, at=3), cluster.connect()
     line = line.replace("SESSION", str(client.ask("raft.session open")))
     cluster.cut_off = {3}
@@ -476,7 +477,7 @@ def test_a_read_that_has_waited_is_looked_at_again(make_cluster: MakeCluster) ->
 
 
 def test_a_member_that_was_away_runs_scripts_with_the_same_rights(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client, admin = logged_in(cluster, "~a +@all", at=3), cluster.connect()
     cluster.cut_off = {3}
     assert admin.ask("acl setuser other") == OK
@@ -487,7 +488,7 @@ def test_a_member_that_was_away_runs_scripts_with_the_same_rights(make_cluster: 
 
 
 def test_a_member_that_was_away_execute_what_is_still_allowed(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client, admin = logged_in(cluster, "~* +@all", at=3), cluster.connect()
     cluster.cut_off = {3}
     assert admin.ask("acl setuser app -get") == OK
@@ -515,7 +516,7 @@ def test_members_that_redirect_clients_carry_changes_themselves(make_cluster: Ma
 
 def test_long_rules_count_as_room_in_the_log(make_cluster: MakeCluster) -> None:
     """A pipeline of short scripts could otherwise become an entry that no message can carry."""
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client = logged_in(cluster, "+@all " + " ".join(f"~{number:0900}" for number in range(16)))
     sizes = []
     submit = cluster.replicas[1].submit
@@ -591,7 +592,7 @@ def test_a_file_founds_the_users_of_a_new_cluster(make_cluster: MakeCluster, tmp
 
 @pytest.mark.parametrize("line", ["eval return(1) 0", "raft.once SESSION 1 eval return(1) 0"])
 def test_scripts_wait_until_the_users_of_the_file_are_in_the_log(make_cluster: MakeCluster, line: str) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     shared = cluster.frontend.shared
     shared.may_found_users = False
     shared.users_of_file = {b"default": b"on nopass ~a* -@all +@all"}
@@ -723,7 +724,7 @@ def test_the_rules_of_a_user_are_read_when_somebody_needs_them(cluster: Cluster)
     ],
 )
 def test_rights_for_the_newer_commands_of_streams(make_cluster: MakeCluster, line: str, needs: str) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, admin = logged_in(cluster, f"{needs} +@stream"), cluster.connect()
     admin.pipeline("xadd s 1 f v", "xgroup create s g 0")
     assert not isinstance(client.ask(line), Error)
@@ -759,7 +760,7 @@ def test_rules_for_databases(client: Client) -> None:
 
 
 def test_a_user_reaches_no_other_database(make_cluster: MakeCluster) -> None:
-    client = logged_in(make_cluster(voters=3, newest=True), "~* &* +@all db=1,2", at=2)
+    client = logged_in(make_cluster(voters=3), "~* &* +@all db=1,2", at=2)
     in_0 = ["get a", "set a 1", "dirtyget a", "keys *", "scan 0", "dbsize", "flushdb", "watch a", "blpop a 1"]
     in_0 += ["memory usage a", "move a 1", "copy a b db 1", "eval return 0", "raft.once 1 1 del a", "clusterscan 0"]
     assert [client.ask(line) for line in in_0] == client.pipeline(*in_0) == [NO_DATABASE] * len(in_0)
@@ -809,18 +810,18 @@ def test_a_waiting_client_that_loses_its_database_is_refused(cluster: Cluster) -
 
 @pytest.mark.slow
 def test_rules_for_databases_wait_until_all_members_know_them(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    old = make_cluster(voters=3)
+    old = make_cluster(voters=3, version=10)
     for rules in ("db=1", "resetdbs", "(db=1)"):
         assert "needs version 11" in old.connect(at=2).ask(f"acl setuser u {rules}").text
     assert old.connect().ask("acl setuser u alldbs") == OK
 
     file = tmp_path / "users.acl"
     file.write_text("user default on nopass ~* &* +@all db=1\n")
-    for newest in (False, True):
-        cluster = make_cluster(voters=3, newest=newest, client_users_file=str(file))
+    for version in (10, NEWEST):
+        cluster = make_cluster(voters=3, version=version, client_users_file=str(file))
         cluster.advance(2000)
         assert cluster.connect().ask("get a") == NO_DATABASE
-        assert bool(cluster.replicas[1].system_machine.users.texts) is newest
+        assert bool(cluster.replicas[1].system_machine.users.texts) is (version == NEWEST)
 
 
 def test_entries_of_the_log_have_numbers_and_dates(cluster: Cluster) -> None:

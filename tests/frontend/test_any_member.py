@@ -60,7 +60,7 @@ def lines_executed(client, command: str) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("load", ["PING", "BLPOP q{} 0", "SUBSCRIBE c{}", "WATCH k{}", "CLIENT TRACKING ON"])
 def test_a_handshake_costs_the_same_with_many_clients(make_cluster, load) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client = cluster.connect()
     handshake = ["HELLO 3", "CLIENT SETINFO LIB-NAME x", "CLIENT INFO", "ROLE", "CONFIG GET timeout", "INFO"]
     alone = {command: lines_executed(client, command) for command in handshake}
@@ -71,7 +71,7 @@ def test_a_handshake_costs_the_same_with_many_clients(make_cluster, load) -> Non
 
 
 def test_the_counts_of_many_clients_are_at_most_a_second_old(make_cluster) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, subscriber, waiter, *_ = (cluster.connect() for _ in range(300))
     assert info(client)["pubsub_clients"] == "0"
     subscriber.ask("SUBSCRIBE c")

@@ -5,19 +5,18 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.reading import CONFLICTS_MIN, CONTENDED_MS, Contention
-from tests.frontend.test_groups import ask, connect, pipeline, says, wait
-from tests.support.cluster import kill
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def shards(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
     cluster.add_group(3, [3])
     moves = ["RAFT.GROUP MOVE 0 2 SLOTS 5000 9999", "RAFT.GROUP MOVE 0 3 SLOTS 10000 16383"]
-    assert pipeline(cluster.connect(), *moves) == [OK, OK]
+    assert cluster.connect().pipeline(*moves) == [OK, OK]
     return cluster
 
 
@@ -29,7 +28,9 @@ def clients_per_transaction(monkeypatch) -> list[int]:
 
 
 def send_together(cluster, *pipelines: str, resp3: bool = False) -> list:
-    clients = [connect(cluster, 2, db=0, resp3=resp3) for _ in pipelines]
+    clients = [cluster.connect(at=2, resp3=resp3) for _ in pipelines]
+    for client in clients:
+        client.ask("PING")
     for client, lines in zip(clients, pipelines, strict=True):
         client.post(*(line.encode().split() for line in lines.split(";")))
     cluster.run()
@@ -40,36 +41,36 @@ def send_together(cluster, *pipelines: str, resp3: bool = False) -> list:
 def test_clients_that_need_the_same_shards_share_a_transaction(shards, clients_per_transaction, resp3) -> None:
     lines = ["MSET b 1 c 2", "INCR {b}n; INCR {c}n; INCR {b}n; LLEN {c}n", "MSET a 3 {c}x 4"]
     first, second, third = send_together(shards, *lines, resp3=resp3)
-    assert [wait(client) for client in (first, second, second, second, third)] == [OK, 1, 1, 2, OK]
-    assert says(wait(second), "WRONGTYPE")
+    assert [client.wait() for client in (first, second, second, second, third)] == [OK, 1, 1, 2, OK]
+    assert says(second.wait(), "WRONGTYPE")
     readers = send_together(shards, "MGET c a {a}none b", "EXISTS a b c a", resp3=resp3)
-    assert [*map(wait, readers)] == [[b"2", b"3", None, b"1"], 4]
+    assert [reader.wait() for reader in readers] == [[b"2", b"3", None, b"1"], 4]
     assert sorted(clients_per_transaction) == [1, 2, 2]
 
 
 def test_a_long_value_reaches_its_client(shards) -> None:
-    assert ask(shards.connect(), "SETRANGE a 99999 x") == 100_000
+    assert shards.connect().ask("SETRANGE a 99999 x") == 100_000
     first, second = send_together(shards, "GET a; GET b; STRLEN a; GET b", "MGET b a")
     value = bytes(99_999) + b"x"
-    assert [wait(first) for _ in range(4)] == [value, None, 100_000, None]
-    assert wait(second) == [None, value]
+    assert [first.wait() for _ in range(4)] == [value, None, 100_000, None]
+    assert second.wait() == [None, value]
 
 
 def test_each_client_is_refused_alone(shards, clients_per_transaction) -> None:
-    assert ask(shards.connect(), "MSET a 1 c 2") == OK
+    assert shards.connect().ask("MSET a 1 c 2") == OK
     shards.replicas[3].admission.memory_is_full = True
     writer, deleter = send_together(shards, "MSET {a}x 1 {c}x 1", "DEL a c")
-    assert says(wait(writer), "OOM")
-    assert wait(deleter) == 2
-    assert ask(deleter, "DBSIZE") == 0
+    assert says(writer.wait(), "OOM")
+    assert deleter.wait() == 2
+    assert deleter.ask("DBSIZE") == 0
     assert 2 in clients_per_transaction
 
 
 def test_no_client_waits_for_a_shard_that_only_others_need(shards) -> None:
-    kill(shards, 3)
+    shards.kill(3)
     *affected, other = send_together(shards, "MSET a 1 b 1", "MSET a 2 b 2", "MSET b 3 c 3")
-    assert wait(other, ms=50) == OK
-    assert all(says(wait(client), "CLUSTERDOWN") for client in affected)
+    assert other.wait(ms=50) == OK
+    assert all(says(client.wait(), "CLUSTERDOWN") for client in affected)
 
 
 def test_reads_take_locks_only_while_they_keep_conflicting() -> None:

@@ -15,6 +15,7 @@ from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.group.events import ClientServed, WaitLost
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
 
 NULL = NullArray()
@@ -24,7 +25,7 @@ Make = Callable[..., Cluster]
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def cluster(make_cluster: Make, request: pytest.FixtureRequest) -> Cluster:
     """Three members. Clients talk to the leader, or to a follower."""
-    return make_cluster(voters=3, at=request.param, newest=True)
+    return make_cluster(voters=3, at=request.param)
 
 
 def begin(client: Client, line: str) -> None:
@@ -110,7 +111,7 @@ def test_later_commands_of_the_pipeline_wait_too(cluster: Cluster) -> None:
 
 
 def test_a_key_of_the_wrong_type_is_an_error_only_before_the_client_waits(make_cluster: Make) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, other = cluster.connect(), cluster.connect()
     other.ask("SET q text")
     assert client.ask("BLPOP none q 0") == Error("WRONGTYPE Operation against a key holding the wrong kind of value")
@@ -151,7 +152,7 @@ def test_another_client_can_end_the_waiting(cluster: Cluster) -> None:
 
 
 def test_a_client_that_only_reads_can_be_unblocked(make_cluster: Make) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, other = cluster.connect(), cluster.connect()
     begin(client, "XREAD BLOCK 0 STREAMS s $")
     assert other.pipeline(f"CLIENT UNBLOCK {client.connection.id}", "PING") == [1, Simple("PONG")]
@@ -159,7 +160,7 @@ def test_a_client_that_only_reads_can_be_unblocked(make_cluster: Make) -> None:
 
 
 def test_wait_can_be_ended_too(make_cluster: Make) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, other = cluster.connect(), cluster.connect()
     number = client.ask("CLIENT ID")
     begin(client, "WAIT 5 0")
@@ -231,7 +232,7 @@ def test_elements_for_a_client_that_has_gone_are_put_back(
 
 
 def test_clients_go_on_waiting_when_the_leader_changes(make_cluster: Make) -> None:
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     client, other = cluster.connect(), cluster.connect()
     begin(client, "BLPOP q 0")
     cluster.replicas[1].node.transfer_leadership(3)
@@ -246,24 +247,24 @@ def test_a_member_that_stops_closes_waiting_clients(cluster: Cluster) -> None:
     client = cluster.connect()
     begin(client, "BLPOP q 0")
     cluster.frontend.is_stopping = True
-    cluster.advance(100)
+    cluster.advance(IDLE_TICK_INTERVAL_MS)
     assert client.is_closed
 
 
 def test_old_members_know_no_blocking_commands(make_cluster: Make) -> None:
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3, version=1)
     reply = cluster.connect().ask("BLPOP q 0")
     assert isinstance(reply, Error)
     assert "version" in reply.text
 
 
 def test_a_follower_that_redirects_clients_does_not_let_them_wait(make_cluster: Make) -> None:
-    cluster = make_cluster(voters=3, at=2, newest=True, client_routing="redirect")
+    cluster = make_cluster(voters=3, at=2, client_routing="redirect")
     assert cluster.connect().ask("BLPOP q 0").text.startswith("MOVED ")
 
 
 def test_a_full_memory_refuses_only_commands_that_store(make_cluster: Make) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client = cluster.connect()
     cluster.replicas[1].admission.memory_is_full = True
     assert client.ask("BLMOVE q r LEFT LEFT 0").text.startswith("OOM ")
@@ -304,7 +305,7 @@ def test_a_numbered_command_uses_up_its_number_only_when_it_gets_something(clust
 
 def test_when_the_leader_is_lost_waiting_clients_can_be_disconnected(make_cluster: Make) -> None:
     """`client.failover_reply` chooses between an error reply and a closed connection."""
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     told, cut_off = cluster.connect(), cluster.connect()
     begin(told, "BLPOP q 0")
     lose(cluster, told)
@@ -318,7 +319,7 @@ def test_when_the_leader_is_lost_waiting_clients_can_be_disconnected(make_cluste
 def test_a_member_keeps_few_long_commands_of_lost_clients(make_cluster: Make, monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps them to put back an element, if it turns out that such a client was served."""
     monkeypatch.setattr(waiting_clients, "LOST_BYTES_MAX", 25_000)
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     tickets = []
     for _ in range(5):
         client = cluster.connect()

@@ -148,7 +148,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
     """Let clients read and others write for a while. Return the wrong replies in their caches: (read, cached reply,
     true reply)."""
     random = Random(seed)
-    cluster = SlowCluster(voters=3, at=random.randrange(1, 4), newest=True)
+    cluster = SlowCluster(voters=3, at=random.randrange(1, 4))
     cluster.random = random
     modes = ["", "", "NOLOOP", "BCAST", "OPTOUT", "OPTIN"]
     clients = [CachingClient(cluster.connect(resp3=True), random.choice(modes)) for _ in range(4)]

@@ -7,12 +7,13 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK, Error
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
 
 
 @pytest.fixture
 def three(make_cluster: Callable[..., Cluster]) -> Cluster:
-    return make_cluster(voters=3, newest=True)
+    return make_cluster(voters=3)
 
 
 @pytest.fixture
@@ -94,6 +95,7 @@ def test_served_clients_and_expired_keys_add_entries(three: Cluster, client: Cli
 
 def test_fields_that_expire_add_entries(three: Cluster, client: Client) -> None:
     client.pipeline("HSET o:1 a 1 b 1", "HPEXPIRE o:1 20 FIELDS 1 a", "HPEXPIRE o:1 90 FIELDS 1 b")
+    three.advance(IDLE_TICK_INTERVAL_MS)
     first = ["hset o:1 0", "hexpire o:1 0", "hexpire o:1 0"]
     assert recorded(three) == [*first, "hexpired o:1 0 a", "hexpired o:1 0 b", "del o:1 0"]
 
@@ -109,7 +111,7 @@ def test_waiting_readers_are_woken(three: Cluster, client: Client, member: int, 
         assert reader.is_silent
         client.ask(command)
         assert reader.is_silent == (command == "PING")
-        [[_, entries]] = reader.receive()
+        [[_, entries]] = reader.wait()
         assert lines(entries) == [entry]
 
 
@@ -180,9 +182,5 @@ def test_a_user_needs_the_rights_for_the_stream_and_for_the_keys(three: Cluster)
 
 
 def test_the_setting_is_refused_until_all_members_have_it(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3)
-    for peer in (2, 3):
-        cluster.announce_version(peer, 10)
-    cluster.advance(100)
-    assert cluster.replicas[1].status().machine_version_in_force == 10
+    cluster = make_cluster(voters=3, version=10)
     assert "needs version 11" in configure(cluster.connect(), "changes *").text

@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.commands.replies import OK, Error
 from raftkv.redis.rdb.functions import libraries_payload
-from tests.frontend.test_groups import keys_at, says, wait
 from tests.support.cluster_nodes import LIBRARY, call, call_all, two_shards, words_of
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +34,7 @@ def nodes(cluster):
 
 def stored(cluster):
     cluster.advance(100)
-    return [keys_at(cluster, member, 0) for member in (2, 4)]
+    return [cluster.keys_at(member, 0) for member in (2, 4)]
 
 
 # ---- flushes
@@ -83,7 +83,7 @@ def test_all_masters_change_a_library_at_the_same_time(cluster, nodes, padding):
         for master in (3, 1):
             nodes[master].post([b"FUNCTION", action, argument])
         cluster.run()
-        assert [wait(nodes[1]), wait(nodes[3])] == [reply, reply]
+        assert [nodes[1].wait(), nodes[3].wait()] == [reply, reply]
         assert says(call(nodes[3], "FUNCTION", action, argument), "ERR Library")
 
 
@@ -106,7 +106,7 @@ def test_keyspace_events_stay_in_their_shard(cluster, nodes):
     call_all(client, "SELECT 1", "SET elsewhere 1")
     for member, node in nodes.items():
         expected = {b"script", b"elsewhere"} | ({b"a"} if member > 2 else set())
-        assert {wait(node)[-1] for _ in expected} == expected
+        assert {node.wait()[-1] for _ in expected} == expected
         assert node.is_silent
 
 
@@ -123,13 +123,13 @@ def test_each_node_counts_its_own_subscribers(cluster, nodes):
 
 
 def test_a_follower_redirects_only_the_commands_with_keys(make_cluster):
-    cluster = make_cluster(voters=2, at=2, newest=True, client_routing="redirect")
+    cluster = make_cluster(voters=2, at=2, client_routing="redirect")
     first, second = cluster.connect(), cluster.connect()
     for client in (first, second):
         assert call_all(client, "SET b 1", "SCRIPT FLUSH", "SET b 1", "DBSIZE") == [B_MOVED, OK, B_MOVED, 0]
     first.post([b"DBSIZE"])
     second.send([b"GET", b"b"])
-    assert [wait(first), wait(second)] == [0, B_MOVED]
+    assert [first.wait(), second.wait()] == [0, B_MOVED]
 
 
 def test_a_follower_serves_scripts_that_only_read(nodes):
@@ -174,8 +174,8 @@ def test_no_write_of_such_a_script_is_lost(cluster, nodes, other):
         client.post(words_of(f"{RUN} 0 INCR {{a}}count"))
         cluster.step()
     cluster.run()
-    counts = [reply for reply in map(wait, clients) if not isinstance(reply, Error)]
-    assert wait(nodes[1]) == OK
+    counts = [reply for client in clients if not isinstance(reply := client.wait(), Error)]
+    assert nodes[1].wait() == OK
     assert call_all(nodes[1], "CLIENT SETNAME raftkv", "GET {a}count")[1] == b"%d" % len(counts)
 
 
@@ -206,7 +206,7 @@ def test_the_master_of_slot_0_covers_a_shard_that_has_only_a_prefix(cluster, nod
     assert call(nodes[1], "CONFIG SET notify-keyspace-events EA") == OK
     call(nodes[2], "SUBSCRIBE __keyevent@0__:set")
     assert call_all(nodes[1], "SET a 2", "DBSIZE", "SCAN 0 MATCH a", "FLUSHALL") == [OK, 2, [b"0", [b"a"]], OK]
-    assert wait(nodes[2])[-1] == b"a"
+    assert nodes[2].wait()[-1] == b"a"
     assert stored(cluster) == [[], []]
 
 

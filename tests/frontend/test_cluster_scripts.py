@@ -12,8 +12,7 @@ from raftkv.redis.engine import script_store
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts.entries import KeepScripts
 from raftkv.wire.peer import Publications
-from tests.frontend.test_groups import ask, connect, pipeline, revive, says, wait
-from tests.support.cluster import kill
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -30,11 +29,11 @@ EVAL, EVALSHA, EXISTS = f"EVAL {COUNT} 1", f"EVALSHA {sha(COUNT)} 1", f"SCRIPT E
 
 @pytest.fixture
 def shards(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.add_group(2, [4, 5])
     cluster.add_group(3, [7])
     moves = ["RAFT.GROUP MOVE 0 2 SLOTS 5000 9999", "RAFT.GROUP MOVE 0 3 SLOTS 10000 16383"]
-    assert pipeline(cluster.connect(), *moves) == [OK, OK]
+    assert cluster.connect().pipeline(*moves) == [OK, OK]
     return cluster
 
 
@@ -51,14 +50,14 @@ def test_evalsha_works_for_any_key_at_any_member(shards) -> None:
     first = shards.connect()
     for at in (1, 2, 5, 7):
         client = shards.connect(at=at)
-        assert pipeline(first, "FLUSHALL", "SCRIPT FLUSH", EXISTS, f"{EVAL} c") == [OK, OK, [0], 1]
-        assert [ask(client, f"{EVALSHA} {key}") for key in "abc"] == [1, 1, 2]
-        assert ask(first, f"EVAL_RO {READ} 1 c") == 1
-        assert pipeline(client, f"{EXISTS} {sha(READ)} {sha('')}", f"SCRIPT SHOW {sha(READ)}") == [
+        assert first.pipeline("FLUSHALL", "SCRIPT FLUSH", EXISTS, f"{EVAL} c") == [OK, OK, [0], 1]
+        assert [client.ask(f"{EVALSHA} {key}") for key in "abc"] == [1, 1, 2]
+        assert first.ask(f"EVAL_RO {READ} 1 c") == 1
+        assert client.pipeline(f"{EXISTS} {sha(READ)} {sha('')}", f"SCRIPT SHOW {sha(READ)}") == [
             [1, 1, 0],
             READ.encode(),
         ]
-        assert [ask(client, f"EVALSHA_RO {sha(READ)} 1 {key}") for key in "abc"] == [1, 1, 1]
+        assert [client.ask(f"EVALSHA_RO {sha(READ)} 1 {key}") for key in "abc"] == [1, 1, 1]
 
 
 @pytest.mark.long
@@ -67,18 +66,18 @@ def test_the_cache_changes_in_the_order_of_a_clients_commands(shards, is_transac
     client = shards.connect(at=5)
     lines = [f"{EVALSHA} a", f"{EVAL} c", f"{EVALSHA} a", EXISTS, "SCRIPT FLUSH", f"{EVALSHA} c", f"EVAL {READ} 1 a"]
     lines += ["EVAL ( 1 b", f"EVALSHA {sha('(')} 1 a"]
-    replies = pipeline(client, "MULTI", *lines, "EXEC")[-1] if is_transaction else pipeline(client, *lines)
+    replies = client.pipeline("MULTI", *lines, "EXEC")[-1] if is_transaction else client.pipeline(*lines)
     assert [at for at, reply in enumerate(replies) if says(reply, "NOSCRIPT")] == [0, 5, 8]
     assert replies[1:5] == [1, 1, [1], OK]
-    assert ask(shards.connect(at=7), f"{EXISTS} {sha(READ)}") == [0, 1]
+    assert shards.connect(at=7).ask(f"{EXISTS} {sha(READ)}") == [0, 1]
 
 
 def test_repeated_calls_and_new_scripts_reach_only_their_shard(shards) -> None:
     client = shards.connect(at=5)
-    assert ask(client, f"{EVAL} b") == 1
-    assert pipeline(client, *[f"{EVALSHA} a"] * 10)[-1] == 10
+    assert client.ask(f"{EVAL} b") == 1
+    assert client.pipeline(*[f"{EVALSHA} a"] * 10)[-1] == 10
     first, second, third = applied(shards)
-    assert [ask(client, line) for line in (f"{EVALSHA} a", "EVAL return(7) 1 a", "EVAL return(8) 1 a")] == [11, 7, 8]
+    assert [client.ask(line) for line in (f"{EVALSHA} a", "EVAL return(7) 1 a", "EVAL return(8) 1 a")] == [11, 7, 8]
     assert applied(shards) == [first, second, third + 3]
     assert logged(shards, 7, COUNT) == 1
 
@@ -86,35 +85,35 @@ def test_repeated_calls_and_new_scripts_reach_only_their_shard(shards) -> None:
 def test_a_script_that_one_shard_has_evicted_still_runs_there(shards, monkeypatch) -> None:
     monkeypatch.setattr(script_store, "EVALED_MAX", 2)
     client = shards.connect()
-    assert pipeline(client, f"{EVAL} a", f"{EVAL} b") == [1, 1]
+    assert client.pipeline(f"{EVAL} a", f"{EVAL} b") == [1, 1]
     for keys, expected in (("ab", [2, 2]), ("aa", [3, 4])):
-        assert pipeline(client, "EVAL return(7) 1 a", "EVAL return(8) 1 a") == [7, 8]
-        assert pipeline(client, "MULTI", *(f"{EVALSHA} {key}" for key in keys), "EXEC")[-1] == expected
+        assert client.pipeline("EVAL return(7) 1 a", "EVAL return(8) 1 a") == [7, 8]
+        assert client.pipeline("MULTI", *(f"{EVALSHA} {key}" for key in keys), "EXEC")[-1] == expected
 
 
 def test_a_user_needs_no_permission_for_eval(shards) -> None:
     client = shards.connect(at=5)
-    assert pipeline(client, f"{EVAL} b", f"EVAL {TELL} 1 b x") == [1, [b"x"]]
-    assert pipeline(client, "ACL SETUSER app on nopass ~* &* +@all -eval -publish", "AUTH app x") == [OK, OK]
-    assert pipeline(client, f"{EVALSHA} a", f"{EVALSHA} c") == [1, 1]
-    assert pipeline(client, "MULTI", f"{EVALSHA} a", f"{EVALSHA} b", "EXEC")[-1] == [2, 2]
-    assert says(ask(client, f"EVALSHA {sha(TELL)} 1 a x"), "can't run this command")
+    assert client.pipeline(f"{EVAL} b", f"EVAL {TELL} 1 b x") == [1, [b"x"]]
+    assert client.pipeline("ACL SETUSER app on nopass ~* &* +@all -eval -publish", "AUTH app x") == [OK, OK]
+    assert client.pipeline(f"{EVALSHA} a", f"{EVALSHA} c") == [1, 1]
+    assert client.pipeline("MULTI", f"{EVALSHA} a", f"{EVALSHA} b", "EXEC")[-1] == [2, 2]
+    assert says(client.ask(f"EVALSHA {sha(TELL)} 1 a x"), "can't run this command")
 
 
 @pytest.mark.long
 def test_scripts_reach_a_new_shard_and_outlive_their_first_one(shards) -> None:
-    client = connect(shards, 2, db=1)
-    assert pipeline(client, "SCRIPT FLUSH", "RAFT.GROUP MOVE 1 3", f"{EVAL} n") == [OK, OK, 1]
+    client = shards.connect(at=2, db=1)
+    assert client.pipeline("SCRIPT FLUSH", "RAFT.GROUP MOVE 1 3", f"{EVAL} n") == [OK, OK, 1]
     shards.add_group(4, [8])
-    assert ask(client, "RAFT.GROUP MOVE 1 4") == OK
-    kill(shards, 7)
+    assert client.ask("RAFT.GROUP MOVE 1 4") == OK
+    shards.kill(7)
     client.send(f"{EVALSHA} n".encode().split())
-    assert wait(client, ms=100) == 2
+    assert client.wait(ms=100) == 2
 
 
 def test_a_move_does_not_bring_back_a_flushed_script(shards, monkeypatch) -> None:
     client, operator, held = shards.connect(), shards.connect(), []
-    assert pipeline(client, f"{EVAL} b", f"SCRIPT LOAD {READ}")[0] == 1
+    assert client.pipeline(f"{EVAL} b", f"SCRIPT LOAD {READ}")[0] == 1
     submit = Routing.submit_change
 
     def hold_scripts(*given) -> None:
@@ -123,27 +122,27 @@ def test_a_move_does_not_bring_back_a_flushed_script(shards, monkeypatch) -> Non
     monkeypatch.setattr(Routing, "submit_change", hold_scripts)
     operator.send(b"RAFT.GROUP MOVE 1 2".split())
     shards.advance(200)
-    assert ask(client, "SCRIPT FLUSH") == OK
+    assert client.ask("SCRIPT FLUSH") == OK
     submit(*held.pop())
-    assert wait(operator) == OK
-    assert ask(client, f"{EXISTS} {sha(READ)}") == [0, 0]
+    assert operator.wait() == OK
+    assert client.ask(f"{EXISTS} {sha(READ)}") == [0, 0]
 
 
 @pytest.mark.long
 def test_while_a_shard_is_down(shards) -> None:
     client = shards.connect(at=2)
-    assert ask(client, f"EVAL {READ} 1 a") == 0
-    kill(shards, 7)
+    assert client.ask(f"EVAL {READ} 1 a") == 0
+    shards.kill(7)
     began_ms = shards.now_ms
-    assert pipeline(client, "MULTI", f"{EVAL} c", f"{EVALSHA} b", "EXEC")[-1] == [1, 1]
-    assert ask(client, EXISTS) == [1]
+    assert client.pipeline("MULTI", f"{EVAL} c", f"{EVALSHA} b", "EXEC")[-1] == [1, 1]
+    assert client.ask(EXISTS) == [1]
     assert shards.now_ms - began_ms < 100
     unreachable = f"EVALSHA {sha(READ)} 1 b"
-    assert says(ask(client, unreachable), "NOSCRIPT")
-    assert says(pipeline(client, "MULTI", "INCR b", unreachable, "EXEC")[-1], "CLUSTERDOWN")
-    assert pipeline(client, "GET b", "SCRIPT FLUSH") == [b"1", OK]
-    revive(shards, 7)
-    assert says(ask(client, unreachable), "NOSCRIPT")
+    assert says(client.ask(unreachable), "NOSCRIPT")
+    assert says(client.pipeline("MULTI", "INCR b", unreachable, "EXEC")[-1], "CLUSTERDOWN")
+    assert client.pipeline("GET b", "SCRIPT FLUSH") == [b"1", OK]
+    shards.revive(7)
+    assert says(client.ask(unreachable), "NOSCRIPT")
 
 
 def test_a_snapshot_has_the_generation() -> None:
@@ -163,7 +162,7 @@ def test_one_clients_messages_keep_their_order(shards, monkeypatch, resp3) -> No
     client, deliver, delayed = shards.connect(resp3, at=2), shards.deliver, []
     library = "#!lua name=news\nredis.register_function('tell', function(KEYS, ARGV) " + TELL + " end)"
     client.send([b"FUNCTION", b"LOAD", library.encode()])
-    assert wait(client) == b"news"
+    assert client.wait() == b"news"
 
     def with_slow_member_4(sender, sends) -> None:
         for each in sends:
@@ -171,13 +170,13 @@ def test_one_clients_messages_keep_their_order(shards, monkeypatch, resp3) -> No
 
     monkeypatch.setattr(shards, "deliver", with_slow_member_4)
     tell = f"EVALSHA {sha(TELL)} 1"
-    assert pipeline(client, f"EVAL {TELL} 1 c 0", f"{tell} a 1", "PUBLISH news 2") == [[b"0"], [b"1"], 5]
-    assert pipeline(client, "WATCH c", "INCR c", "MULTI", f"{tell} c x", "EXEC")[-1] in (NULL_ARRAY, None)
+    assert client.pipeline(f"EVAL {TELL} 1 c 0", f"{tell} a 1", "PUBLISH news 2") == [[b"0"], [b"1"], 5]
+    assert client.pipeline("WATCH c", "INCR c", "MULTI", f"{tell} c x", "EXEC")[-1] in (NULL_ARRAY, None)
     transaction = ["MULTI", f"{tell} b 3", "FCALL tell 1 c 4", f"{tell} b 5", "EXEC"]
-    assert pipeline(client, *transaction)[-1] == [[b"3"], [b"4"], [b"5"]]
-    assert says(ask(client, "EVAL redis.call(ARGV[1],'news',6)error('late') 1 c PUBLISH"), "late")
-    assert ask(client, f"{tell} a 7") == [b"7"]
+    assert client.pipeline(*transaction)[-1] == [[b"3"], [b"4"], [b"5"]]
+    assert says(client.ask("EVAL redis.call(ARGV[1],'news',6)error('late') 1 c PUBLISH"), "late")
+    assert client.ask(f"{tell} a 7") == [b"7"]
     deliver(4, delayed)
     for subscriber in subscribers:
-        assert [int(wait(subscriber)[2]) for _ in range(8)] == list(range(8))
+        assert [int(subscriber.wait()[2]) for _ in range(8)] == list(range(8))
         assert subscriber.is_silent

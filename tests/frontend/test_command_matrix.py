@@ -112,7 +112,7 @@ def assert_same(way, found, expected):
 def observe():
     @cache
     def cluster_with(routing, is_sharded):
-        cluster = clusters.enter_context(closing(Cluster(voters=3, newest=True, client_routing=routing)))
+        cluster = clusters.enter_context(closing(Cluster(voters=3, client_routing=routing)))
         if is_sharded:
             cluster.add_group(2, [4, 5])
             operator = cluster.connect()

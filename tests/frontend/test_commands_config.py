@@ -283,7 +283,7 @@ def test_the_version_of_redis_rises_when_all_members_have_its_commands(make_clus
     def versions(client: Client) -> set[bytes]:
         return {client.ask("hello")[3], client.ask("info server").split(b"redis_version:")[1].split()[0]}
 
-    old, new = make_cluster(voters=3), make_cluster(voters=3, newest=True)
+    old, new = make_cluster(voters=3, version=10), make_cluster(voters=3)
     assert versions(old.connect()) == {b"7.0.15"}
     assert versions(new.connect(at=2)) == {b"7.4.0"}
     for change in ("redis-version 8.4.0", "maxmemory-policy allkeys-lrm", "redis-eviction-policy VOLATILE-LRM"):

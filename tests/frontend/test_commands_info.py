@@ -14,6 +14,7 @@ from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.handlers.info import human
 from raftkv.group.parts import members as members_part
+from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.raft.messages import Append
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime import clock
@@ -351,18 +352,18 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"transferring_to": None,
         b"snapshot": None,
         b"verified": None,
-        b"uptime_ms": 0,
+        b"uptime_ms": 100,
         b"clock_offset_ms": 0,
         b"machine": b"redis",
         b"machine_version": RedisMachine.version,
-        b"machine_version_effective": 1,
+        b"machine_version_effective": RedisMachine.version,
         b"versions_active": [
-            b"data format 2",
-            b"machine redis version 1",
+            b"data format %d" % NEWEST_FORMAT,
+            b"machine redis version %d" % RedisMachine.version,
             b"extension json version 1",
             b"extension search version 1",
         ],
-        b"versions_pending": [b"machine redis version %d" % RedisMachine.version],
+        b"versions_pending": [],
         b"holds_upgrade": 0,
         b"sessions": 0,
         b"outbox": 0,
@@ -375,7 +376,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
     late = {b"match": 3, b"lag": 1, b"connected": 0, b"last_heard_ms": None}
     assert {name: peers[1][name] for name in late} == late
     assert (peers[0][b"match"], peers[0][b"next"], peers[0][b"lag"], peers[0][b"last_heard_ms"]) == (4, 5, 0, 0)
-    assert [peer[b"machine_version"] for peer in peers] == [1, 1]
+    assert [peer[b"machine_version"] for peer in peers] == [RedisMachine.version] * 2
     assert (peers[0][b"address"], peers[0][b"client_address"]) == (b"127.0.0.1:8002", b"127.0.0.1:7002")
 
 
@@ -438,7 +439,7 @@ def test_lolwut_draws_every_member(three: Cluster) -> None:
     picture = client.ask("lolwut").decode()
     assert all(f"= {number}  =" in picture for number in (1, 2, 3))
     assert picture.count(">>") == 1
-    assert picture.endswith("Redis ver. 7.0.15\n")
+    assert picture.endswith("Redis ver. 7.4.0\n")
     assert client.ask("lolwut version x") == Error("ERR value is not an integer or out of range")
 
 

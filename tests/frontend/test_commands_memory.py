@@ -44,7 +44,7 @@ def test_stats_has_the_fields_of_redis(cluster: Cluster) -> None:
 
 
 def test_stats_adds_up(make_cluster: Callable[..., Cluster]) -> None:
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     client.ask("setex a 100 1")
     client.ask("script load return(1)")
     flat = client.ask("memory stats")

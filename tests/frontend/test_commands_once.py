@@ -156,7 +156,7 @@ def test_sessions_give_way_when_nobody_has_used_them_for_long(make_cluster: Make
 
 
 def test_the_session_of_a_client_that_waits_stays_open(make_cluster: MakeCluster) -> None:
-    three = make_cluster(voters=3, at=2, newest=True, session_sessions_max="2")
+    three = make_cluster(voters=3, at=2, session_sessions_max="2")
     client, waiting = three.connect(), three.connect()
     session = open_session(waiting)
     waiting.send([b"RAFT.ONCE", b"%d" % session, b"1", b"BLPOP", b"q", b"0"])

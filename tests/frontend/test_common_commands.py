@@ -89,7 +89,7 @@ def round_trip(cluster, clients, line):
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 @pytest.mark.parametrize("user", USERS)
 def test_common_commands_of_many_clients_are_one_request(make_cluster, monkeypatch, user, at):
-    cluster = make_cluster(voters=3, newest=True, at=at)
+    cluster = make_cluster(voters=3, at=at)
     clients = logged_in(cluster, USERS[user])
     replica, waiting = cluster.frontend.replica, []
     submit = replica.submit
@@ -134,7 +134,7 @@ def outcome(cluster, rules):
 def test_the_dispatcher_has_the_same_outcome(make_cluster, monkeypatch, where, rules):
     def new_cluster():
         routing = "redirect" if where == "redirect" else "forward"
-        cluster = make_cluster(voters=3, newest=True, at=2 if where == "follower" else 1, client_routing=routing)
+        cluster = make_cluster(voters=3, at=2 if where == "follower" else 1, client_routing=routing)
         if where in ("shards", "redirect"):
             cluster.add_group(2, [4])
             cluster.connect().send(SPREAD.encode().split())
@@ -150,7 +150,7 @@ def test_the_dispatcher_has_the_same_outcome(make_cluster, monkeypatch, where, r
 
 
 def test_a_failover_aborts_only_the_transaction_whose_key_has_changed(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, at=3)
+    cluster = make_cluster(voters=3, at=3)
     clients = logged_in(cluster)
     round_trip(cluster, clients, "WATCH k#")
     elect(cluster)
@@ -160,7 +160,7 @@ def test_a_failover_aborts_only_the_transaction_whose_key_has_changed(make_clust
 
 
 def test_the_slow_log_names_a_client_on_the_fast_path(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     clients = logged_in(cluster, USERS["prefix"])
     frontend = cluster.frontend
     frontend.meter.slow_ns_min = 0
@@ -212,7 +212,7 @@ def test_transactions_that_fail_together(cluster, monkeypatch):
     ],
 )
 def test_a_transaction_beyond_a_limit_goes_alone(make_cluster, monkeypatch, module, limit):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     clients = logged_in(cluster, USERS["prefix"])
     round_trip(cluster, clients, "WATCH k#")
     monkeypatch.setattr(module, limit, -1)
@@ -223,7 +223,7 @@ def test_a_transaction_beyond_a_limit_goes_alone(make_cluster, monkeypatch, modu
 @pytest.fixture
 def sharded(make_cluster):
     """The other shard has the hash tag {a}."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     add_shard(cluster)
     return cluster
 

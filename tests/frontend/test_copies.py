@@ -9,9 +9,9 @@ import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.sharding.transactions import limits
-from tests.frontend.test_groups import ask, connect, pipeline, says, wait
 from tests.support.cluster import Cluster
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -48,36 +48,36 @@ SEQUENCES = [
 
 def spread_cluster(cluster: Cluster) -> Cluster:
     cluster.add_group(2, [4, 5])
-    assert ask(cluster.connect(), SPREAD) == OK
+    assert cluster.connect().ask(SPREAD) == OK
     return cluster
 
 
 @pytest.fixture(scope="module")
 def shared():
-    with closing(Cluster(voters=3, newest=True)) as cluster:
+    with closing(Cluster(voters=3)) as cluster:
         yield spread_cluster(cluster)
 
 
 @pytest.fixture
 def spread(make_cluster) -> Cluster:
-    return spread_cluster(make_cluster(voters=3, newest=True))
+    return spread_cluster(make_cluster(voters=3))
 
 
 def outcome(cluster: Cluster, database: int, sequence: str, keys: list[str], *, resp3: bool):
     """Return the replies, the data, and the events of each key."""
     client, listener = cluster.connect(resp3, 5), cluster.connect(at=4)
-    pipeline(client, f"SELECT {database}", "FLUSHDB", "CONFIG SET notify-keyspace-events KAnoc")
-    ask(listener, f"PSUBSCRIBE __keyspace@{database}__:*")
+    client.pipeline(f"SELECT {database}", "FLUSHDB", "CONFIG SET notify-keyspace-events KAnoc")
+    listener.ask(f"PSUBSCRIBE __keyspace@{database}__:*")
     cluster.advance(10)
     names = dict(zip("XYZ", keys, strict=True))
     lines = [" ".join(names.get(word, word) for word in line.split()) for line in sequence.split("|")]
-    replies = pipeline(client, *lines, *(f"DUMP {key}" for key in keys))
+    replies = client.pipeline(*lines, *(f"DUMP {key}" for key in keys))
     cluster.advance(10)
     events = {}
     while not listener.is_silent:
         *_, channel, event = listener.receive()
         events.setdefault(channel.partition(b":")[2], []).append(event)
-    ask(listener, "PUNSUBSCRIBE")
+    listener.ask("PUNSUBSCRIBE")
     assert events
     return replies, events
 
@@ -97,23 +97,23 @@ def test_each_placement_has_the_outcome_of_a_whole_database(shared, sequence) ->
 @pytest.fixture
 def large(spread, monkeypatch):
     monkeypatch.setattr(limits, "COPY_BYTES_MAX", 3000)
-    client, numbers = connect(spread, 2, 0), " ".join(map(str, range(200)))
+    client, numbers = spread.connect(at=2), " ".join(map(str, range(200)))
     for tag in ("{a}", "{b}"):
-        pipeline(client, f"RPUSH {tag}list {numbers}", f"SADD {tag}set {numbers}", f"ZADD {tag}zset {numbers}")
-        pipeline(client, f"XADD {tag}stream 1 f {'v' * 4000}", f"XGROUP CREATE {tag}stream g 0")
+        client.pipeline(f"RPUSH {tag}list {numbers}", f"SADD {tag}set {numbers}", f"ZADD {tag}zset {numbers}")
+        client.pipeline(f"XADD {tag}stream 1 f {'v' * 4000}", f"XGROUP CREATE {tag}stream g 0")
     return client
 
 
 def test_pops_moves_and_overwritten_targets_copy_no_collection(large) -> None:
-    assert ask(large, "LMOVE {a}list {b}list RIGHT LEFT") == b"199"
-    assert ask(large, "BLPOP a {b}list {a}list 0") == [b"{b}list", b"199"]
-    assert ask(large, "ZMPOP 2 b {a}zset MAX") == [b"{a}zset", [[b"199", b"198"]]]
-    assert ask(large, "SMOVE {a}set {b}set 7") == 1
+    assert large.ask("LMOVE {a}list {b}list RIGHT LEFT") == b"199"
+    assert large.ask("BLPOP a {b}list {a}list 0") == [b"{b}list", b"199"]
+    assert large.ask("ZMPOP 2 b {a}zset MAX") == [b"{a}zset", [[b"199", b"198"]]]
+    assert large.ask("SMOVE {a}set {b}set 7") == 1
     lines = ("MULTI", "RPOPLPUSH {a}list {b}list", "RPUSH {b}list x", "SADD {a}set y", "EXEC")
-    assert pipeline(large, *lines)[-1] == [b"198", 202, 1]
-    assert len(ask(large, "XREAD STREAMS {a}stream {b}stream 0 0")) == 2
-    assert len(ask(large, "XREADGROUP GROUP g c STREAMS {a}stream {b}stream > >")) == 2
-    assert pipeline(large, "SADD b 1", "SINTERSTORE {a}set b", "RENAME b {a}list") == [1, 1, OK]
+    assert large.pipeline(*lines)[-1] == [b"198", 202, 1]
+    assert len(large.ask("XREAD STREAMS {a}stream {b}stream 0 0")) == 2
+    assert len(large.ask("XREADGROUP GROUP g c STREAMS {a}stream {b}stream > >")) == 2
+    assert large.pipeline("SADD b 1", "SINTERSTORE {a}set b", "RENAME b {a}list") == [1, 1, OK]
 
 
 def test_past_the_limit_nothing_is_done(large) -> None:
@@ -124,60 +124,60 @@ def test_past_the_limit_nothing_is_done(large) -> None:
         (["MULTI", "SET c 1", "MSETNX a 1 b 1", "COPY {b}zset d", "EXEC"], "{b}zset"),
         (["EVAL redis.call('SET','a',1)redis.call('SETRANGE','b',400000000,1) 2 a b"], "b"),
     ):
-        reply = pipeline(large, *lines)[-1]
+        reply = large.pipeline(*lines)[-1]
         assert all(says(reply, text) for text in (f"'{key}'", "not carried out", "--prefix")), reply
-        assert pipeline(large, "DBSIZE", "LLEN {a}list") == [8, 200]
+        assert large.pipeline("DBSIZE", "LLEN {a}list") == [8, 200]
 
 
 @pytest.mark.long
 def test_a_large_command_fails_alone(spread, large) -> None:
-    clients = [connect(spread, 2, 0) for _ in range(3)]
+    clients = [spread.connect(at=2) for _ in range(3)]
     lines = ("RPOPLPUSH {a}list b", "RENAME {a}list c", "RPOPLPUSH {a}list b")
     for client, line in zip(clients, lines, strict=True):
         client.post(line.encode().split())
-    first, refused, last = map(wait, clients)
-    assert ({first, last}, says(refused, "--prefix"), ask(large, "LLEN b")) == ({b"199", b"198"}, True, 2)
+    first, refused, last = (client.wait() for client in clients)
+    assert ({first, last}, says(refused, "--prefix"), large.ask("LLEN b")) == ({b"199", b"198"}, True, 2)
 
 
 # ---- together with other features
 
 
 def test_ttls_follow_their_values_and_do_not_drift(spread) -> None:
-    client = connect(spread, 5, 0)
-    pipeline(client, "HSET a f 1 n 0", "HEXPIRE a 50 FIELDS 1 f", "EXPIRE a 100")
+    client = spread.connect(at=5)
+    client.pipeline("HSET a f 1 n 0", "HEXPIRE a 50 FIELDS 1 f", "EXPIRE a 100")
     times = ("PEXPIRETIME a", "HPEXPIRETIME a FIELDS 1 f")
-    before = pipeline(client, *times)
+    before = client.pipeline(*times)
     for count in range(1, 4):
         spread.advance(7)
-        assert ask(client, "EVAL return(redis.call('HINCRBY','a','n',1)) 2 a b") == count
-    assert pipeline(client, *times) == before
-    assert pipeline(client, "RENAME a b", "TTL b", "HTTL b FIELDS 2 f n") == [OK, 100, [50, -1]]
+        assert client.ask("EVAL return(redis.call('HINCRBY','a','n',1)) 2 a b") == count
+    assert client.pipeline(*times) == before
+    assert client.pipeline("RENAME a b", "TTL b", "HTTL b FIELDS 2 f n") == [OK, 100, [50, -1]]
 
 
 def test_only_changed_keys_fail_a_watch(spread) -> None:
-    writer, watchers = connect(spread, 1, 0), {key: connect(spread, 5, 0) for key in "ab"}
-    ask(writer, "SET a 1")
+    writer, watchers = spread.connect(at=1), {key: spread.connect(at=5) for key in "ab"}
+    writer.ask("SET a 1")
     for key, client in watchers.items():
-        ask(client, f"WATCH {key}")
-    assert ask(writer, "COPY a b") == 1
-    replies = [pipeline(client, "MULTI", "RENAME a c", "EXEC")[-1] for client in watchers.values()]
+        client.ask(f"WATCH {key}")
+    assert writer.ask("COPY a b") == 1
+    replies = [client.pipeline("MULTI", "RENAME a c", "EXEC")[-1] for client in watchers.values()]
     assert replies == [[OK], NULL_ARRAY]
 
 
 def test_scripts_are_cached_publish_and_keep_their_permissions(spread) -> None:
-    client, listener = connect(spread, 5, 0), connect(spread, 2, 0)
-    ask(listener, "SUBSCRIBE news")
+    client, listener = spread.connect(at=5), spread.connect(at=2)
+    listener.ask("SUBSCRIBE news")
     script = "redis.call('PUBLISH','news',redis.call('INCR',KEYS[2]))return(redis.sha1hex(ARGV[1]))"
-    sha = ask(client, f"EVAL {script} 2 b a {script}")
-    assert ask(client, f"EVALSHA {sha.decode()} 2 b a {script}") == sha
-    assert [wait(listener)[-1] for _ in range(2)] == [b"1", b"2"]
-    assert says(ask(client, "EVAL redis.call('GET','{a}x') 2 a b"), "undeclared key '{a}x'")
+    sha = client.ask(f"EVAL {script} 2 b a {script}")
+    assert client.ask(f"EVALSHA {sha.decode()} 2 b a {script}") == sha
+    assert [listener.wait()[-1] for _ in range(2)] == [b"1", b"2"]
+    assert says(client.ask("EVAL redis.call('GET','{a}x') 2 a b"), "undeclared key '{a}x'")
     library = b"#!lua name=l\nredis.register_function('f', function(keys) return redis.call('INCR', keys[2]) end)"
     client.send([b"FUNCTION", b"LOAD", library])
-    assert (wait(client), ask(client, "FCALL f 2 b a")) == (b"l", 3)
-    assert pipeline(client, "ACL SETUSER ann on >pw ~* +@all -incr", "AUTH ann pw") == [OK, OK]
-    assert says(ask(client, "FCALL f 2 b a"), "user")
-    assert ask(client, "GET a") == b"3"
+    assert (client.wait(), client.ask("FCALL f 2 b a")) == (b"l", 3)
+    assert client.pipeline("ACL SETUSER ann on >pw ~* +@all -incr", "AUTH ann pw") == [OK, OK]
+    assert says(client.ask("FCALL f 2 b a"), "user")
+    assert client.ask("GET a") == b"3"
 
 
 # ---- blocked clients
@@ -193,16 +193,16 @@ def blocked(cluster: Cluster, line: str, *, resp3: bool = False):
 
 @pytest.mark.long
 def test_blocked_clients_are_served_oldest_first_and_do_not_poll(spread) -> None:
-    clients, writer = [blocked(spread, "BLMOVE a b LEFT RIGHT 0") for _ in range(3)], connect(spread, 4, 0)
+    clients, writer = [blocked(spread, "BLMOVE a b LEFT RIGHT 0") for _ in range(3)], spread.connect(at=4)
     spread.advance(3000)
     applied = spread.replicas[4].applied
     spread.advance(1000)
     assert spread.replicas[4].applied == applied
-    ask(writer, "RPUSH a 1")
-    assert wait(clients[0]) == b"1"
-    ask(writer, "RPUSH a 2 3 4")
-    assert [*map(wait, clients[1:])] == [b"2", b"3"]
-    assert pipeline(writer, "LRANGE a 0 -1", "LRANGE b 0 -1") == [[b"4"], [b"1", b"2", b"3"]]
+    writer.ask("RPUSH a 1")
+    assert clients[0].wait() == b"1"
+    writer.ask("RPUSH a 2 3 4")
+    assert [client.wait() for client in clients[1:]] == [b"2", b"3"]
+    assert writer.pipeline("LRANGE a 0 -1", "LRANGE b 0 -1") == [[b"4"], [b"1", b"2", b"3"]]
 
 
 @pytest.mark.long
@@ -220,23 +220,23 @@ def test_blocked_clients_are_served_oldest_first_and_do_not_poll(spread) -> None
 def test_a_blocked_client_gets_the_usual_reply(shared, line, write, resp3) -> None:
     writer = shared.connect(resp3, 4)
     setup = ("FLUSHDB", "XGROUP CREATE c g 0 MKSTREAM", "XGROUP CREATE d g 0 MKSTREAM")
-    expected = pipeline(writer, "SELECT 1", *setup, write, line)[-1]
-    pipeline(writer, "SELECT 0", *setup)
+    expected = writer.pipeline("SELECT 1", *setup, write, line)[-1]
+    writer.pipeline("SELECT 0", *setup)
     client = blocked(shared, line, resp3=resp3)
-    ask(writer, write)
-    assert wait(client) == expected
+    writer.ask(write)
+    assert client.wait() == expected
 
 
 def test_a_client_that_has_timed_out_takes_nothing(spread) -> None:
     client = blocked(spread, "BLPOP a b 0.2")
-    assert wait(client) == NULL_ARRAY
-    ask(client, "RPUSH a 1")
+    assert client.wait() == NULL_ARRAY
+    client.ask("RPUSH a 1")
     spread.advance(100)
-    assert ask(client, "LLEN a") == 1
+    assert client.ask("LLEN a") == 1
     assert not any(replica._queue.clients for replica in spread.replicas.values())
 
 
 def test_a_client_goes_on_waiting_when_its_keys_come_together(spread) -> None:
     client, operator = blocked(spread, "BZPOPMAX b a 0"), spread.connect()
-    assert pipeline(operator, "RAFT.GROUP MOVE 0 2", "ZADD b 1.5 m") == [OK, 1]
-    assert wait(client) == [b"b", b"m", b"1.5"]
+    assert operator.pipeline("RAFT.GROUP MOVE 0 2", "ZADD b 1.5 m") == [OK, 1]
+    assert client.wait() == [b"b", b"m", b"1.5"]

@@ -43,7 +43,7 @@ class Members:
 
 @pytest.fixture
 def members(make_cluster):
-    return Members(make_cluster(voters=3, newest=True))
+    return Members(make_cluster(voters=3))
 
 
 def test_members_that_share_an_entry_count_only_their_own_clients(members):
@@ -84,7 +84,7 @@ def test_a_transaction_counts_as_it_was_sent(members, lines):
 
 
 def test_pipelines_and_commands_about_all_keys_count_once_in_a_sharded_database(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.add_group(2, [4, 5])
     assert call(cluster.connect(), SPREAD) == OK
     members = Members(cluster)

@@ -33,7 +33,7 @@ def test_replies_do_not_wait_for_a_transaction_that_goes_alone(client: Client) -
 
 
 def test_reads_of_streams_that_do_not_wait_go_with_other_commands(make_cluster: Callable[..., Cluster]) -> None:
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     client.pipeline("XADD s 1-1 f v", "XGROUP CREATE s g 0")
     index = client.connection.frontend.replica.applied
     lines = ["SET a 1", "XREADGROUP GROUP g me STREAMS s >", "XREAD STREAMS s 0", "PING"]

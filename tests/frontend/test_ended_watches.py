@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK
-from tests.frontend.test_groups import ask, pipeline
 
 ENDINGS = {
     "unwatch": ["UNWATCH"],
@@ -25,10 +24,10 @@ ENDINGS = {
 
 @pytest.fixture(params=["leader", "follower", "spread"])
 def cluster(request, make_cluster):
-    cluster = make_cluster(voters=3, at=1 if request.param == "leader" else 2, newest=True)
+    cluster = make_cluster(voters=3, at=1 if request.param == "leader" else 2)
     if request.param == "spread":
         cluster.add_group(2, [4])
-        assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+        assert cluster.connect().ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
     return cluster
 
 
@@ -37,7 +36,7 @@ def watch_many(number: int) -> str:
 
 
 def commit(client):
-    return pipeline(client, "MULTI", "SET b 1", "EXEC")[-1]
+    return client.pipeline("MULTI", "SET b 1", "EXEC")[-1]
 
 
 @pytest.mark.long
@@ -47,14 +46,14 @@ def test_a_live_watch_outlasts_ended_ones(cluster, monkeypatch, ending, is_pipel
     """Both clients watch b, so the transaction also fails if a watch is released twice."""
     monkeypatch.setattr("raftkv.redis.engine.watches.WATCHED_KEYS_MAX", 350)
     live = cluster.connect()
-    assert ask(live, "WATCH a b {b}own") == OK
+    assert live.ask("WATCH a b {b}own") == OK
     for number in range(10):
         other, watch = cluster.connect(), f"{watch_many(number)} b c"
         if is_pipelined:
-            pipeline(other, watch, *ENDINGS[ending])
+            other.pipeline(watch, *ENDINGS[ending])
         else:
-            ask(other, watch)
-            pipeline(other, *ENDINGS[ending])
+            other.ask(watch)
+            other.pipeline(*ENDINGS[ending])
         if ending == "disconnect":
             other.close()
     assert commit(live) == [OK]
@@ -62,7 +61,7 @@ def test_a_live_watch_outlasts_ended_ones(cluster, monkeypatch, ending, is_pipel
 
 @pytest.mark.parametrize("rounds_per_pipeline", [1, 100])
 def test_20_000_ended_watches(make_cluster, rounds_per_pipeline) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     live, other = cluster.connect(), cluster.connect()
     live.ask("WATCH b")
     for first in range(0, 200, rounds_per_pipeline):
@@ -74,20 +73,20 @@ def test_20_000_ended_watches(make_cluster, rounds_per_pipeline) -> None:
 def test_ended_watches_of_long_keys(cluster, monkeypatch) -> None:
     monkeypatch.setattr("raftkv.redis.engine.watches.WATCHED_BYTES_MAX", 300_000)
     live, other = cluster.connect(), cluster.connect()
-    ask(live, "WATCH b")
+    live.ask("WATCH b")
     for number in range(10):
-        pipeline(other, f"WATCH {{b}}{number:050000}", "UNWATCH")
+        other.pipeline(f"WATCH {{b}}{number:050000}", "UNWATCH")
     assert commit(live) == [OK]
 
 
 def test_a_reading_transaction_sees_a_conflict(cluster) -> None:
     client = cluster.connect()
-    assert pipeline(client, "WATCH a b", "MULTI", "GET b", "EXEC")[-1] == [None]
-    assert pipeline(client, "WATCH a b", "SET a 1", "MULTI", "GET b", "EXEC")[-1] == NULL_ARRAY
+    assert client.pipeline("WATCH a b", "MULTI", "GET b", "EXEC")[-1] == [None]
+    assert client.pipeline("WATCH a b", "SET a 1", "MULTI", "GET b", "EXEC")[-1] == NULL_ARRAY
 
 
 def test_a_few_ended_watches_add_no_entry(make_cluster) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client, log = cluster.connect(), cluster.replicas[1].node.log
     client.ask("WATCH a b")
     last_index = log.last_index
@@ -96,27 +95,27 @@ def test_a_few_ended_watches_add_no_entry(make_cluster) -> None:
 
 
 def test_a_single_ended_watch_is_released_soon(cluster) -> None:
-    pipeline(cluster.connect(), "WATCH a", "UNWATCH")
+    cluster.connect().pipeline("WATCH a", "UNWATCH")
     cluster.advance(1200, 50)
     assert not any(each.machine.keyspace.watches.count for each in cluster.replicas.values())
 
 
 @pytest.mark.parametrize("queued", [["SET a 1"], ["GET a"], ["SET a 1", "PING"]])
 def test_a_transaction_that_is_not_executed_releases_its_watches(make_cluster, queued) -> None:
-    cluster = make_cluster(voters=3, at=2, newest=True, raft_no_leader_wait_ms="100")
+    cluster = make_cluster(voters=3, at=2, raft_no_leader_wait_ms="100")
     client = cluster.connect()
-    pipeline(client, "WATCH a", "MULTI", *queued)
+    client.pipeline("WATCH a", "MULTI", *queued)
     cluster.cut_off_only({2})
     cluster.advance(1000, 50)
-    ask(cluster.connect(), "WATCH b")  # the member is not idle, so the release waits until it has a leader again
-    assert "CLUSTERDOWN" in str(ask(client, "EXEC"))
+    cluster.connect().ask("WATCH b")  # the member is not idle, so the release waits until it has a leader again
+    assert "CLUSTERDOWN" in str(client.ask("EXEC"))
     cluster.cut_off_only(set())
     cluster.advance(1500, 50)
     assert cluster.replicas[1].machine.keyspace.watches.count == 0
 
 
 def test_unwatch_waits_for_no_commit(make_cluster) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client = cluster.connect()
     client.pipeline(watch_many(1), watch_many(2))
     cluster.cut_off |= {2, 3}
@@ -124,14 +123,14 @@ def test_unwatch_waits_for_no_commit(make_cluster) -> None:
 
 
 def test_a_group_that_is_not_upgraded_gets_stamps_that_it_knows(make_cluster, monkeypatch) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     for replica in cluster.replicas.values():
         replica.machine.version = type(replica.machine).version
     monkeypatch.setattr("raftkv.redis.machine.RedisMachine.version", 12)
     cluster.add_group(2, [4])
     cluster.replicas[1].admission.versions.known[4] = 12  # as in a real handshake
     client = cluster.connect()
-    assert ask(client, "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    assert client.ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
     assert cluster.replicas[4].system_machine.version == 12
-    assert ask(client, "WATCH a b") == OK
+    assert client.ask("WATCH a b") == OK
     assert commit(client) == [OK]

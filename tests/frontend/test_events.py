@@ -61,7 +61,7 @@ class OldDoorbell(Doorbell):
 @pytest.mark.parametrize("machine", ["Doorbell", "OldDoorbell"])
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster], at: int, machine: str) -> None:
-    cluster = make_cluster(voters=3, at=at, newest=True, machine_class=f"{__name__}:{machine}")
+    cluster = make_cluster(voters=3, at=at, machine_class=f"{__name__}:{machine}")
     visitor, listener = cluster.connect(), cluster.connect()
     assert visitor.ask("RING bell") == 0
     listener.send([b"LISTEN"])

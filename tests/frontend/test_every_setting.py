@@ -71,7 +71,7 @@ def test_no_value_of_a_setting_ends_a_member(
     name: str, make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_use, "PLACES_MIN", 16)  # so that the tables for the use of keys grow
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     raised: list[tuple[str, Exception]] = []
     for number, replica in cluster.replicas.items():
         replica.meter.on_raised = lambda *what: raised.append(what)

@@ -17,7 +17,7 @@ RESULT = ("MULTI", "SET k v", "PUBLISH news done", "EXEC")
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(newest=True)
+    return make_cluster()
 
 
 def subscribed(cluster, *lines):
@@ -29,7 +29,7 @@ def subscribed(cluster, *lines):
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 @pytest.mark.parametrize("resp3", [False, True])
 def test_workers_block_in_order_without_the_dispatcher(make_cluster, monkeypatch, at, resp3):
-    producer, *workers = idle(make_cluster(voters=3, at=at, newest=True), 5, resp3)
+    producer, *workers = idle(make_cluster(voters=3, at=at), 5, resp3)
     monkeypatch.delattr(Dispatcher, "take")
     producer.ask("RPUSH q a")
     post(workers[:3], *["BLPOP q 0"] * 3)
@@ -96,7 +96,7 @@ def test_refusals(cluster, lines, error):
 
 
 def test_a_follower_redirects_a_cluster_client_instead_of_blocking_it(make_cluster):
-    [client] = idle(make_cluster(voters=3, at=2, newest=True, client_routing="redirect"), 1)
+    [client] = idle(make_cluster(voters=3, at=2, client_routing="redirect"), 1)
     assert client.ask("BLPOP q 0").text.startswith("MOVED")
 
 
@@ -128,7 +128,7 @@ def test_congestion_holds_back_a_pipeline(cluster, monkeypatch):
     cluster.advance(100)
     assert client.is_silent
     monkeypatch.undo()
-    assert [client.receive(), client.receive()] == [0, 0]
+    assert [client.wait(), client.wait()] == [0, 0]
 
 
 @pytest.mark.parametrize("is_encoded", [False, True])
@@ -164,7 +164,7 @@ def test_messages_count_for_the_limit_of_a_transaction(make_cluster):
 
 def test_statistics_equal_those_of_the_dispatcher(make_cluster):
     def figures(is_fast):
-        cluster = make_cluster(newest=True)
+        cluster = make_cluster()
         [client] = idle(cluster, 1)
         for lines in (
             RESULT,

@@ -17,7 +17,7 @@ PAYLOAD = libraries_payload(TEXTS)
 
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
-    return make_cluster(voters=3, at=2, newest=True)
+    return make_cluster(voters=3, at=2)
 
 
 def translated(cluster: Cluster) -> list[int]:

@@ -5,63 +5,15 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import WRITE
-from raftkv.commands.replies import NULL_ARRAY, OK, Error, Push, Simple
+from raftkv.commands.replies import NULL_ARRAY, OK, Push, Simple
 from raftkv.group.events import MembersChanged
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
-from tests.support.cluster import Client, Cluster, kill
+from tests.support.replies import says
+from tests.support.two_groups import EVERYWHERE
+from tests.support.two_groups import groups as groups
 
 QUEUED = Simple("QUEUED")
-EVERYWHERE = pytest.mark.parametrize("at", [1, 2, 4, 5])
 LIBRARY = b"#!lua name=lib\nredis.register_function('put', function(keys) return redis.call('INCR', keys[1]) end)"
-
-
-@pytest.fixture
-def groups(make_cluster) -> Cluster:
-    cluster = make_cluster(voters=3, newest=True)
-    cluster.add_group(2, [4, 5, 6])
-    assert ask(cluster.connect(), "RAFT.GROUP MOVE 1 2") == OK
-    return cluster
-
-
-def wait(client: Client, ms: int = 10_000):
-    """Return the next reply. Time passes until it is there."""
-    for _ in range(0, ms, 10):
-        if not client.is_silent:
-            break
-        client._cluster.advance(10)
-    assert not client.is_silent
-    return client.receive()
-
-
-def ask(client: Client, line: str):
-    client.send(line.encode().split())
-    return wait(client)
-
-
-def pipeline(client: Client, *lines: str):
-    client.send(*(line.encode().split() for line in lines))
-    return [wait(client) for _ in lines]
-
-
-def connect(cluster: Cluster, at: int, db: int = 1, resp3: bool = False) -> Client:
-    client = cluster.connect(at=at, resp3=resp3)
-    assert client.ask(f"SELECT {db}") == OK
-    return client
-
-
-def keys_at(cluster: Cluster, member: int, db: int) -> list[bytes]:
-    return sorted(cluster.replicas[member].machine.keyspace.databases[db].values)
-
-
-def revive(cluster: Cluster, *members: int) -> None:
-    cluster.cut_off.difference_update(members)
-    for member in members:
-        cluster.restart(member)
-    cluster.advance(3000)
-
-
-def says(reply, *texts: str) -> bool:
-    return isinstance(reply, Error) and all(text in reply.text for text in texts)
 
 
 # ---- commands
@@ -71,15 +23,15 @@ def says(reply, *texts: str) -> bool:
 @EVERYWHERE
 def test_every_member_serves_every_database(groups, at) -> None:
     for db in (0, 1):
-        client = connect(groups, at, db)
-        assert pipeline(client, f"SET k{db} 1", f"INCR k{db}", "DBSIZE") == [OK, 2, 1]
-        assert [ask(client, f"{read} k{db}") for read in ("GET", "DIRTYGET")] == [b"2", b"2"]
-        assert ask(client, f"DIRTYGET k{db} MAXLAG 1000") == b"2"
-    assert [keys_at(groups, member, db) for member in (3, 6) for db in (0, 1)] == [[b"k0"], [], [], [b"k1"]]
+        client = groups.connect(at=at, db=db)
+        assert client.pipeline(f"SET k{db} 1", f"INCR k{db}", "DBSIZE") == [OK, 2, 1]
+        assert [client.ask(f"{read} k{db}") for read in ("GET", "DIRTYGET")] == [b"2", b"2"]
+        assert client.ask(f"DIRTYGET k{db} MAXLAG 1000") == b"2"
+    assert [groups.keys_at(member, db) for member in (3, 6) for db in (0, 1)] == [[b"k0"], [], [], [b"k1"]]
 
 
 def test_clients_of_two_groups_share_a_pass(groups) -> None:
-    clients = [connect(groups, 2, db) for db in (0, 1, 0, 1, 2)]
+    clients = [groups.connect(at=2, db=db) for db in (0, 1, 0, 1, 2)]
     for client in clients:
         client.post([b"INCR", b"n"])
     groups.run()
@@ -87,22 +39,22 @@ def test_clients_of_two_groups_share_a_pass(groups) -> None:
 
 
 def test_a_pipeline_keeps_its_order(groups) -> None:
-    client = connect(groups, 1)
+    client = groups.connect(at=1, db=1)
     groups.cut_off = {5, 6}
     client.send([b"SET", b"job", b"1"], [b"SELECT", b"0"], [b"RPUSH", b"queue", b"job"], [b"SELECT", b"1"], [b"DBSIZE"])
     groups.advance(100)
-    assert keys_at(groups, 1, 0) == []
+    assert groups.keys_at(1, 0) == []
     groups.cut_off = set()
-    assert [wait(client) for _ in range(5)] == [OK, OK, 1, OK, 1]
+    assert [client.wait() for _ in range(5)] == [OK, OK, 1, OK, 1]
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_transactions(groups, at) -> None:
-    client, other = connect(groups, at), connect(groups, 3)
-    assert pipeline(client, "WATCH k", "MULTI", "INCR k", "PING", "EXEC")[-1] == [1, Simple("PONG")]
-    assert [ask(client, "WATCH k"), ask(other, "INCR k")] == [OK, 2]
-    assert pipeline(client, "MULTI", "INCR k", "EXEC")[-1] == NULL_ARRAY
+    client, other = groups.connect(at=at, db=1), groups.connect(at=3, db=1)
+    assert client.pipeline("WATCH k", "MULTI", "INCR k", "PING", "EXEC")[-1] == [1, Simple("PONG")]
+    assert [client.ask("WATCH k"), other.ask("INCR k")] == [OK, 2]
+    assert client.pipeline("MULTI", "INCR k", "EXEC")[-1] == NULL_ARRAY
 
 
 @pytest.mark.long
@@ -123,64 +75,64 @@ def test_transactions(groups, at) -> None:
     ids=" ".join,
 )
 def test_two_groups_at_once_are_refused(groups, lines) -> None:
-    client = connect(groups, 2)
-    assert ask(client, "SET k 1") == OK
-    assert says(pipeline(client, *lines)[-1], "groups 1 and 2")
-    assert [keys_at(groups, member, db) for member in (1, 4) for db in (0, 1)] == [[], [], [], [b"k"]]
+    client = groups.connect(at=2, db=1)
+    assert client.ask("SET k 1") == OK
+    assert says(client.pipeline(*lines)[-1], "groups 1 and 2")
+    assert [groups.keys_at(member, db) for member in (1, 4) for db in (0, 1)] == [[], [], [], [b"k"]]
 
 
 def test_two_databases_of_one_group_work_together(groups) -> None:
-    client = connect(groups, 2, db=2)
-    assert pipeline(client, "SET k 1", "MOVE k 3", "SELECT 1", "SWAPDB 3 4") == [OK, 1, OK, OK]
-    assert keys_at(groups, 1, 4) == [b"k"]
+    client = groups.connect(at=2, db=2)
+    assert client.pipeline("SET k 1", "MOVE k 3", "SELECT 1", "SWAPDB 3 4") == [OK, 1, OK, OK]
+    assert groups.keys_at(1, 4) == [b"k"]
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_flushall_reaches_all_groups(groups, at) -> None:
-    client = connect(groups, at)
-    assert pipeline(client, "SET a 1", "SELECT 0", "SET b 1", "FLUSHALL", "SET c 1")[3:] == [OK, OK]
-    assert (keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([b"c"], [])
-    assert says(ask(client, "FLUSHALL wrong"), "syntax")
+    client = groups.connect(at=at, db=1)
+    assert client.pipeline("SET a 1", "SELECT 0", "SET b 1", "FLUSHALL", "SET c 1")[3:] == [OK, OK]
+    assert (groups.keys_at(1, 0), groups.keys_at(4, 1)) == ([b"c"], [])
+    assert says(client.ask("FLUSHALL wrong"), "syntax")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_flushall_reaches_all_groups_from_a_member_that_has_not_heard_of_them(groups, at) -> None:
     """After a restart, a member of group 1 knows of no other group until it has applied enough of its log."""
-    assert pipeline(connect(groups, 3), "SET a 1", "SELECT 0", "SET b 1") == [OK] * 3
+    assert groups.connect(at=3, db=1).pipeline("SET a 1", "SELECT 0", "SET b 1") == [OK] * 3
     ends = []
     groups.replicas[at].submit(Request(WRITE, [[b"FLUSHALL"]], {}, 8, ErrorResponder(ends.append), INTERNAL))
     groups.advance(100)
-    assert (ends, keys_at(groups, 1, 0), keys_at(groups, 4, 1)) == ([None], [], [])
+    assert (ends, groups.keys_at(1, 0), groups.keys_at(4, 1)) == ([None], [], [])
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
-    client = connect(groups, at, db=0)
-    sha = ask(client, "SCRIPT LOAD return(7)").decode()
+    client = groups.connect(at=at)
+    sha = client.ask("SCRIPT LOAD return(7)").decode()
     client.send([b"FUNCTION", b"LOAD", LIBRARY], [b"SELECT", b"1"], [b"FCALL", b"put", b"1", b"n"])
-    assert [wait(client) for _ in range(3)] == [b"lib", OK, 1]
-    assert pipeline(client, f"EVALSHA {sha} 0", f"SCRIPT EXISTS {sha} {'0' * 40}") == [7, [1, 0]]
-    assert pipeline(client, "SCRIPT FLUSH", "FUNCTION DELETE lib", "SELECT 0") == [OK] * 3
-    assert says(ask(client, f"EVALSHA {sha} 0"), "NOSCRIPT")
-    assert says(ask(connect(groups, 6), "FCALL put 1 n"), "not found")
+    assert [client.wait() for _ in range(3)] == [b"lib", OK, 1]
+    assert client.pipeline(f"EVALSHA {sha} 0", f"SCRIPT EXISTS {sha} {'0' * 40}") == [7, [1, 0]]
+    assert client.pipeline("SCRIPT FLUSH", "FUNCTION DELETE lib", "SELECT 0") == [OK] * 3
+    assert says(client.ask(f"EVALSHA {sha} 0"), "NOSCRIPT")
+    assert says(groups.connect(at=6, db=1).ask("FCALL put 1 n"), "not found")
 
 
 def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
-    client = connect(groups, 1)
-    assert ask(client, "EVAL return(7) 0") == 7
+    client = groups.connect(at=1, db=1)
+    assert client.ask("EVAL return(7) 0") == 7
     [sha] = groups.replicas[4].machine.keyspace.scripts.evaled
     line = f"SCRIPT EXISTS {sha.decode()}"
-    assert pipeline(client, line, "SELECT 0", line) == [[1], OK, [1]]
+    assert client.pipeline(line, "SELECT 0", line) == [[1], OK, [1]]
 
 
 @pytest.mark.long
 def test_long_reads_are_spread_over_rounds(groups) -> None:
-    client = connect(groups, 1)
-    assert ask(client, "SETRANGE big 3000000 x") == 3_000_001
-    assert pipeline(client, *["BITCOUNT big"] * 200) == [4] * 200
+    client = groups.connect(at=1, db=1)
+    assert client.ask("SETRANGE big 3000000 x") == 3_000_001
+    assert client.pipeline(*["BITCOUNT big"] * 200) == [4] * 200
 
 
 # ---- what all groups share
@@ -189,38 +141,38 @@ def test_long_reads_are_spread_over_rounds(groups) -> None:
 @pytest.mark.long
 @EVERYWHERE
 def test_settings_and_users_are_set_once(groups, at) -> None:
-    client, others = connect(groups, at), [connect(groups, member) for member in (3, 6)]
-    assert ask(client, "CONFIG SET maxmemory-policy allkeys-lru hash-max-listpack-entries 7") == OK
-    assert ask(client, "ACL SETUSER ann on >secret ~a* +@all") == OK
+    client, others = groups.connect(at=at, db=1), [groups.connect(at=member, db=1) for member in (3, 6)]
+    assert client.ask("CONFIG SET maxmemory-policy allkeys-lru hash-max-listpack-entries 7") == OK
+    assert client.ask("ACL SETUSER ann on >secret ~a* +@all") == OK
     for other in others:
         assert other.ask("CONFIG GET maxmemory-policy")[1] == b"allkeys-lru"
         assert other.ask("CONFIG GET hash-max-listpack-entries")[1] == b"7"
-        assert pipeline(other, "AUTH ann secret", "SET a 1") == [OK, OK]
-        assert says(ask(other, "SET b 1"), "NOPERM")
-        assert says(ask(other, "EVAL redis.call('SET','b',1) 0"), "can't access")
+        assert other.pipeline("AUTH ann secret", "SET a 1") == [OK, OK]
+        assert says(other.ask("SET b 1"), "NOPERM")
+        assert says(other.ask("EVAL redis.call('SET','b',1) 0"), "can't access")
 
 
 @pytest.mark.long
 def test_a_group_with_old_users_gets_nothing_through(groups) -> None:
-    admin, ann = connect(groups, 1), connect(groups, 4, db=0)
-    assert [ask(admin, "ACL SETUSER ann on >secret ~* +@all"), ask(ann, "AUTH ann secret")] == [OK, OK]
-    kill(groups, 5, 6)
+    admin, ann = groups.connect(at=1, db=1), groups.connect(at=4)
+    assert [admin.ask("ACL SETUSER ann on >secret ~* +@all"), ann.ask("AUTH ann secret")] == [OK, OK]
+    groups.kill(5, 6)
     groups.advance(2000)
-    assert says(ask(admin, "ACL SETUSER ann -set"), "group 2 has not confirmed")
-    assert says(ask(ann, "SET k 1"), "not carried out")
-    assert keys_at(groups, 1, 0) == []
+    assert says(admin.ask("ACL SETUSER ann -set"), "group 2 has not confirmed")
+    assert says(ann.ask("SET k 1"), "not carried out")
+    assert groups.keys_at(1, 0) == []
 
 
 def test_a_new_group_gets_what_was_shared_before(make_cluster) -> None:
-    cluster = make_cluster(voters=1, newest=True)
+    cluster = make_cluster(voters=1)
     client = cluster.connect()
     assert client.call(b"FUNCTION", b"LOAD", LIBRARY) == b"lib"
     sha, session = client.ask("SCRIPT LOAD return(7)").decode(), client.ask("RAFT.SESSION OPEN")
-    assert ask(client, "ACL SETUSER ann on >secret ~* +@all") == OK
+    assert client.ask("ACL SETUSER ann on >secret ~* +@all") == OK
     cluster.add_group(2, [2])
-    assert ask(client, "RAFT.GROUP MOVE 1 2") == OK
+    assert client.ask("RAFT.GROUP MOVE 1 2") == OK
     lines = ("AUTH ann secret", "FCALL put 1 n", f"EVALSHA {sha} 0", f"RAFT.ONCE {session} 1 INCR n")
-    assert pipeline(connect(cluster, 2), *lines) == [OK, 1, 7, 2]
+    assert cluster.connect(at=2, db=1).pipeline(*lines) == [OK, 1, 7, 2]
 
 
 # ---- waiting, messages and caches
@@ -229,36 +181,36 @@ def test_a_new_group_gets_what_was_shared_before(make_cluster) -> None:
 @pytest.mark.long
 @EVERYWHERE
 def test_a_waiting_client_is_served(groups, at) -> None:
-    client = connect(groups, at)
+    client = groups.connect(at=at, db=1)
     client.send([b"BLPOP", b"q", b"0"])
     groups.advance(2000)
     assert client.is_silent
-    assert ask(connect(groups, 3), "RPUSH q job") == 1
-    assert wait(client) == [b"q", b"job"]
-    assert ask(client, "BLPOP q 0.1") == NULL_ARRAY
-    assert says(pipeline(client, "SET q 1", "BLPOP q 0")[1], "WRONGTYPE")
+    assert groups.connect(at=3, db=1).ask("RPUSH q job") == 1
+    assert client.wait() == [b"q", b"job"]
+    assert client.ask("BLPOP q 0.1") == NULL_ARRAY
+    assert says(client.pipeline("SET q 1", "BLPOP q 0")[1], "WRONGTYPE")
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_a_waiting_read_gets_only_new_entries(groups, at) -> None:
-    client, writer = connect(groups, at), connect(groups, 3)
-    assert ask(writer, "XADD s 1-1 f old") == b"1-1"
+    client, writer = groups.connect(at=at, db=1), groups.connect(at=3, db=1)
+    assert writer.ask("XADD s 1-1 f old") == b"1-1"
     client.send(b"XREAD BLOCK 0 STREAMS other s $ $".split())
     groups.advance(100)
-    assert ask(writer, "XADD s 2-1 f new") == b"2-1"
-    assert wait(client) == [[b"s", [[b"2-1", [b"f", b"new"]]]]]
-    assert ask(client, "XREAD BLOCK 50 STREAMS s $") == NULL_ARRAY
+    assert writer.ask("XADD s 2-1 f new") == b"2-1"
+    assert client.wait() == [[b"s", [[b"2-1", [b"f", b"new"]]]]]
+    assert client.ask("XREAD BLOCK 50 STREAMS s $") == NULL_ARRAY
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_messages_and_notifications_arrive_once(groups, at) -> None:
-    client, listener = connect(groups, 3), connect(groups, at)
+    client, listener = groups.connect(at=3, db=1), groups.connect(at=at, db=1)
     groups.open(1), groups.open(4)
-    assert ask(client, "CONFIG SET notify-keyspace-events K$") == OK
-    assert ask(listener, "PSUBSCRIBE *")[2] == 1
-    pipeline(client, "SET k 1", "EVAL redis.call('PUBLISH','news','script') 0", "PUBLISH news plain")
+    assert client.ask("CONFIG SET notify-keyspace-events K$") == OK
+    assert listener.ask("PSUBSCRIBE *")[2] == 1
+    client.pipeline("SET k 1", "EVAL redis.call('PUBLISH','news','script') 0", "PUBLISH news plain")
     groups.advance(100)
     heard = sorted(listener.receive()[2:] for _ in range(3))
     assert heard == [[b"__keyspace@1__:k", b"set"], [b"news", b"plain"], [b"news", b"script"]]
@@ -267,22 +219,22 @@ def test_messages_and_notifications_arrive_once(groups, at) -> None:
 
 @pytest.mark.parametrize("mode", ["", " BCAST"])
 def test_caches_hear_of_changes_and_of_a_failover(groups, mode) -> None:
-    client, writer = connect(groups, 2, resp3=True), connect(groups, 5)
-    assert pipeline(client, "CLIENT TRACKING on" + mode, "GET k") == [OK, None]
-    assert ask(writer, "SET k 1") == OK
-    assert wait(client) == Push([b"invalidate", [b"k"]])
-    kill(groups, 4)
-    assert wait(client) == Push([b"invalidate", None])
-    assert [ask(client, "GET k"), ask(writer, "SET k 2")] == [b"1", OK]
-    assert wait(client) == Push([b"invalidate", [b"k"]])
+    client, writer = groups.connect(at=2, db=1, resp3=True), groups.connect(at=5, db=1)
+    assert client.pipeline("CLIENT TRACKING on" + mode, "GET k") == [OK, None]
+    assert writer.ask("SET k 1") == OK
+    assert client.wait() == Push([b"invalidate", [b"k"]])
+    groups.kill(4)
+    assert client.wait() == Push([b"invalidate", None])
+    assert [client.ask("GET k"), writer.ask("SET k 2")] == [b"1", OK]
+    assert client.wait() == Push([b"invalidate", [b"k"]])
 
 
 def test_each_group_has_a_stream_of_its_changes(groups) -> None:
-    client = connect(groups, 2)
+    client = groups.connect(at=2, db=1)
     client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
-    assert [wait(client), *pipeline(client, "SET k 1", "FLUSHDB")] == [OK] * 3
-    assert [fields[1] for _, fields in ask(client, "XRANGE changes - +")] == [b"set", b"flushdb"]
-    assert pipeline(client, "SELECT 0", "SET j 1", "XLEN changes") == [OK, OK, 1]
+    assert [client.wait(), *client.pipeline("SET k 1", "FLUSHDB")] == [OK] * 3
+    assert [fields[1] for _, fields in client.ask("XRANGE changes - +")] == [b"set", b"flushdb"]
+    assert client.pipeline("SELECT 0", "SET j 1", "XLEN changes") == [OK, OK, 1]
 
 
 # ---- sessions
@@ -291,25 +243,25 @@ def test_each_group_has_a_stream_of_its_changes(groups) -> None:
 @pytest.mark.long
 @EVERYWHERE
 def test_a_session_works_in_all_groups(groups, at) -> None:
-    client = connect(groups, at)
-    session = ask(client, "RAFT.SESSION OPEN TTL 3000")
+    client = groups.connect(at=at, db=1)
+    session = client.ask("RAFT.SESSION OPEN TTL 3000")
     for seq in range(1, 12):
-        assert pipeline(client, *[f"RAFT.ONCE {session} {seq} INCR n"] * 2) == [seq, seq]
+        assert client.pipeline(*[f"RAFT.ONCE {session} {seq} INCR n"] * 2) == [seq, seq]
         groups.advance(500)
-    assert pipeline(client, "SELECT 0", f"RAFT.ONCE {session} 12 INCR n", f"RAFT.SESSION CLOSE {session}") == [
+    assert client.pipeline("SELECT 0", f"RAFT.ONCE {session} 12 INCR n", f"RAFT.SESSION CLOSE {session}") == [
         OK,
         1,
         OK,
     ]
-    assert says(pipeline(client, "SELECT 1", f"RAFT.ONCE {session} 13 INCR n")[1], "NOSESSION")
+    assert says(client.pipeline("SELECT 1", f"RAFT.ONCE {session} 13 INCR n")[1], "NOSESSION")
 
 
 def test_a_numbered_command_waits_in_another_group(groups) -> None:
-    client = connect(groups, 2)
-    line = f"RAFT.ONCE {ask(client, 'RAFT.SESSION OPEN')} 1 BLPOP q 0"
+    client = groups.connect(at=2, db=1)
+    line = f"RAFT.ONCE {client.ask('RAFT.SESSION OPEN')} 1 BLPOP q 0"
     client.send(line.encode().split())
-    assert ask(connect(groups, 1), "RPUSH q a b") == 2
-    assert [wait(client), ask(client, line), ask(client, "LLEN q")] == [[b"q", b"a"], [b"q", b"a"], 1]
+    assert groups.connect(at=1, db=1).ask("RPUSH q a b") == 2
+    assert [client.wait(), client.ask(line), client.ask("LLEN q")] == [[b"q", b"a"], [b"q", b"a"], 1]
 
 
 # ---- failures
@@ -318,37 +270,37 @@ def test_a_numbered_command_waits_in_another_group(groups) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("steps", range(8))
 def test_a_failover_neither_loses_nor_repeats(groups, steps) -> None:
-    waiter, client = connect(groups, 1), connect(groups, 2)
+    waiter, client = groups.connect(at=1, db=1), groups.connect(at=2, db=1)
     waiter.send([b"BLPOP", b"q", b"0"])
     client.post([b"RPUSH", b"q", b"job"], [b"INCR", b"n"])
     for _ in range(steps):
         groups.step()
-    kill(groups, 4)
-    assert [wait(client), wait(client), wait(waiter)] == [1, 1, [b"q", b"job"]]
-    assert pipeline(client, "GET n", "LLEN q") == [b"1", 0]
+    groups.kill(4)
+    assert [client.wait(), client.wait(), waiter.wait()] == [1, 1, [b"q", b"job"]]
+    assert client.pipeline("GET n", "LLEN q") == [b"1", 0]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("down", "db", "at"), [((4, 5), 1, 1), ((5, 6), 1, 4), ((1, 2), 0, 5), ((1, 2), 0, 3)])
 def test_a_group_without_a_majority_harms_only_its_keys(groups, down, db, at) -> None:
-    harmed, other = connect(groups, at, db), connect(groups, at, 1 - db)
-    kill(groups, *down)
+    harmed, other = groups.connect(at=at, db=db), groups.connect(at=at, db=1 - db)
+    groups.kill(*down)
     groups.advance(5000)
     for line in ("SET k 1", "GET k", "BLPOP q 0", "XREAD BLOCK 0 STREAMS s $", "FLUSHALL"):
-        assert says(ask(harmed, line), "CLUSTERDOWN", "not carried out", f"(group {db + 1})")
+        assert says(harmed.ask(line), "CLUSTERDOWN", "not carried out", f"(group {db + 1})")
     other.send([b"INCR", b"n"], [b"SCRIPT", b"LOAD", b"return 1"], [b"RAFT.SESSION", b"OPEN"])
-    assert [type(wait(other, 50)) for _ in range(3)] == [int, bytes, int]
-    revive(groups, *down)
-    assert ask(harmed, "INCR k") == 1
+    assert [type(other.wait(50)) for _ in range(3)] == [int, bytes, int]
+    groups.revive(*down)
+    assert harmed.ask("INCR k") == 1
 
 
 def test_a_snapshot_has_the_groups(groups) -> None:
     groups.does_jobs = True
     for member in (1, 4):
-        assert ask(groups.connect(at=member), "SAVE") == OK
-    kill(groups, 1, 4)
-    revive(groups, 1, 4)
-    assert says(pipeline(connect(groups, 4), "SET k 1", "MOVE k 0")[1], "groups 1 and 2")
+        assert groups.connect(at=member).ask("SAVE") == OK
+    groups.kill(1, 4)
+    groups.revive(1, 4)
+    assert says(groups.connect(at=4, db=1).pipeline("SET k 1", "MOVE k 0")[1], "groups 1 and 2")
     for first, second in ((1, 2), (4, 5)):
         assert groups.replicas[first].system_machine.digest() == groups.replicas[second].system_machine.digest()
         assert groups.replicas[first].machine.state_hash() == groups.replicas[second].machine.state_hash()
@@ -360,29 +312,29 @@ def test_a_snapshot_has_the_groups(groups) -> None:
 @pytest.mark.long
 @EVERYWHERE
 def test_a_group_is_removed_when_its_databases_have_moved(groups, at) -> None:
-    client = connect(groups, at)
-    assert ask(client, "SET k 1") == OK
-    assert says(ask(client, "RAFT.GROUP REMOVE 2"), "1 database (1)")
-    assert pipeline(client, "RAFT.GROUP MOVE 1 2", "RAFT.GROUP MOVE 1 1", "SET j 1") == [OK, OK, OK]
-    assert (keys_at(groups, 1, 1), keys_at(groups, 4, 1)) == ([b"j", b"k"], [])
-    assert ask(client, "RAFT.GROUP REMOVE 2") == OK
-    assert says(ask(groups.connect(), "RAFT.GROUP MOVE 2 2"), "no group 2")
-    assert says(ask(groups.connect(), "RAFT.GROUP ADD 2 other 9 127.0.0.1:1"), "never used again")
+    client = groups.connect(at=at, db=1)
+    assert client.ask("SET k 1") == OK
+    assert says(client.ask("RAFT.GROUP REMOVE 2"), "1 database (1)")
+    assert client.pipeline("RAFT.GROUP MOVE 1 2", "RAFT.GROUP MOVE 1 1", "SET j 1") == [OK, OK, OK]
+    assert (groups.keys_at(1, 1), groups.keys_at(4, 1)) == ([b"j", b"k"], [])
+    assert client.ask("RAFT.GROUP REMOVE 2") == OK
+    assert says(groups.connect().ask("RAFT.GROUP MOVE 2 2"), "no group 2")
+    assert says(groups.connect().ask("RAFT.GROUP ADD 2 other 9 127.0.0.1:1"), "never used again")
 
 
 @pytest.mark.long
 @EVERYWHERE
 def test_clients_follow_a_move(groups, at) -> None:
-    popper, reader, watcher, client = (connect(groups, at) for _ in range(4))
-    session = ask(client, "RAFT.SESSION OPEN")
-    assert pipeline(client, "RPUSH l x", f"RAFT.ONCE {session} 1 LPOP l") == [1, b"x"]
+    popper, reader, watcher, client = (groups.connect(at=at, db=1) for _ in range(4))
+    session = client.ask("RAFT.SESSION OPEN")
+    assert client.pipeline("RPUSH l x", f"RAFT.ONCE {session} 1 LPOP l") == [1, b"x"]
     popper.send([b"BLPOP", b"q", b"0"])
     reader.send(b"XREAD BLOCK 0 STREAMS s $".split())
-    assert [ask(watcher, "WATCH k"), ask(client, "RAFT.GROUP MOVE 1 1")] == [OK, OK]
-    assert pipeline(client, "SET k 1", "WATCH k", "RPUSH q job", "XADD s 1-1 f v") == [OK, OK, 1, b"1-1"]
-    assert [wait(popper), wait(reader)] == [[b"q", b"job"], [[b"s", [[b"1-1", [b"f", b"v"]]]]]]
-    assert pipeline(watcher, "MULTI", "SET k 2", "EXEC")[-1] == NULL_ARRAY
-    assert ask(client, f"RAFT.ONCE {session} 1 LPOP l") == b"x"
+    assert [watcher.ask("WATCH k"), client.ask("RAFT.GROUP MOVE 1 1")] == [OK, OK]
+    assert client.pipeline("SET k 1", "WATCH k", "RPUSH q job", "XADD s 1-1 f v") == [OK, OK, 1, b"1-1"]
+    assert [popper.wait(), reader.wait()] == [[b"q", b"job"], [[b"s", [[b"1-1", [b"f", b"v"]]]]]]
+    assert watcher.pipeline("MULTI", "SET k 2", "EXEC")[-1] == NULL_ARRAY
+    assert client.ask(f"RAFT.ONCE {session} 1 LPOP l") == b"x"
 
 
 @pytest.mark.long
@@ -407,20 +359,20 @@ def test_clients_follow_a_move(groups, at) -> None:
     ],
 )
 def test_wrong_changes_are_refused(groups, line, text) -> None:
-    assert says(ask(groups.connect(at=5), f"RAFT.GROUP {line}"), text)
+    assert says(groups.connect(at=5).ask(f"RAFT.GROUP {line}"), text)
 
 
 def test_a_second_group_waits_for_the_upgrade(make_cluster) -> None:
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3, version=1)
     assert says(cluster.connect().ask("RAFT.GROUP ADD 2 id 4 127.0.0.1:1"), "Upgrade all members")
 
 
 def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
     client = groups.connect(at=2)
-    assert ask(client, "RAFT.TRANSFER_LEADER 6") == OK
+    assert client.ask("RAFT.TRANSFER_LEADER 6") == OK
     assert groups.replicas[6].leads
-    assert says(ask(client, "RAFT.NODE ADD 5 127.0.0.1:1"), "member 5 is in group 2")
-    assert ask(client, "RAFT.NODE REMOVE 5") == OK
+    assert says(client.ask("RAFT.NODE ADD 5 127.0.0.1:1"), "member 5 is in group 2")
+    assert client.ask("RAFT.NODE REMOVE 5") == OK
     groups.advance(1000)
     assert [*groups.replicas[1].groups.addresses] == [4, 6]
 
@@ -428,31 +380,31 @@ def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
 def test_the_last_group_tells_where_its_stream_has_stayed(groups) -> None:
     client = groups.connect(resp3=True)
     client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
-    assert wait(client) == OK
+    assert client.wait() == OK
     changes = ("MOVE 0 2", "MOVE 0 1", "MOVE 1 1", "REMOVE 2")
-    assert [ask(client, f"RAFT.GROUP {line}") for line in changes] == [OK] * 4
+    assert [client.ask(f"RAFT.GROUP {line}") for line in changes] == [OK] * 4
     assert client.ask("RAFT.STATUS")[b"stream_db"] == 2
 
 
 def test_a_stream_that_is_not_in_use_returns_with_database_0(groups) -> None:
     client = groups.connect()
-    assert pipeline(client, "RAFT.GROUP MOVE 0 2 SLOTS 0 99", "RAFT.GROUP MOVE 0 1") == [OK, OK]
+    assert client.pipeline("RAFT.GROUP MOVE 0 2 SLOTS 0 99", "RAFT.GROUP MOVE 0 1") == [OK, OK]
     client.send([b"CONFIG", b"SET", b"notify-stream", b"changes *"])
-    assert wait(client) == OK
-    assert pipeline(client, "SET k v", "XLEN changes") == [OK, 1]
+    assert client.wait() == OK
+    assert client.pipeline("SET k v", "XLEN changes") == [OK, 1]
 
 
 def test_a_change_of_the_voters_alone_is_an_event(make_cluster) -> None:
     cluster, seen = make_cluster(voters=3), []
     cluster.frontend._handlers[MembersChanged].append(seen.append)
-    assert ask(cluster.connect(), "RAFT.NODE DEMOTE 3") == OK
+    assert cluster.connect().ask("RAFT.NODE DEMOTE 3") == OK
     assert seen
 
 
 def test_one_group_has_no_routing(make_cluster) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     client = cluster.connect()
-    assert pipeline(client, "RAFT.GROUP MOVE 1 1", "RAFT.GROUP LIST")[0] == OK
-    assert says(ask(client, "RAFT.GROUP MOVE 1 2"), "no group 2")
+    assert client.pipeline("RAFT.GROUP MOVE 1 1", "RAFT.GROUP LIST")[0] == OK
+    assert says(client.ask("RAFT.GROUP MOVE 1 2"), "no group 2")
     assert cluster.replicas[1].groups.routing is None
     assert b"groups" not in client.ask("RAFT.STATUS")

@@ -14,6 +14,7 @@ from raftkv.group import proposer
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.engine import database
 from raftkv.redis.types.hash import expiring as expiring_hash
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Cluster
 
 SEED = 1
@@ -22,16 +23,15 @@ DAY_MS = 24 * 3600 * 1000
 
 @pytest.fixture
 def three() -> Iterator[Cluster]:
-    cluster = Cluster(voters=3, newest=True)
+    cluster = Cluster(voters=3)
     yield cluster
     cluster.close()
 
 
 def test_the_commands_are_refused_until_all_members_have_them() -> None:
-    three = Cluster(voters=3)
+    three = Cluster(voters=3, version=10)
     client = three.connect()
-    for peer, version in ((2, 11), (3, 10)):
-        three.announce_version(peer, version)
+    three.announce_version(2, 11)
     three.advance(50)
     for line in ("HSETEX h EX 5 FIELDS 1 a 1", "HTTL h FIELDS 1 a"):
         assert "needs version 11 of the machine 'redis' on every member, and member 3" in client.ask(line).text
@@ -46,7 +46,7 @@ def test_an_expired_field_stops_a_transaction_and_clears_caches(three: Cluster) 
     client, cache = three.connect(), three.connect(resp3=True, at=2)
     assert client.pipeline("HSET h b 2", "HSETEX h PX 50 FIELDS 1 a 1", "WATCH h") == [1, 1, OK]
     assert cache.pipeline("CLIENT TRACKING ON", "HGET h a") == [OK, b"1"]
-    three.advance(60)
+    three.advance(50 + IDLE_TICK_INTERVAL_MS)
     assert cache.receive().items == [b"invalidate", [b"h"]]
     assert client.pipeline("MULTI", "HSET h c 3", "EXEC", "HKEYS h")[3] == [b"b"]
     assert client.pipeline("MULTI", "HEXPIRE h 9 FIELDS 1 b", "HTTL h FIELDS 1 b", "EXEC")[3] == [[1], [9]]

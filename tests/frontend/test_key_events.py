@@ -15,7 +15,7 @@ from tests.support.cluster import Client, Cluster
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def members(request: pytest.FixtureRequest) -> Any:
-    cluster = Cluster(voters=3, at=request.param, newest=True)
+    cluster = Cluster(voters=3, at=request.param)
     yield cluster
     cluster.close()
 

@@ -33,7 +33,7 @@ class Elsewhere:
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    made = Cluster(voters=3, at=2, newest=True)
+    made = Cluster(voters=3, at=2)
     made.connect(at=1).pipeline("SET k v", "RPUSH q a b")
     yield made
     made.close()

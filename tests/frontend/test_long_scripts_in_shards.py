@@ -4,9 +4,9 @@ import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.redis.copies import scratch
-from tests.frontend.test_groups import ask, connect, says, wait
 from tests.redis_machine.backlogs import BASE, COUNT, use_small_base
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -20,30 +20,30 @@ PLACES = pytest.mark.parametrize("target", [b"{a}to", b"{b}to"], ids=["other sha
 def cluster(make_cluster, monkeypatch):
     use_small_base(monkeypatch)
     monkeypatch.setattr(scratch, "TRANSACTION_COST_MAX", BASE // 2)
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [4])
-    assert ask(cluster.connect(), SPREAD) == OK
+    assert cluster.connect().ask(SPREAD) == OK
     return cluster
 
 
 def execute(client, *commands):
     client.post([b"MULTI"], *commands, [b"EXEC"])
-    return [wait(client) for _ in range(len(commands) + 2)][-1]
+    return [client.wait() for _ in range(len(commands) + 2)][-1]
 
 
 @PLACES
 def test_a_backlog_is_moved(cluster, target):
-    client = connect(cluster, 1, 0)
-    ask(client, "RPUSH a" + " job" * COUNT)
+    client = cluster.connect(at=1)
+    client.ask("RPUSH a" + " job" * COUNT)
     client.post([b"EVAL", MOVE_ALL, b"2", b"a", target])
-    assert wait(client) == 1
+    assert client.wait() == 1
     assert execute(client, [b"EVAL", MOVE_ALL, b"2", target, b"a"], [b"INCR", b"b"], [b"LLEN", b"a"]) == [1, 1, COUNT]
 
 
 @PLACES
 def test_a_cross_shard_transaction_of_many_scripts_finishes(cluster, target):
-    client = connect(cluster, 1, 0)
-    ask(client, "RPUSH a" + " job" * 100)
+    client = cluster.connect(at=1)
+    client.ask("RPUSH a" + " job" * 100)
     assert execute(client, [b"INCR", b"b"], *[[b"EVAL", MOVE_ONE, b"2", b"a", target]] * 100) == [1] * 101
 
 
@@ -53,12 +53,12 @@ def partial_writes(cluster):
 
 @PLACES
 def test_an_abort_is_reported(cluster, target):
-    count, error = execute(connect(cluster, 1, 0), [b"INCR", b"b"], [b"EVAL", ENDLESS, b"2", b"a", target])
+    count, error = execute(cluster.connect(at=1), [b"INCR", b"b"], [b"EVAL", ENDLESS, b"2", b"a", target])
     assert says(error, f"after {BASE} steps")
     assert count == partial_writes(cluster) == 1
 
 
 def test_a_refused_transaction_on_copies_is_no_partial_write(cluster):
-    client = connect(cluster, 1, 0)
+    client = cluster.connect(at=1)
     assert says(execute(client, *[[b"EVAL", ENDLESS, b"2", b"a", b"b"]] * 2), "too much work")
-    assert ask(client, "DBSIZE") == partial_writes(cluster) == 0
+    assert client.ask("DBSIZE") == partial_writes(cluster) == 0

@@ -14,9 +14,9 @@ from raftkv.sharding.moves.chunks import MoveChunk, ValuePart
 from raftkv.sharding.recovery.entries import Claim, Refill
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore
-from tests.frontend.test_groups import ask, keys_at, pipeline, revive, says, wait
 from tests.frontend.test_moves import TINY, contents, fill, limit
-from tests.support.cluster import Cluster, kill
+from tests.support.cluster import Cluster
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -28,16 +28,16 @@ HALF = "SLOTS 8192 16383"
 
 @pytest.fixture
 def cluster(make_cluster) -> Cluster:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
     cluster.add_group(3, [3])
     limit(cluster, TINY)
-    pipeline(cluster.connect(), *(f"SET {key.decode()} 1" for key in KEYS))
+    cluster.connect().pipeline(*(f"SET {key.decode()} 1" for key in KEYS))
     return cluster
 
 
 def run(cluster, line, at=1):
-    return ask(cluster.connect(at=at), line)
+    return cluster.connect(at=at).ask(line)
 
 
 def table(cluster, member):
@@ -60,7 +60,7 @@ def interrupt(cluster, source, target, slots, is_taken):
         cluster.event_loop._pass(0.0)
         for number in cluster.replicas:
             cluster.turn(number, quiet=True)
-            if table(cluster, source).given and bool(keys_at(cluster, target, 0)) == is_taken:
+            if table(cluster, source).given and bool(cluster.keys_at(target, 0)) == is_taken:
                 return
         cluster.now_ms += 1
     raise AssertionError("no portion was given")
@@ -69,11 +69,11 @@ def interrupt(cluster, source, target, slots, is_taken):
 def load(cluster, step):
     client = cluster.connect()
     client.send([b"RAFT.GROUP", b"LOAD", msgspec.msgpack.encode(step)])
-    return wait(client)
+    return client.wait()
 
 
 def lose(cluster, *numbers):
-    kill(cluster, *numbers)
+    cluster.kill(*numbers)
     for number in numbers:
         assert run(cluster, f"RAFT.GROUP LOST {number}") == OK
     until(cluster, lambda: table(cluster, 1).move is None)
@@ -130,11 +130,11 @@ def test_slots_are_unavailable_until_their_keys_are_back(cluster, monkeypatch, s
 def test_a_watch_in_the_lost_group_fails(cluster):
     assert run(cluster, "RAFT.GROUP MOVE 0 2") == OK
     client = cluster.connect()
-    assert ask(client, "WATCH k1") == OK
+    assert client.ask("WATCH k1") == OK
     lose(cluster, 2)
     reassign(cluster, 2, 3)
     assert run(cluster, "WATCH k1") == OK
-    assert pipeline(client, "MULTI", "INCR k1", "EXEC")[-1] == NULL_ARRAY
+    assert client.pipeline("MULTI", "INCR k1", "EXEC")[-1] == NULL_ARRAY
 
 
 def test_wrong_commands_change_nothing(cluster):
@@ -169,7 +169,7 @@ def test_wrong_commands_change_nothing(cluster):
 @pytest.mark.parametrize(("source", "slots", "is_taken"), [(1, "", False), (3, HALF, False), (3, "", True)])
 def test_the_source_takes_back_what_it_gave_to_a_lost_target(cluster, source, slots, is_taken):
     deliver = cluster.deliver  # the target dies before it confirms that it has the keys
-    cluster.deliver = lambda sender, sends: deliver(sender, [] if sender == 2 and keys_at(cluster, 2, 0) else sends)
+    cluster.deliver = lambda sender, sends: deliver(sender, [] if sender == 2 and cluster.keys_at(2, 0) else sends)
     interrupt(cluster, source, 2, slots, is_taken)
     lose(cluster, 2)
     assert_serves(cluster, KEYS, 1, 3)
@@ -180,7 +180,7 @@ def test_the_source_takes_back_what_it_gave_to_a_lost_target(cluster, source, sl
 @pytest.mark.parametrize(("target", "is_taken"), [(1, False), (3, True)])
 def test_the_target_keeps_what_it_took_from_a_lost_source(cluster, target, is_taken):
     interrupt(cluster, 2, target, HALF, is_taken)
-    taken = keys_at(cluster, target, 0)
+    taken = cluster.keys_at(target, 0)
     lose(cluster, 2)
     reassign(cluster, 2, 3)
     assert_serves(cluster, taken, 1, 3)
@@ -197,10 +197,10 @@ def test_both_groups_of_a_move_are_lost(cluster):
 @pytest.mark.parametrize(("target", "is_taken"), [(1, False), (3, False), (3, True)])
 def test_a_move_stops_while_its_source_is_down(cluster, target, is_taken):
     interrupt(cluster, 2, target, HALF, is_taken)
-    kill(cluster, 2)
+    cluster.kill(2)
     stop(cluster)
     assert run(cluster, "RAFT.GROUP MOVE 1 3") == OK
-    revive(cluster, 2)
+    cluster.revive(2)
     assert_serves(cluster, KEYS, 1, 2, 3)
     assert not any(replica.groups.missed_move for replica in cluster.replicas.values())
 
@@ -210,11 +210,11 @@ def test_a_move_stops_while_its_source_is_down(cluster, target, is_taken):
 
 def set_back(cluster, member, index):
     """As `raftkv recover` of a member that has only the entries up to `index`."""
-    kill(cluster, member)
+    cluster.kill(member)
     store = cluster.stores[member]
     hard_state = msgspec.structs.replace(store._hard_state, commit=index)
     cluster.stores[member] = MemoryLogStore([Write(hard_state, store.read(1, index, bytes_max=1 << 40))])
-    revive(cluster, member)
+    cluster.revive(member)
 
 
 @pytest.mark.long
@@ -255,7 +255,7 @@ def test_a_portion_returns_if_group_1_forgets_its_move(cluster):
 
 @pytest.mark.parametrize("member", [1, 2])
 def test_group_1_is_fenced_by_a_group_that_it_does_not_list(make_cluster, member):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.replicas[member].groups.fence.on_dialled_by(2)
     cluster.advance(100)
     for line in ("SET lock x NX", "GET k", "BLPOP q 0", "RAFT.GROUP ADD 2 id 4 127.0.0.1:8004"):
@@ -264,7 +264,7 @@ def test_group_1_is_fenced_by_a_group_that_it_does_not_list(make_cluster, member
 
 
 def test_a_fenced_leader_refuses_what_another_group_forwards(make_cluster):
-    cluster = make_cluster(voters=1, newest=True)
+    cluster = make_cluster(voters=1)
     cluster.add_group(2, [2])
     cluster.replicas[1].groups.fence.on_dialled_by(3)
     cluster.advance(100)
@@ -273,7 +273,7 @@ def test_a_fenced_leader_refuses_what_another_group_forwards(make_cluster):
 
 
 def test_a_member_that_is_only_behind_is_not_fenced(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.cut_off = {3}
     assert run(cluster, "RAFT.GROUP ADD 2 id 4 127.0.0.1:8004") == OK
     cluster.replicas[3].groups.fence.on_dialled_by(2)

@@ -26,7 +26,6 @@ from tests.frontend.test_lost_groups import HALF, KEYS, UPPER, interrupt, lose, 
 from tests.frontend.test_lost_groups import cluster as cluster
 from tests.frontend.test_moments import DATE_MS, Recording, entries_with
 from tests.support.archives import values_in
-from tests.support.cluster import kill
 
 pytestmark = pytest.mark.slow
 
@@ -121,7 +120,7 @@ def test_keys_that_came_after_the_end_of_the_archive_are_taken_from_their_source
 
 def test_a_partial_backup_has_the_portion_that_went_to_a_lost_group(cluster, recording):
     interrupt(cluster, 3, 2, "", is_taken=False)
-    kill(cluster, 2)
+    cluster.kill(2)
     recording.finish()
     assert sorted(values_in(partial_backup(recording, {1: NEVER, 3: NEVER}))) == KEYS
 

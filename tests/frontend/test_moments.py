@@ -26,7 +26,6 @@ from raftkv.storage.stores import Directory
 from raftkv.wire.peer import BackupOffer
 from tests.cli.test_archive import source
 from tests.cli.test_archive_groups import state
-from tests.frontend.test_groups import ask, connect, pipeline, wait
 from tests.frontend.test_moves import HALF, TINY, begin, limit
 from tests.support.cluster import Client, Cluster
 
@@ -47,13 +46,13 @@ def set_clocks(cluster: Cluster, group: int, ahead_ms: int) -> None:
 
 def skewed(make_cluster, behind: int) -> Cluster:
     """The clocks of the group `behind` are a minute behind those of the other."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.does_jobs = True
     cluster.add_group(2, [4, 5, 6])
     for group in GROUPS:
         set_clocks(cluster, group, 0 if group == behind else 60_000)
     cluster.advance(6000, 100)
-    assert ask(cluster.connect(), "RAFT.GROUP MOVE 1 2") == OK
+    assert cluster.connect().ask("RAFT.GROUP MOVE 1 2") == OK
     return cluster
 
 
@@ -99,7 +98,7 @@ def counters(replay) -> tuple[int, int]:
 
 def count(client, rounds: int = 2) -> None:
     """The counter in database 0 is equal to that in database 1, or one more."""
-    replies = pipeline(client, *["SELECT 0", "INCR n", "SELECT 1", "INCR n"] * rounds)
+    replies = client.pipeline(*["SELECT 0", "INCR n", "SELECT 1", "INCR n"] * rounds)
     assert all(reply == OK or isinstance(reply, int) for reply in replies)
 
 
@@ -109,13 +108,13 @@ def test_no_cut_has_a_later_part_of_a_pipeline_without_the_earlier_ones(make_clu
     cluster = skewed(make_cluster, behind)
     recording = Recording(cluster, tmp_path)
     for at in (1, 3, 4, 6):
-        count(connect(cluster, at))
+        count(cluster.connect(at=at, db=1))
     for leader in (1, 4):
-        assert ask(cluster.connect(at=leader), "RAFT.SNAPSHOT NOW")
+        assert cluster.connect(at=leader).ask("RAFT.SNAPSHOT NOW")
         cluster.restart(leader)
         cluster.replicas[leader].node.campaign()
         cluster.advance(3000, 100)
-        count(connect(cluster, 6), 1)
+        count(cluster.connect(at=6, db=1), 1)
     found = {
         counters(state(tmp_path, **{option: name})) for name in recording.finish() for option in ("until", "before")
     }
@@ -126,10 +125,10 @@ def test_no_cut_has_a_later_part_of_a_pipeline_without_the_earlier_ones(make_clu
 @SKEWS
 def test_a_restore_before_flushall_has_all_keys(make_cluster, tmp_path, behind):
     cluster = skewed(make_cluster, behind)
-    recording, client = Recording(cluster, tmp_path), connect(cluster, 3)
+    recording, client = Recording(cluster, tmp_path), cluster.connect(at=3, db=1)
     for _ in range(2):
         count(client)
-        assert ask(client, "FLUSHALL") == OK
+        assert client.ask("FLUSHALL") == OK
     recording.finish()
     assert counters(state(tmp_path, before="FLUSHALL")) == (2, 2)
 
@@ -148,7 +147,7 @@ def moments_of(cluster: Cluster, member: int) -> dict[int, int]:
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_a_snapshot_has_exactly_the_entries_up_to_its_moment(make_cluster, behind, is_busy):
     cluster = skewed(make_cluster, behind)
-    writer, askers = connect(cluster, 3), {member: cluster.connect(at=member) for member in (2, 4)}
+    writer, askers = cluster.connect(at=3, db=1), {member: cluster.connect(at=member) for member in (2, 4)}
     moment_us = moment_ahead(cluster, 50)
     for client in askers.values():
         client.send([b"RAFT.SNAPSHOT", b"AT", b"%d" % moment_us])
@@ -156,7 +155,7 @@ def test_a_snapshot_has_exactly_the_entries_up_to_its_moment(make_cluster, behin
         count(writer, 1)
         cluster.advance(10)
     for member, client in askers.items():
-        index, moments = wait(client, 20_000), moments_of(cluster, member)
+        index, moments = client.wait(20_000), moments_of(cluster, member)
         assert cluster.replicas[member].snapshots.newest.meta.index == index
         assert moments[index] <= moment_us < moments[index + 1]
         assert cluster.replicas[member].group.before_entry is None
@@ -168,23 +167,23 @@ def test_a_snapshot_at_a_moment_takes_the_place_of_one_that_is_being_taken(make_
     held, take_jobs = [], snapshots.take_jobs
     snapshots.take_jobs = lambda: held.extend(take_jobs()) or []
     first.send([b"RAFT.SNAPSHOT", b"NOW"])
-    count(connect(cluster, 3))
+    count(cluster.connect(at=3, db=1))
     applied = cluster.replicas[2].applied
     second.send([b"RAFT.SNAPSHOT", b"AT", b"%d" % moment_ahead(cluster, 0)])
     cluster.advance(1000)
     snapshots.take_jobs, snapshots.jobs[:0] = take_jobs, held
-    assert wait(first) == wait(second) == applied
+    assert first.wait() == second.wait() == applied
 
 
 def test_a_moment_that_cannot_be_had_is_refused(make_cluster):
     assert "several groups" in make_cluster().connect().ask("RAFT.SNAPSHOT AT 1").text
     cluster = skewed(make_cluster, 1)
     client = cluster.connect(at=2)
-    assert ask(client, "RAFT.SNAPSHOT AT 1").text.startswith("TRYAGAIN")
-    assert "an hour ahead" in ask(client, f"RAFT.SNAPSHOT AT {2**63 - 1}").text
+    assert client.ask("RAFT.SNAPSHOT AT 1").text.startswith("TRYAGAIN")
+    assert "an hour ahead" in client.ask(f"RAFT.SNAPSHOT AT {2**63 - 1}").text
     cluster.cut_off |= {1, 3}
     client.send([b"RAFT.SNAPSHOT", b"AT", b"%d" % moment_ahead(cluster, 0)])
-    assert wait(client, 60_000).text.startswith("CLUSTERDOWN")
+    assert client.wait(60_000).text.startswith("CLUSTERDOWN")
 
 
 def test_a_clock_that_was_far_ahead_does_not_spoil_later_moments(make_cluster):
@@ -192,14 +191,14 @@ def test_a_clock_that_was_far_ahead_does_not_spoil_later_moments(make_cluster):
     for ahead_ms in (1000 * AHEAD_MS_MAX, 0):
         set_clocks(cluster, 2, ahead_ms)
         cluster.advance(6000, 100)
-        count(connect(cluster, 3))
+        count(cluster.connect(at=3, db=1))
         assert max(moments_of(cluster, 1).values()) <= 1000 * (DATE_MS + cluster.now_ms + 60_000)
     assert [*moments_of(cluster, 4).values()][-1] <= 1000 * (DATE_MS + cluster.now_ms + 60_000)
 
 
 def test_no_entry_comes_at_a_date_up_to_which_the_archive_is_called_complete(make_cluster):
     cluster = skewed(make_cluster, 2)
-    count(connect(cluster, 3))
+    count(cluster.connect(at=3, db=1))
     follower = cluster.replicas[5]
     for _ in range(30):
         follower.backups.offer(BackupOffer(follower.applied, 1))
@@ -209,12 +208,12 @@ def test_no_entry_comes_at_a_date_up_to_which_the_archive_is_called_complete(mak
     cluster.restart(4)
     follower.node.campaign()
     cluster.advance(3000, 100)
-    assert ask(connect(cluster, 5), "INCR n") == 3
+    assert cluster.connect(at=5, db=1).ask("INCR n") == 3
     assert all(each // 1000 > safe_ms for index, each in moments_of(cluster, 5).items() if index > applied)
 
 
 def test_one_group_stores_no_moment(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     assert cluster.connect().ask("SET a 1") == OK
     replica = cluster.replicas[1]
     [entry] = cluster.stores[1].read(replica.applied, replica.applied, bytes_max=1 << 20)
@@ -230,9 +229,9 @@ def moving(make_cluster, tmp_path, behind: int = 2) -> tuple[Cluster, Recording,
     """Database 0 has KEYS. Each is a hash or a string, and has a time to live."""
     cluster = skewed(make_cluster, behind)
     limit(cluster, TINY)
-    client = connect(cluster, 6, db=0)
-    pipeline(client, *(f"HSET k{n} f 0" if n % 2 else f"SET k{n} 0" for n in range(len(KEYS))))
-    pipeline(client, *(f"EXPIRE {key.decode()} 1000" for key in sorted(KEYS)))
+    client = cluster.connect(at=6)
+    client.pipeline(*(f"HSET k{n} f 0" if n % 2 else f"SET k{n} 0" for n in range(len(KEYS))))
+    client.pipeline(*(f"EXPIRE {key.decode()} 1000" for key in sorted(KEYS)))
     return cluster, Recording(cluster, tmp_path), client
 
 
@@ -243,7 +242,7 @@ def move_under_load(cluster: Cluster, client: Client, line: str) -> None:
         client.post(
             *([b"HINCRBY", b"k%d" % n, b"f", b"1"] if n % 2 else [b"INCR", b"k%d" % n] for n in range(0, 24, 5))
         )
-        assert all(isinstance(wait(client), int) for _ in range(5))
+        assert all(isinstance(client.wait(), int) for _ in range(5))
     assert operator.receive() == OK
 
 
@@ -281,7 +280,7 @@ def entries_with(cluster: Cluster, member: int, kind) -> list[int]:
 @pytest.mark.long
 def test_a_portion_on_its_way_belongs_to_one_group(make_cluster, tmp_path, capsys):
     cluster, recording, client = moving(make_cluster, tmp_path)
-    assert ask(client, HALF) == OK
+    assert client.ask(HALF) == OK
     recording.finish()
     given, taken = f"g1:{entries_with(cluster, 2, Give)[-1]}", f"g2:{entries_with(cluster, 5, Take)[-1]}"
     for name in (given, taken):
@@ -300,7 +299,7 @@ def test_a_portion_on_its_way_belongs_to_one_group(make_cluster, tmp_path, capsy
 @pytest.mark.parametrize("short", [2, 5])
 def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp_path, short):
     _, recording, client = moving(make_cluster, tmp_path)
-    assert ask(client, HALF) == OK
+    assert client.ask(HALF) == OK
     recording.finish()
     for pattern in ("*.log", "*.safe"):
         next(Path(recording.archives[short].directory).glob(pattern)).unlink()
@@ -315,7 +314,7 @@ def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp
 def test_history_follows_a_key_across_moves(make_cluster, tmp_path, capsys):
     _, recording, client = moving(make_cluster, tmp_path)
     for number, group in enumerate((2, 1, 2)):
-        assert pipeline(client, f"RAFT.GROUP MOVE 0 {group}", f"SET k0 {number}") == [OK, OK]
+        assert client.pipeline(f"RAFT.GROUP MOVE 0 {group}", f"SET k0 {number}") == [OK, OK]
     recording.finish()
     for patterns, expected in ((["k*"], [("2", "0"), ("1", "1"), ("2", "2")]), ([], [])):
         assert show_history(source(tmp_path), patterns, "", "", machine_maker("", None))
@@ -328,8 +327,8 @@ def test_history_follows_a_key_across_moves(make_cluster, tmp_path, capsys):
 def test_a_restore_before_flushdb_has_all_keys_of_a_spread_database(make_cluster, tmp_path, is_moving):
     _, recording, client = moving(make_cluster, tmp_path)
     if is_moving:  # as if the member had asked group 1 again
-        assert pipeline(client, "FLUSHDB", HALF, "FLUSHDB") == [OK] * 3
+        assert client.pipeline("FLUSHDB", HALF, "FLUSHDB") == [OK] * 3
     else:
-        assert pipeline(client, HALF, "FLUSHDB") == [OK] * 2
+        assert client.pipeline(HALF, "FLUSHDB") == [OK] * 2
     recording.finish()
     assert numbers(state(tmp_path, before="FLUSHDB")).keys() == KEYS

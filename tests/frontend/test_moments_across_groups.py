@@ -31,7 +31,6 @@ from tests.frontend.test_across_groups import assert_all_over
 from tests.frontend.test_across_groups import gate as gate
 from tests.frontend.test_across_groups import protocol as protocol
 from tests.frontend.test_across_groups import three as three
-from tests.frontend.test_groups import ask, connect, pipeline
 from tests.frontend.test_moments import DEEP, Recording, entries_with
 
 pytestmark = pytest.mark.slow
@@ -42,8 +41,8 @@ COUNT = ("MULTI", "INCR a", "INCR b", "INCR c", "EXEC")
 
 @pytest.fixture
 def client(three):
-    client = connect(three, 3, 0)
-    assert ask(client, "MSET a 0 b 0 c 0") == OK
+    client = three.connect(at=3)
+    assert client.ask("MSET a 0 b 0 c 0") == OK
     return client
 
 
@@ -71,9 +70,9 @@ def decisions(three, protocol: str) -> list[str]:
 
 def fail(three, client, *lines: str, changed: str = "a") -> None:
     """Send a transaction that one group refuses, because its watched key has changed."""
-    assert ask(client, f"WATCH {changed}") == OK
-    ask(connect(three, 1, 0), f"INCRBY {changed} 0")
-    assert pipeline(client, "MULTI", *lines, "EXEC")[-1] == NULL_ARRAY
+    assert client.ask(f"WATCH {changed}") == OK
+    three.connect(at=1).ask(f"INCRBY {changed} 0")
+    assert client.pipeline("MULTI", *lines, "EXEC")[-1] == NULL_ARRAY
 
 
 def history(directory, capsys, *keys: str) -> list[tuple[str, str]]:
@@ -87,9 +86,9 @@ def history(directory, capsys, *keys: str) -> list[tuple[str, str]]:
 
 @pytest.mark.long
 def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tmp_path):
-    assert pipeline(client, *COUNT)[-1] == [1] * 3
+    assert client.pipeline(*COUNT)[-1] == [1] * 3
     fail(three, client, *COUNT[1:-1])
-    assert pipeline(client, *COUNT)[-1] == [2] * 3
+    assert client.pipeline(*COUNT)[-1] == [2] * 3
     assert_all_over(three)
     names = recording.finish()
     _, first, *_, second = decisions(three, protocol)
@@ -102,8 +101,8 @@ def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tm
 
 @pytest.mark.long
 def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, recording, tmp_path, capsys):
-    other = connect(three, 3, 0)
-    assert [ask(client, "WATCH a"), ask(other, "INCRBY a 0"), ask(other, "WATCH b")] == [OK, 0, OK]
+    other = three.connect(at=3)
+    assert [client.ask("WATCH a"), other.ask("INCRBY a 0"), other.ask("WATCH b")] == [OK, 0, OK]
     for each, lines in ((other, ("MULTI", "INCR b", "INCR c", "EXEC")), (client, ("MULTI", "DEL a b c", "EXEC"))):
         each.post(*(line.encode().split() for line in lines))
     three.run()
@@ -138,7 +137,7 @@ def test_a_file_of_one_group_keeps_no_lock(three, gate, client, tmp_path, capsys
 @pytest.mark.long
 @pytest.mark.parametrize("stop", [Decide, Commit])
 def test_a_watched_key_has_its_deadline(gate, client, recording, tmp_path, stop):
-    assert pipeline(client, "EXPIRE c 1000", "WATCH c") == [1, OK]
+    assert client.pipeline("EXPIRE c 1000", "WATCH c") == [1, OK]
     gate.run_until(stop, client, *COUNT)
     recording.finish()
     replay = state(tmp_path)
@@ -147,7 +146,7 @@ def test_a_watched_key_has_its_deadline(gate, client, recording, tmp_path, stop)
 
 def test_keys_that_are_not_wanted_stay_until_their_transaction_is_executed(gate, client, recording, tmp_path):
     script = "EVAL return(redis.call('SET','c',redis.call('GET','{c}x'))) 1 c"
-    assert ask(client, "MSET {b}x 7 {c}x 8") == OK
+    assert client.ask("MSET {b}x 7 {c}x 8") == OK
     gate.run_until(Commit, client, "MULTI", "RENAME {b}x b", script, "DEL a", "EXEC")
     recording.finish()
     assert values(state(tmp_path, trim=Wanted(lambda key: len(key) == 1).trim)).items() >= {("b", 7), ("c", 8)}
@@ -156,7 +155,7 @@ def test_keys_that_are_not_wanted_stay_until_their_transaction_is_executed(gate,
 @pytest.mark.long
 def test_a_decider_without_keys_is_asked(three, gate, client, recording, tmp_path):
     gate.run_until(Commit, client, *COUNT)
-    connect(three, 1, 0).send(b"RAFT.GROUP MOVE 0 1 SLOTS 10000 16383".split())
+    three.connect(at=1).send(b"RAFT.GROUP MOVE 0 1 SLOTS 10000 16383".split())
     three.advance(300)
     recording.finish()
     assert 3 not in three.replicas[2].groups.table.owner_of(0).groups
@@ -180,13 +179,13 @@ def test_a_backup_takes_no_spread_database_from_a_group_without_a_leader(recordi
 @pytest.mark.long
 @pytest.mark.parametrize("short", [pytest.param(2, marks=DEEP), pytest.param(5, marks=DEEP), 7])
 def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recording, tmp_path, capsys, short):
-    assert pipeline(client, *COUNT)[-1] == [1] * 3
+    assert client.pipeline(*COUNT)[-1] == [1] * 3
     assert_all_over(three)
     recording.write(short)
-    assert ask(client, "MSET {a}x 1 {a}y 1") == OK
+    assert client.ask("MSET {a}x 1 {a}y 1") == OK
     recording.write(*{*MEMBERS} - {short})
     assert len(values(state(tmp_path))) == (3 if short == 7 else 5)
-    assert pipeline(client, *COUNT)[-1] == [2] * 3
+    assert client.pipeline(*COUNT)[-1] == [2] * 3
     recording.write(*{*MEMBERS} - {short})
     assert values(state(tmp_path)) == all_at(1)
     assert "All shards are restored to this moment" in capsys.readouterr().err
@@ -206,7 +205,7 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
             archive.has_present = True
 
     recording.write(2, 5)
-    assert pipeline(client, *COUNT)[-1] == [1] * 3
+    assert client.pipeline(*COUNT)[-1] == [1] * 3
     recording.write(7)
     with pytest.raises(YourFault, match="archive of shard 1 ends before this moment"):
         state_at(source(tmp_path), "2200-01-01", "", machine_maker("", None), wait)
@@ -218,12 +217,12 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
 @pytest.mark.long
 def test_history_has_each_branch_that_was_executed(protocol, three, client, recording, tmp_path, capsys):
     fail(three, client, "DEL a b c")
-    assert ask(client, "EXPIRE b 1000") == 1
-    assert ask(client, "WATCH b") == OK
+    assert client.ask("EXPIRE b 1000") == 1
+    assert client.ask("WATCH b") == OK
     fail(three, client, "DEL a b c", changed="c")
-    assert pipeline(client, "MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")[-1] == [1, b"0"]
-    assert ask(client, "MSET a 1 b 1 c 1") == OK
-    assert pipeline(client, *["INCR a", "INCR b"] * 2) == [2, 2, 3, 3]
+    assert client.pipeline("MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")[-1] == [1, b"0"]
+    assert client.ask("MSET a 1 b 1 c 1") == OK
+    assert client.pipeline(*["INCR a", "INCR b"] * 2) == [2, 2, 3, 3]
     recording.finish()
     lines = [each for each in history(tmp_path, capsys, "*") if not re.search("INCRBY|EXPIRE", each[1])]
     assert sorted(text for _, text in lines[:3]) == [f"{key}: MSET {key} 1" for key in "abc"]
@@ -233,8 +232,8 @@ def test_history_has_each_branch_that_was_executed(protocol, three, client, reco
 
 
 def test_history_does_not_blame_a_refused_transaction_in_the_same_entry(three, gate, recording, tmp_path, capsys):
-    client, other = connect(three, 7, 0), connect(three, 7, 0)
-    assert ask(client, "WATCH a") == OK
+    client, other = three.connect(at=7), three.connect(at=7)
+    assert client.ask("WATCH a") == OK
     gate.run_until(Decide, client, *COUNT)
     other.post([b"SET", b"a", b"5"])
     gate.open()
@@ -243,7 +242,7 @@ def test_history_does_not_blame_a_refused_transaction_in_the_same_entry(three, g
 
 
 def test_history_names_the_transaction_that_has_removed_many_keys(client, recording, tmp_path, capsys):
-    assert pipeline(client, "SET {b}x 0", "DEL a b {b}x") == [OK, 3]
+    assert client.pipeline("SET {b}x 0", "DEL a b {b}x") == [OK, 3]
     recording.finish()
     [(name, text)] = history(tmp_path, capsys)
     assert text == "removed 2 of 2 keys: DEL b {b}x"
@@ -253,7 +252,7 @@ def test_history_names_the_transaction_that_has_removed_many_keys(client, record
 @pytest.mark.long
 def test_a_command_stands_for_its_whole_transaction(protocol, three, client, recording, tmp_path):
     for line in ("DEL a b c", "DEL b", "MSET a 1 b 1 c 1", "DEL a b c", "MSET a 2 b 2 c 2"):
-        ask(client, line)
+        client.ask(line)
     for changed in "abc":
         fail(three, client, "DEL a b c", changed=changed)
     recording.finish()
@@ -263,7 +262,7 @@ def test_a_command_stands_for_its_whole_transaction(protocol, three, client, rec
 
 
 def test_the_command_that_was_found_is_shown_with_the_keys_of_all_groups(client, recording, tmp_path, capsys):
-    assert ask(client, "DEL a b c") == 3
+    assert client.ask("DEL a b c") == 3
     recording.finish()
     state(tmp_path, before="DEL b")
     assert re.search(r"found: entry g1:.*: DEL b c a\n", capsys.readouterr().out)
@@ -275,7 +274,7 @@ def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_gr
 
     def wait(archives):
         if not asked:
-            assert pipeline(client, *COUNT, "DEL {a}x")[-2] == [1] * 3
+            assert client.pipeline(*COUNT, "DEL {a}x")[-2] == [1] * 3
         recording.write(*((2, 5) if asked else (7,)))
         asked.append([archive.group for archive in archives])
         for archive in archives:
@@ -290,9 +289,9 @@ def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_gr
 @pytest.mark.long
 def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, tmp_path):
     for line in ("DEL a b", "MSET a 1 b 1 c 1", "DEL b", "MSET a 2 b 2 c 2"):
-        ask(client, line)
+        client.ask(line)
     gate.run_until(Commit, client, "DEL c a")
-    assert ask(connect(three, 1, 0), "SET b 3") == OK
+    assert three.connect(at=1).ask("SET b 3") == OK
     recording.finish()
     assert [values(state(tmp_path, before=f"DEL {key}")) for key in "bc"] == [all_at(1), all_at(2)]
     assert values(state(tmp_path, before="DEL", group=1)) == {"b": 1}
@@ -302,8 +301,8 @@ def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, 
 
 @pytest.mark.long
 def test_a_command_on_copies_is_listed_once_and_restored_whole(client, recording, tmp_path, capsys):
-    assert pipeline(client, "MULTI", "RENAME b a", "RENAME a b", "RENAME b a", "EXEC")[-1] == [OK] * 3
-    assert ask(client, "RENAME c b") == OK
+    assert client.pipeline("MULTI", "RENAME b a", "RENAME a b", "RENAME b a", "EXEC")[-1] == [OK] * 3
+    assert client.ask("RENAME c b") == OK
     names = recording.finish()
     listed = history(tmp_path, capsys, "*")
     assert [text for _, text in listed] == ["b a: RENAME b a", "b a: RENAME a b", "b a: RENAME b a", "b c: RENAME c b"]

@@ -153,6 +153,19 @@ def test_a_pause_holds_transactions_that_write_and_messages(cluster: Cluster) ->
     assert second.receive() == 0
 
 
+@pytest.mark.parametrize("pause_ms", [30, 130, 400])
+def test_a_paused_client_continues_on_time(cluster: Cluster, pause_ms: int) -> None:
+    """An idle member ticks only four times a second."""
+    client = cluster.connect()
+    cluster.advance(1000)
+    assert client.ask(f"CLIENT PAUSE {pause_ms}") == OK
+    client.send([b"SET", b"a", b"1"])
+    cluster.advance(pause_ms - 10)
+    assert client.is_silent
+    cluster.advance(10)
+    assert client.receive() == OK
+
+
 def test_a_pause_may_last_for_days(cluster: Cluster) -> None:
     operator, writer = cluster.connect(), cluster.connect()
     assert operator.ask("CLIENT PAUSE 99999999999 WRITE") == OK

@@ -9,8 +9,8 @@ from raftkv.group.events import MoveChanged
 from raftkv.group.parts.eviction import Eviction
 from raftkv.runtime.memory import PROGRAM, MemoryGauge
 from raftkv.sharding.moves import room
-from tests.frontend.test_groups import ask, connect, keys_at, revive, says
-from tests.frontend.test_groups import groups as groups
+from tests.support.replies import says
+from tests.support.two_groups import groups as groups
 
 MB = 1 << 20
 KEYS = 60
@@ -39,43 +39,43 @@ class DataGauge(MemoryGauge):
 def target(groups, monkeypatch):
     monkeypatch.setattr(Eviction, "uncounted_bytes", 0)
     for db in (1, 2):
-        client = connect(groups, 1, db)
+        client = groups.connect(at=1, db=db)
         for number in range(KEYS):
             assert client.call(b"SET", b"k%d" % number, b"v" * 100_000) == OK
     frontend = groups.open(4)._frontend
     frontend.memory = DataGauge(frontend.replica)
     frontend.shared.change_here({"redis.memory_bytes_max": str(PROGRAM.size_bytes + 10 * MB)})
-    assert ask(client, "CONFIG SET maxmemory-policy allkeys-lru") == OK
+    assert client.ask("CONFIG SET maxmemory-policy allkeys-lru") == OK
     return frontend
 
 
 def test_a_move_that_does_not_fit_copies_nothing(groups, target) -> None:
     used_bytes = target.memory.used_bytes()
-    assert says(ask(groups.connect(), "RAFT.GROUP MOVE 2 2"), "MOVESTOPPED", "group 2 is full", "5 MB", "FORCE")
+    assert says(groups.connect().ask("RAFT.GROUP MOVE 2 2"), "MOVESTOPPED", "group 2 is full", "5 MB", "FORCE")
     assert target.memory.peak_bytes == used_bytes
     assert "group 2 is full" in groups.events[6][-1].reason
-    assert ask(groups.connect(), "RAFT.GROUP MOVE 2 2 SLOTS 0 3000") == OK
-    assert len(keys_at(groups, 4, 1)) == KEYS
+    assert groups.connect().ask("RAFT.GROUP MOVE 2 2 SLOTS 0 3000") == OK
+    assert len(groups.keys_at(4, 1)) == KEYS
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
 def test_an_underestimated_move_stops_before_the_target_is_full(groups, target, monkeypatch, policy) -> None:
     monkeypatch.setattr(room, "SAMPLES", 1)
-    assert ask(groups.connect(), f"CONFIG SET maxmemory-policy {policy}") == OK
-    assert says(ask(groups.connect(), "RAFT.GROUP MOVE 2 2"), "group 2 is full")
+    assert groups.connect().ask(f"CONFIG SET maxmemory-policy {policy}") == OK
+    assert says(groups.connect().ask("RAFT.GROUP MOVE 2 2"), "group 2 is full")
     assert target.memory.used_bytes() < target.memory.peak_bytes < target.settings.redis.memory_bytes_max
-    assert len(keys_at(groups, 4, 1)) == len(keys_at(groups, 1, 2)) == KEYS
+    assert len(groups.keys_at(4, 1)) == len(groups.keys_at(1, 2)) == KEYS
 
 
 @pytest.mark.long
 def test_a_forced_move_may_evict(groups, target) -> None:
-    assert ask(groups.connect(), "RAFT.GROUP MOVE 2 2 FORCE") == OK
+    assert groups.connect().ask("RAFT.GROUP MOVE 2 2 FORCE") == OK
     groups.advance(1000)
     assert target.meter.evicted_keys
 
 
 def test_each_member_reports_a_move_once(groups) -> None:
-    revive(groups, 3, 6)
+    groups.revive(3, 6)
     expected = [MoveChanged(1, 1, 2, 16384), MoveChanged(1, 1, 2, 16384, has_ended=True)]
     assert [groups.events[member] for member in groups.replicas] == [expected] * 6

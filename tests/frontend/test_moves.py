@@ -18,8 +18,8 @@ from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.sharding.entries import Change
 from raftkv.sharding.moves.entries import Keep
 from raftkv.wire.resp_encode import encode
-from tests.frontend.test_groups import ask, pipeline, revive, says, wait
-from tests.support.cluster import Client, Cluster, kill
+from tests.support.cluster import Client, Cluster
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +31,7 @@ BOTH = pytest.mark.parametrize("move", [WHOLE, HALF])
 
 @pytest.fixture
 def groups(make_cluster) -> Cluster:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.add_group(2, [4, 5, 6])
     limit(cluster, TINY)
     return cluster
@@ -65,7 +65,7 @@ def fill(client: Client, members: int = 40) -> None:
         ]
     lines += [f"SET k{number} {number}" for number in range(20)]
     for at in range(0, len(lines), 2):
-        pipeline(client, *lines[at : at + 2])
+        client.pipeline(*lines[at : at + 2])
 
 
 def keyspace_at(cluster: Cluster, member: int):
@@ -138,7 +138,7 @@ def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
     fill(client, members)
     before = contents(groups)
     for line in (move, "RAFT.GROUP MOVE 0 1"):
-        assert ask(client, line) == OK
+        assert client.ask(line) == OK
         check_ended(groups)
         assert contents(groups) == before
         assert bool(contents(groups, [5])) == (line == move)
@@ -147,14 +147,14 @@ def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
 
 @pytest.mark.long
 def test_a_log_entry_moves_at_least_800_small_keys(make_cluster) -> None:
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
     client = cluster.connect()
     for first in range(0, 48_000, 1000):
         pairs = ((b"key:%012d" % number, bytes(32)) for number in range(first, first + 1000))
         assert client.call(b"MSET", *chain.from_iterable(pairs)) == OK
     before = sum(replica.applied for replica in cluster.replicas.values())
-    assert ask(client, HALF) == OK
+    assert client.ask(HALF) == OK
     entries = sum(replica.applied for replica in cluster.replicas.values()) - before
     assert len(keyspace_at(cluster, 2).databases[0].values) >= 800 * entries > 0
 
@@ -166,12 +166,12 @@ def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
     client = groups.connect()
     fill(client)
     groups.advance(3000)
-    assert ask(client, WHOLE) == OK
-    assert ask(client, "TTL {a}string") == ask(client, "HTTL {a}fields FIELDS 1 39")[0] == 997
-    assert 3000 <= ask(client, "XPENDING {a}stream g - + 1")[0][2] < 3500
-    assert ask(client, "HPEXPIRE {a}fields 10 FIELDS 1 5") == [1]
+    assert client.ask(WHOLE) == OK
+    assert client.ask("TTL {a}string") == client.ask("HTTL {a}fields FIELDS 1 39")[0] == 997
+    assert 3000 <= client.ask("XPENDING {a}stream g - + 1")[0][2] < 3500
+    assert client.ask("HPEXPIRE {a}fields 10 FIELDS 1 5") == [1]
     groups.advance(100)
-    assert ask(client, "HLEN {a}fields") == 39
+    assert client.ask("HLEN {a}fields") == 39
 
 
 @pytest.mark.long
@@ -179,7 +179,7 @@ def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
 @pytest.mark.parametrize("seed", range(3))
 def test_writes_during_the_copy_arrive(groups, make_cluster, move, seed) -> None:
     """Both clusters get the same writes, each with one key."""
-    random, alone = Random(seed), make_cluster(voters=1, newest=True)
+    random, alone = Random(seed), make_cluster(voters=1)
     client, other = groups.connect(at=2), alone.connect()
     fill(client)
     fill(other)
@@ -208,7 +208,7 @@ def test_a_copy_begins_anew_when_the_contents_are_replaced(groups, line) -> None
     fill(client)
     operator = begin(groups, WHOLE)
     step_until(groups, lambda: len(keyspace_at(groups, 5).hidden.values) > 5)
-    assert [*pipeline(client, line, "SET new 1"), wait(operator)] == [OK, OK, OK]
+    assert [*client.pipeline(line, "SET new 1"), operator.wait()] == [OK, OK, OK]
     assert list(contents(groups)) == ["new"]
 
 
@@ -227,9 +227,9 @@ def test_a_move_goes_on_after_a_failover(groups, move, step, leader) -> None:
     fill(groups.connect())
     before, operator = contents(groups), begin(groups, move)
     step_until(groups, lambda: STEPS[step](groups))
-    kill(groups, leader)
-    assert wait(operator) == OK
-    revive(groups, leader)
+    groups.kill(leader)
+    assert operator.wait() == OK
+    groups.revive(leader)
     check_ended(groups)
     assert contents(groups) == before
 
@@ -244,7 +244,7 @@ def test_a_snapshot_has_the_hidden_keys(groups, move, step, member) -> None:
     machine = groups.replicas[member].machine
     expected, slices = machine.state_hash(), machine.snapshot()
     first = next(slices)
-    assert wait(operator) == OK
+    assert operator.wait() == OK
     restored = type(machine)()
     restored.restore(iter([first, *slices]))
     assert restored.state_hash() == expected
@@ -270,22 +270,22 @@ def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> N
     step_until(groups, lambda: STEPS["copying"](groups))
     groups.deliver = deliver
     if trouble == "gone":
-        kill(groups, 4, 5, 6)
+        groups.kill(4, 5, 6)
         groups.advance(28_000, step_ms=100)
     elif trouble == "stopped":
-        assert ask(client, "RAFT.GROUP STOP") == OK
+        assert client.ask("RAFT.GROUP STOP") == OK
     else:
         setattr(groups.replicas[4].admission, trouble, True)
     why = {"gone": "group 2 does not take", "stopped": "an operator"}.get(trouble, "group 2 is full")
-    assert says(wait(operator), "MOVESTOPPED", why)
+    assert says(operator.wait(), "MOVESTOPPED", why)
     assert contents(groups) == before
     assert "{a}hash" in contents(groups, [2])
     if trouble == "gone":
-        revive(groups, 4, 5, 6)
+        groups.revive(4, 5, 6)
         groups.advance(3000)
     groups.replicas[4].admission.memory_is_full = groups.replicas[4].admission.disks_are_full = False
     check_ended(groups)
-    assert ask(client, move) == OK
+    assert client.ask(move) == OK
     assert contents(groups) == before
 
 
@@ -304,9 +304,9 @@ def test_a_large_key_that_changes_all_the_time_needs_force(groups) -> None:
 
 def test_a_slot_with_very_many_keys_needs_force(groups) -> None:
     client = groups.connect()
-    pipeline(client, *(f"SET {{a}}{number} 1" for number in range(21)))
-    assert says(ask(client, HALF), "MOVESTOPPED", f"slot {hash_slot(b'a')} has 21 keys", "FORCE")
-    assert ask(client, f"{HALF} FORCE") == OK
+    client.pipeline(*(f"SET {{a}}{number} 1" for number in range(21)))
+    assert says(client.ask(HALF), "MOVESTOPPED", f"slot {hash_slot(b'a')} has 21 keys", "FORCE")
+    assert client.ask(f"{HALF} FORCE") == OK
     assert len(contents(groups, [5])) == 21
 
 
@@ -314,7 +314,7 @@ def test_a_slot_with_very_many_keys_needs_force(groups) -> None:
 def test_each_number_of_a_session_travels_once(groups) -> None:
     client = groups.connect()
     fill(client)
-    session = ask(client, "RAFT.SESSION OPEN")
+    session = client.ask("RAFT.SESSION OPEN")
     commands = [f"RAFT.ONCE {session} {seq} APPEND {{a}}text <{seq:03}>".encode().split() for seq in range(1, 40)]
     assert client.call(*commands[0]) == 5
     operator = begin(groups, f"{HALF} FORCE")
@@ -338,8 +338,8 @@ def test_each_number_of_a_session_travels_once(groups) -> None:
 def test_a_move_is_no_change_of_a_key(groups) -> None:
     client, listener = groups.connect(), groups.connect(resp3=True, at=5)
     fill(client)
-    assert ask(client, "CONFIG SET notify-keyspace-events KEA") == OK
-    ask(listener, "PSUBSCRIBE *")
-    assert [ask(client, HALF), ask(client, WHOLE)] == [OK, OK]
+    assert client.ask("CONFIG SET notify-keyspace-events KEA") == OK
+    listener.ask("PSUBSCRIBE *")
+    assert [client.ask(HALF), client.ask(WHOLE)] == [OK, OK]
     groups.advance(100)
     assert listener.is_silent

@@ -12,7 +12,7 @@ from tests.support.cluster import Client, Cluster
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def three(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    cluster = Cluster(voters=3, at=request.param, newest=True)
+    cluster = Cluster(voters=3, at=request.param)
     yield cluster
     assert len({member.machine.state_hash() for member in cluster.replicas.values()}) == 1
     cluster.close()
@@ -46,7 +46,7 @@ def test_a_client_that_waits_for_many_elements_holds_up_nobody(three: Cluster) -
     first, second = (waiting(three, "BLPOP work 0") for _ in range(2))
     three.connect().ask("RPUSH jobs a b")
     assert [each.receive() for each in (some, first, second)] == [[b"a", b"b"], [b"work", b"a"], [b"work", b"b"]]
-    assert many.receive() == NULL_ARRAY
+    assert many.wait() == NULL_ARRAY
 
 
 def test_clients_that_want_different_numbers_are_served_oldest_first(three: Cluster) -> None:
@@ -93,7 +93,7 @@ def test_rights_hold_for_the_keys_of_msetex_and_not_for_its_values(three: Cluste
 
 
 def test_clients_of_redis_cluster_may_sort_with_patterns() -> None:
-    cluster = Cluster(newest=True, client_routing="redirect")
+    cluster = Cluster(client_routing="redirect")
     client = cluster.connect()
     client.pipeline("RPUSH {u}ids 1 2", "MSET {u}age:1 9 {u}age:2 3 {u}name:1 Ann {u}name:2 Bo")
     assert client.ask("SORT {u}ids BY {u}age:* GET {u}name:*") == [b"Bo", b"Ann"]

@@ -16,7 +16,7 @@ NO_KEY = Error("NOPERM No permissions to access a key")
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def three(request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster]) -> Cluster:
-    return make_cluster(voters=3, at=request.param, newest=True)
+    return make_cluster(voters=3, at=request.param)
 
 
 def info(client: Client, section: str = "everything") -> dict[str, str]:
@@ -211,7 +211,7 @@ def test_a_subscriber_hears_which_field_has_expired(three: Cluster) -> None:
 
 
 def test_newer_letters_wait_until_all_members_know_them(make_cluster: Callable[..., Cluster]) -> None:
-    client = make_cluster(voters=3).connect()
+    client = make_cluster(voters=3, version=1).connect()
     assert "upgrade all members first" in client.ask("CONFIG SET notify-keyspace-events Eoc").text
 
 

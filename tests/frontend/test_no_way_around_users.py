@@ -91,14 +91,14 @@ def find_way(cluster: Cluster, rounds: int, seed: int, rules: str = "~a* &a* +@a
 
 @pytest.mark.long
 def test_there_is_no_way_around_users(make_cluster: Callable[..., Cluster]) -> None:
-    assert find_way(make_cluster(newest=True), rounds=500, seed=1) is None
+    assert find_way(make_cluster(), rounds=500, seed=1) is None
 
 
 def test_a_way_would_be_found(make_cluster: Callable[..., Cluster]) -> None:
-    found = find_way(make_cluster(newest=True), rounds=1000, seed=1, rules="~* +@all -@dangerous")
+    found = find_way(make_cluster(), rounds=1000, seed=1, rules="~* +@all -@dangerous")
     assert found is not None
     assert "has changed another key" in found
 
 
 if __name__ == "__main__":
-    sys.exit(find_way(Cluster(newest=True), int(sys.argv[1]), int(sys.argv[2])))
+    sys.exit(find_way(Cluster(), int(sys.argv[1]), int(sys.argv[2])))

@@ -79,13 +79,13 @@ def wait_and_track(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("name", [f"{__name__}:Holder", "raftkv.machines.redis.machine:RedisMachine"])
 def test_clients_wait_and_hear_of_changes(make_cluster: Callable[..., Cluster], name: str) -> None:
-    cluster = make_cluster(newest=True, machine_class=name)
+    cluster = make_cluster(machine_class=name)
     wait_and_track(cluster)
     assert cluster.connect().ask("LLEN k") == 0
 
 
 def test_the_methods_of_a_subclass_are_asked(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(newest=True, machine_class=f"{__name__}:Subclass")
+    cluster = make_cluster(machine_class=f"{__name__}:Subclass")
     wait_and_track(cluster)
     assert cluster.frontend.replica.machine.asked == {"awaited_keys", "can_answer", "report_changes"}
 

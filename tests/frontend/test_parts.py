@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Cluster
 
 
@@ -16,7 +17,7 @@ def test_no_part_is_at_work_when_its_client_is_gone(make_cluster: Callable[..., 
     client = cluster.connect()
     client.send(line.encode().split())
     client.connection.close("gone")
-    cluster.advance(100)
+    cluster.advance(100 + IDLE_TICK_INTERVAL_MS)
     assert not cluster.frontend.awake
     assert not cluster.frontend.watching
 

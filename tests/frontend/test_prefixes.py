@@ -9,13 +9,12 @@ from raftkv.commands.replies import OK
 from raftkv.commands.slots import PREFIXES_MAX
 from raftkv.group.events import MoveChanged
 from raftkv.sharding.sharing import Sharing
-from tests.frontend.test_groups import keys_at, pipeline, says, wait
 from tests.frontend.test_lost_groups import HALF, assert_serves, lose, run, table
 from tests.frontend.test_lost_keys import partial_backup, restore, restorer, values_of
 from tests.frontend.test_moments import Recording
 from tests.frontend.test_moves import TINY, begin, limit, step_until
 from tests.support.archives import values_in
-from tests.support.cluster import kill
+from tests.support.replies import says
 from tests.web.test_metrics import samples_of
 
 pytestmark = pytest.mark.slow
@@ -32,23 +31,23 @@ def move(cluster, rest):
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
     cluster.add_group(3, [3])
     limit(cluster, TINY)
-    pipeline(cluster.connect(), *(f"SET {key.decode()} 1" for key in KEYS))
+    cluster.connect().pipeline(*(f"SET {key.decode()} 1" for key in KEYS))
     for rest in (f"2 PREFIX cache: {HALF}", "1 PREFIX cache:pin:", "3 prefix q:"):
         assert move(cluster, rest) == OK
     return cluster
 
 
 def test_the_longest_prefix_decides_until_a_move_merges_all(cluster):
-    assert [keys_at(cluster, member, 0) for member in (2, 3)] == [[b"cache:{a}"], [b"q:{a}", b"q:{b}"]]
+    assert [cluster.keys_at(member, 0) for member in (2, 3)] == [[b"cache:{a}"], [b"q:{a}", b"q:{b}"]]
     assert move(cluster, f"3 {HALF}") == OK
-    assert keys_at(cluster, 3, 0) == [b"q:{a}", b"q:{b}", b"{a}"]
+    assert cluster.keys_at(3, 0) == [b"q:{a}", b"q:{b}", b"{a}"]
     assert_serves(cluster, KEYS, 1, 2, 3)
     assert move(cluster, "2") == OK
-    assert (table(cluster, 1).owner_of(0).group, keys_at(cluster, 2, 0)) == (2, KEYS)
+    assert (table(cluster, 1).owner_of(0).group, cluster.keys_at(2, 0)) == (2, KEYS)
 
 
 def test_a_group_is_removed_only_after_its_prefixes_have_left(cluster):
@@ -69,7 +68,7 @@ def test_bad_prefixes_move_nothing(cluster):
         b"PREFIX " + b"a" * 257: "256 bytes",
     }.items():
         client.send([b"RAFT.GROUP", b"MOVE", b"0", b"2", *options.split()])
-        assert says(wait(client), said)
+        assert says(client.wait(), said)
     assert table(cluster, 1) == before
 
 
@@ -82,7 +81,7 @@ def test_the_number_of_prefixes_is_limited(cluster):
 
 
 def test_prefixes_wait_for_the_upgrade_of_all_groups(make_cluster, monkeypatch):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     with monkeypatch.context() as patch:
         patch.setattr(Sharing, "_raise_cluster_version", lambda *_: None)
         cluster.add_group(2, [2])
@@ -93,7 +92,7 @@ def test_prefixes_wait_for_the_upgrade_of_all_groups(make_cluster, monkeypatch):
 
 
 def test_a_large_whole_prefix_needs_force(cluster):
-    pipeline(cluster.connect(), *(f"SET q:{number} 1" for number in range(TINY.slot_keys_max)))
+    cluster.connect().pipeline(*(f"SET q:{number} 1" for number in range(TINY.slot_keys_max)))
     assert says(move(cluster, "2 PREFIX q:"), "prefix 'q:'", "22 keys", "FORCE")
     assert move(cluster, "2 PREFIX q: FORCE") == OK
 
@@ -121,15 +120,15 @@ def test_scripts_and_patterns_reach_their_whole_prefix_and_nothing_else(cluster)
 
 def test_undeclared_keys_work_beside_commands_across_groups(cluster):
     client, script = cluster.connect(at=2), f"{CALL} 1 q:x INCR q:n"
-    assert pipeline(client, "MULTI", script, f"{CALL} 0 INCR n", "INCR cache:{a}", "EXEC")[-1] == [1, 1, 2]
-    assert pipeline(client, *[script, "RENAME q:n n", "INCR cache:{a}"] * 2) == [2, OK, 3, 1, OK, 4]
+    assert client.pipeline("MULTI", script, f"{CALL} 0 INCR n", "INCR cache:{a}", "EXEC")[-1] == [1, 1, 2]
+    assert client.pipeline(*[script, "RENAME q:n n", "INCR cache:{a}"] * 2) == [2, OK, 3, 1, OK, 4]
 
 
 def test_status_metrics_and_events_name_the_prefix(cluster):
     assert cluster.events[1][-1] == MoveChanged(0, 1, 3, 16384, has_ended=True, prefix="q:")
     begin(cluster, 'RAFT.GROUP MOVE 0 2 PREFIX "x')
     step_until(cluster, lambda: table(cluster, 1).move)
-    kill(cluster, 2)
+    cluster.kill(2)
     samples = samples_of(cluster)
     assert samples['raftkv_database_slots{group="1",db="db0",prefix="cache:"}'] == "8192"
     assert samples[r'raftkv_database_moving{group="1",db="db0",prefix="\"x",from="1",to="2"}'] == "1"
@@ -150,15 +149,15 @@ def test_every_moment_of_a_move_restores_all_keys(cluster, tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(("prefix", "source"), [("q:", 3), ("cache:", 1)])
 def test_a_portion_on_its_way_to_a_lost_group_survives(cluster, tmp_path, prefix, source):
-    recording, held = Recording(cluster, tmp_path / "archive", (1, 2, 3)), keys_at(cluster, source, 0)
+    recording, held = Recording(cluster, tmp_path / "archive", (1, 2, 3)), cluster.keys_at(source, 0)
     begin(cluster, f"RAFT.GROUP MOVE 0 2 PREFIX {prefix}")
     step_until(cluster, lambda: table(cluster, source).given)
-    kill(cluster, 2)
+    cluster.kill(2)
     recording.finish()
     survivors = {1: NEVER, 3: NEVER}
     assert {*KEYS} - {*values_in(partial_backup(recording, survivors))} == {b"cache:{a}"}
     assert sorted(values_in(partial_backup(recording, survivors, restorer(recording)))) == KEYS
     lose(cluster, 2)
     cluster.advance(500)
-    assert keys_at(cluster, source, 0) == held
+    assert cluster.keys_at(source, 0) == held
     assert [*values_of(restore(recording, 2))] == [b"cache:{a}"]

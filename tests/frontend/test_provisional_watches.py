@@ -14,31 +14,30 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.provisional_watches import GUARD_BYTES_MAX, GUARD_KEYS_MAX, KeyspaceWatches
 from raftkv.sharding.moves import hidden_keys
-from tests.frontend.test_groups import ask, pipeline, wait
 from tests.simulation.text_mutants import put_back
 
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
-    ask(cluster.connect(), "SET a 1")
+    cluster = make_cluster(voters=3)
+    cluster.connect().ask("SET a 1")
     return cluster
 
 
 def watching(cluster, keys="a", at=3):
     client, log = cluster.connect(at=at), cluster.replicas[1].node.log
     before = log.last_index
-    assert ask(client, f"WATCH {keys}") == OK
+    assert client.ask(f"WATCH {keys}") == OK
     assert log.last_index == before
     return client
 
 
 def commit(client):
-    return pipeline(client, "MULTI", "SET b 1", "EXEC")[-1]
+    return client.pipeline("MULTI", "SET b 1", "EXEC")[-1]
 
 
 def write(cluster, *lines):
-    return pipeline(cluster.connect(at=2), *lines)
+    return cluster.connect(at=2).pipeline(*lines)
 
 
 def elect(cluster, member=2):
@@ -60,7 +59,7 @@ def test_a_transaction_takes_one_entry(cluster, at, key):
     client, leader = cluster.connect(at=at), cluster.replicas[1]
     before = leader.applied
     for number in range(20):
-        pipeline(client, f"WATCH {key.format(number)}", "GET a")
+        client.pipeline(f"WATCH {key.format(number)}", "GET a")
         assert commit(client) == [OK]
     cluster.advance(1500, 50)
     assert leader.applied - before == 20
@@ -113,27 +112,27 @@ def test_an_earlier_expiry_does_not_abort(cluster):
     client = cluster.connect()
     write(cluster, "PEXPIRE a 20")
     cluster.now_ms += 60
-    ask(client, "WATCH a")
+    client.ask("WATCH a")
     assert commit(client) == [OK]
 
 
 def test_an_entry_in_flight_is_not_missed(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, raft_proposals_inflight_max="2")
+    cluster = make_cluster(voters=3, raft_proposals_inflight_max="2")
     client, other = cluster.connect(), cluster.connect()
     cluster.cut_off_only({2, 3})
     other.send([b"SET", b"a", b"1"])
     client.send([b"WATCH", b"a"], [b"GET", b"a"])
     cluster.cut_off_only(set())
-    assert [wait(client), wait(client), commit(client)] in ([OK, b"1", [OK]], [OK, None, NULL_ARRAY])
+    assert [client.wait(), client.wait(), commit(client)] in ([OK, b"1", [OK]], [OK, None, NULL_ARRAY])
 
 
 def test_a_transaction_that_only_reads(cluster):
-    assert pipeline(watching(cluster), "MULTI", "GET a", "EXEC")[-1] == [b"1"]
+    assert watching(cluster).pipeline("MULTI", "GET a", "EXEC")[-1] == [b"1"]
 
 
 def test_a_failed_speculation_leaves_no_watch(cluster):
     client = cluster.connect()
-    pipeline(client, "WATCH a", "WATCH " + " ".join(map(str, range(GUARD_KEYS_MAX))))
+    client.pipeline("WATCH a", "WATCH " + " ".join(map(str, range(GUARD_KEYS_MAX))))
     assert commit(client) == [OK]
     assert cluster.replicas[1].machine.keyspace.watches.count == 0
 
@@ -144,14 +143,14 @@ def test_the_size_of_each_guard_is_limited(cluster):
         watching(cluster, key)
         watching(cluster, key)
         before = log.last_index
-        assert ask(cluster.connect(), "WATCH a") == OK
+        assert cluster.connect().ask("WATCH a") == OK
         assert log.last_index == before + 1
 
 
 def test_no_guard_before_the_upgrade_is_finalized(make_cluster):
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3, version=13)
     client = cluster.connect()
-    assert ask(client, "WATCH a") == OK
+    assert client.ask("WATCH a") == OK
     assert commit(client) == [OK]
     entries = cluster.stores[1].read(1, cluster.replicas[1].applied, bytes_max=1 << 20)
     assert not any(_decode_batch(each.data).guard for each in entries if each.kind == EntryKind.COMMANDS)
@@ -165,7 +164,7 @@ def test_a_failover_aborts_nothing(cluster, at):
     client = watching(cluster, at=at)
     elect(cluster)
     write(cluster, "SET other 1")
-    assert pipeline(client, "MULTI", "INCR a", "ECHO x", "EXEC")[-1] == [2, b"x"]
+    assert client.pipeline("MULTI", "INCR a", "ECHO x", "EXEC")[-1] == [2, b"x"]
     cluster.advance(1500, 50)
     for each in cluster.replicas.values():
         assert each.machine.state_hash() == cluster.replayed(1).machine.state_hash()
@@ -176,7 +175,7 @@ def test_a_failover_aborts_nothing(cluster, at):
 def test_a_repeated_exec_keeps_its_place(cluster):
     client = watching(cluster)
     elect(cluster)
-    replies = pipeline(client, "INCR b", "MULTI", "INCR b", "EXEC", "INCR b")
+    replies = client.pipeline("INCR b", "MULTI", "INCR b", "EXEC", "INCR b")
     assert [replies[0], *replies[3:]] == [1, [2], 3]
 
 
@@ -184,7 +183,7 @@ def test_a_repeated_exec_keeps_its_place(cluster):
 def test_recovery_waits_for_a_lagging_member_but_not_forever(cluster, monkeypatch, catches_up):
     client = watching(cluster)
     elect(cluster)
-    pipeline(client, "MULTI", "SET b 1")
+    client.pipeline("MULTI", "SET b 1")
     monkeypatch.setattr(KeyspaceWatches, "has_reached", lambda *_: False)
     client.send([b"EXEC"])
     cluster.advance(100)
@@ -198,7 +197,7 @@ def test_only_one_of_two_watches_is_lost(cluster):
     client = watching(cluster)
     elect(cluster)
     write(cluster, "SET other 1")
-    pipeline(client, "SELECT 1", "WATCH c")
+    client.pipeline("SELECT 1", "WATCH c")
     assert commit(client) == [OK]
 
 
@@ -221,7 +220,7 @@ def test_a_change_before_the_failover_aborts(cluster):
 def test_a_returning_leader_forgets_its_watches(cluster):
     client = watching(cluster)
     elect(cluster)
-    ask(client, "UNWATCH")
+    client.ask("UNWATCH")
     cluster.advance(1500, 50)
     elect(cluster, 1)
     write(cluster, "SET other 1")
@@ -266,13 +265,13 @@ def test_a_cross_shard_transaction(cluster, fails_over, line, reply):
     client = watching(cluster, "c")
     if fails_over:
         elect(cluster)
-    assert pipeline(client, "MULTI", line, "EXEC")[-1] == [reply]
+    assert client.pipeline("MULTI", line, "EXEC")[-1] == [reply]
 
 
 def test_a_watch_from_another_shard_survives_a_failover(cluster):
     add_shard(cluster)
     client = cluster.connect(at=4)
-    ask(client, "WATCH c")
+    client.ask("WATCH c")
     elect(cluster)
     assert commit(client) == [OK]
 

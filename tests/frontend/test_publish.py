@@ -21,7 +21,7 @@ from tests.support.cluster import Client, Cluster
 @pytest.fixture
 def three(make_cluster: Callable[..., Cluster]) -> Cluster:
     """Three members with clients. The first one leads."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.open(2)
     cluster.open(3)
     return cluster
@@ -103,7 +103,7 @@ def test_a_member_that_has_just_started_publishes_when_it_is_connected_to_the_ot
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Clients whose member has died send all that they have kept as soon as it is back."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.open(2)
     subscriber, publisher = cluster.connect(at=2), cluster.connect()
     subscriber.ask("SUBSCRIBE news")
@@ -119,7 +119,7 @@ def test_a_member_that_has_just_started_publishes_when_it_is_connected_to_the_ot
 
 
 def test_publishers_do_not_wait_long_for_a_member_that_is_down(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.cut_off = {2}
     publisher = cluster.connect()
     publisher.send([b"PUBLISH", b"news", b"x"])
@@ -137,7 +137,6 @@ def test_a_message_reaches_a_subscriber_that_the_publisher_does_not_know(
     monkeypatch.setattr(three.frontend.publishing.broadcast, "_on_counts", lambda *_: None)
     assert client.ask("SUBSCRIBE news") == [b"subscribe", b"news", 1]
     assert publisher.ask("PUBLISH news hello") == 0
-    assert client.is_silent
     three.advance(10)
     assert everything(client) == [message(b"news", b"hello")]
 

@@ -10,7 +10,7 @@ from tests.support.moving import SPREAD
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(voters=3, newest=True)
+    return make_cluster(voters=3)
 
 
 def put_back_after(cluster, lines, blocking="BLPOP q 0"):

@@ -110,7 +110,7 @@ def run_seeds(seeds):
         count_calls(patch, counts, fast_path, "block_at_once", lambda _: "blocked at once")
         for seed in seeds:
             print(f"seed {seed}")
-            with closing(Cluster(voters=3, newest=True, **SETTINGS | WITH_FAST_PATH)) as cluster:
+            with closing(Cluster(voters=3, **SETTINGS | WITH_FAST_PATH)) as cluster:
                 run = QueueRun(cluster, seed)
                 run.run()
             counts.update(run.counts)

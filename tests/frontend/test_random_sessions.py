@@ -24,7 +24,7 @@ from raftkv.redis.extensions.client_handle import ClientHandle
 from raftkv.sharding.groups import Groups
 from tests.simulation.text_mutants import put_back
 from tests.support import internal_errors
-from tests.support.cluster import Cluster, kill
+from tests.support.cluster import Cluster
 from tests.support.leftovers import leftovers
 from tests.support.moving import random_moves, use_small_portions
 from tests.support.sessions import PREFIXES, Sessions
@@ -166,7 +166,7 @@ class Run:
             fault(member)
 
     def crash(self, member):
-        kill(self.cluster, member)
+        self.cluster.kill(member)
         self.cluster.seed = self.chance.getrandbits(32)
         self.cluster.restart(member)
         self.cluster.open(member)
@@ -176,7 +176,7 @@ class Run:
         self.cluster.cut_off.add(member)
 
     def break_links(self, member):
-        kill(self.cluster, member)
+        self.cluster.kill(member)
         for peer in self.cluster.replicas.keys() - {member}:
             self.cluster.replicas[member].on_link_down(peer)
 
@@ -210,7 +210,7 @@ def run_seeds(seeds):
     """Return how often each session has ended in which way, and each fault has occurred."""
     counts = Counter()
     for seed in seeds:
-        with closing(Cluster(voters=3, newest=True, **SETTINGS)) as cluster:
+        with closing(Cluster(voters=3, **SETTINGS)) as cluster:
             run = Run(cluster, seed)
             try:
                 run.run()

@@ -102,7 +102,7 @@ def run_seeds(seeds):
         count_calls(patch, counts, RedisMachine, "restore", lambda _: "restored")
         for seed in seeds:
             print(f"seed {seed}")
-            with closing(Cluster(voters=3, newest=True, snapshot_log_entries_max="20", **SETTINGS)) as cluster:
+            with closing(Cluster(voters=3, snapshot_log_entries_max="20", **SETTINGS)) as cluster:
                 run = WatchRun(cluster, seed)
                 run.run()
             counts += run.counts

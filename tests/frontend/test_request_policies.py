@@ -10,7 +10,6 @@ import pytest
 
 from raftkv.commands.replies import Error
 from raftkv.redis.rdb.functions import libraries_payload
-from tests.frontend.test_groups import wait
 from tests.support import programs
 from tests.support.cluster_nodes import LIBRARY, two_shards, words_of
 from tests.support.redis_cluster import PATIENCE_S, start_redis_cluster
@@ -124,7 +123,7 @@ def test_each_node_answers_as_in_redis_cluster(ports, tips, make_cluster, first)
             argv = [libraries_payload([LIBRARY.encode()]) if word == b"PAYLOAD" else word for word in words_of(line)]
             for number in (1, 3, 2, 0):  # replicas first, because they get their master's writes at any later time
                 members[number].send(argv)
-                ours = comparable(line, wait(members[number]), [7001, 7002, 7003, 7004])
+                ours = comparable(line, members[number].wait(), [7001, 7002, 7003, 7004])
                 theirs = comparable(line, nodes[number].call(*argv), ports)
                 if ours != theirs:
                     differing.setdefault(line, []).append((number, ours, theirs))

@@ -10,9 +10,9 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.host import sha_of
 from raftkv.sharding.transactions.entries import Commit
 from tests.frontend.test_across_groups import Gate
-from tests.frontend.test_groups import ask, connect, pipeline, says, wait
 from tests.integration.cluster import Client, ReplyError
 from tests.support.redis_server import start_redis_server
+from tests.support.replies import says
 
 DRAIN = "ARGV[1]=redis.call('LPOP',KEYS[1]);redis.call('SET',KEYS[1]..'last',ARGV[1]);return(ARGV[1])"
 ADD = "return(redis.call('RPUSH',KEYS[1],'x'))"
@@ -49,7 +49,7 @@ def assert_members_and_replay_agree(cluster) -> None:
 
 
 def with_full_leader(make_cluster):
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     client = cluster.connect()
     assert client.ask("RPUSH {q} 1 2 3") == 3
     cluster.replicas[1].admission.memory_is_full = True
@@ -59,7 +59,7 @@ def with_full_leader(make_cluster):
 @pytest.mark.redis
 @pytest.mark.slow
 def test_replies_are_those_of_redis(make_cluster) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     ours = cluster.connect()
     setup = ["RPUSH q 1 2 3", "SET lock 1", "CONFIG SET maxmemory 1"]
     others = ["FCALL pop 0", "FCALL add 0", "XGROUP CREATE s g $ MKSTREAM", "DBSIZE", "LRANGE q 0 -1"]
@@ -118,17 +118,17 @@ def test_the_text_decides_until_all_members_are_upgraded(make_cluster, monkeypat
 @pytest.fixture
 def sharded(make_cluster):
     """The queue {a} is in group 2, and the key b in group 1."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.add_group(2, [4])
-    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 10000 16383") == OK
-    assert ask(cluster.connect(), "RPUSH {a} 1 2 3") == 3
+    assert cluster.connect().ask("RAFT.GROUP MOVE 0 2 SLOTS 10000 16383") == OK
+    assert cluster.connect().ask("RPUSH {a} 1 2 3") == 3
     return cluster
 
 
 @pytest.mark.slow
 def test_a_cross_shard_pipeline_drains_a_full_shard(sharded) -> None:
     sharded.replicas[4].admission.memory_is_full = True
-    replies = pipeline(connect(sharded, 2, 0), *[f"EVAL {DRAIN} 1 {{a}}", "INCR b"] * 3, f"EVAL {ADD} 1 {{a}}")
+    replies = sharded.connect(at=2).pipeline(*[f"EVAL {DRAIN} 1 {{a}}", "INCR b"] * 3, f"EVAL {ADD} 1 {{a}}")
     assert replies[:-1] == [b"1", 1, b"2", 2, b"3", 3]
     assert says(replies[-1], "OOM")
 
@@ -136,17 +136,17 @@ def test_a_cross_shard_pipeline_drains_a_full_shard(sharded) -> None:
 @pytest.mark.slow
 def test_a_full_shard_refuses_a_whole_cross_shard_transaction(sharded) -> None:
     sharded.replicas[4].admission.memory_is_full = True
-    replies = pipeline(connect(sharded, 2, 0), "MULTI", "INCR b", f"EVAL {ADD} 1 {{a}}", "EXEC", "GET b")
+    replies = sharded.connect(at=2).pipeline("MULTI", "INCR b", f"EVAL {ADD} 1 {{a}}", "EXEC", "GET b")
     assert "OOM" in replies[-2].text
     assert replies[-1] is None
 
 
 @pytest.mark.slow
 def test_a_prepared_script_runs_although_its_shard_has_become_full(sharded, monkeypatch) -> None:
-    client, gate = connect(sharded, 2, 0), Gate(sharded, monkeypatch)
+    client, gate = sharded.connect(at=2), Gate(sharded, monkeypatch)
     gate.run_until(Commit, client, "MULTI", f"EVAL {ADD} 1 b", f"EVAL {ADD} 1 {{a}}", "EXEC")
     monkeypatch.setattr(sharded.frontend.memory, "look", lambda *_: False)
     sharded.frontend.memory.excess_bytes = 1
     sharded.replicas[1].admission.memory_is_full = True
     gate.open()
-    assert [wait(client) for _ in range(4)][-1] == [1, 4]
+    assert [client.wait() for _ in range(4)][-1] == [1, 4]

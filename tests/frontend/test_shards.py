@@ -8,9 +8,10 @@ from raftkv.client.protocol import hello
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.handlers.cluster_scan import tag_of
+from raftkv.frontend.transaction import QUEUED
 from tests.frontend.test_commands_cluster import fields
-from tests.frontend.test_groups import QUEUED, ask, pipeline, says, wait
-from tests.support.cluster import Client, Cluster, kill
+from tests.support.cluster import Client, Cluster
+from tests.support.replies import says
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +23,7 @@ A_MOVED, B_MOVED = Error(f"MOVED {A} 127.0.0.1:7004"), Error(f"MOVED {B} 127.0.0
 
 @pytest.fixture
 def groups(make_cluster) -> Cluster:
-    cluster = make_cluster(voters=3, newest=True, client_routing="redirect")
+    cluster = make_cluster(voters=3, client_routing="redirect")
     cluster.add_group(2, [4, 5, 6])
     for member in cluster.replicas:
         cluster.open(member)
@@ -32,16 +33,16 @@ def groups(make_cluster) -> Cluster:
 
 
 def move(cluster: Cluster, where: str) -> None:
-    assert ask(cluster.connect(), f"RAFT.GROUP MOVE 0 {where}") == OK
+    assert cluster.connect().ask(f"RAFT.GROUP MOVE 0 {where}") == OK
     cluster.advance(100)
 
 
 def slots(client: Client):
-    return [(first, last, [node[1] for node in nodes]) for first, last, *nodes in ask(client, "CLUSTER SLOTS")]
+    return [(first, last, [node[1] for node in nodes]) for first, last, *nodes in client.ask("CLUSTER SLOTS")]
 
 
 def node_lines(client: Client):
-    return [line.split() for line in ask(client, "CLUSTER NODES").decode().splitlines()]
+    return [line.split() for line in client.ask("CLUSTER NODES").decode().splitlines()]
 
 
 def epochs(client: Client):
@@ -83,7 +84,7 @@ def test_epochs_rise_with_moves_and_elections(groups) -> None:
     before = epochs(client)
     move(groups, "2 SLOTS 0 0")
     assert epochs(client) == [before[0] + 1, before[1] + 1]
-    kill(groups, 4)
+    groups.kill(4)
     assert slots(client)[0][2][0] in (7005, 7006)
     assert epochs(client)[1] > before[1] + 1
 
@@ -98,10 +99,10 @@ def test_a_member_counts_the_keys_of_its_own_slots(groups) -> None:
 @pytest.mark.long
 def test_a_group_that_is_down_keeps_no_client_from_the_others(groups) -> None:
     client = groups.connect()
-    kill(groups, 4, 5)
+    groups.kill(4, 5)
     assert slots(client)[-1] == (8192, 16383, [7006])
     assert fields(client.ask("CLUSTER INFO"))["cluster_slots_ok"] == "8191"
-    assert says(ask(client, "GET a"), "CLUSTERDOWN", "group 2")
+    assert says(client.ask("GET a"), "CLUSTERDOWN", "group 2")
     client.send([b"CLUSTER", b"SLOTS"])
     assert not client.is_silent
 
@@ -142,7 +143,7 @@ def test_transactions(groups) -> None:
     assert says(end, "EXECABORT")
     assert client.pipeline("MULTI", "INCR b") == [OK, QUEUED]
     move(groups, "2")
-    assert ask(client, "EXEC") == [1]
+    assert client.ask("EXEC") == [1]
 
 
 def test_a_waiting_client_follows_its_key(groups) -> None:
@@ -150,35 +151,35 @@ def test_a_waiting_client_follows_its_key(groups) -> None:
     client.send([b"BLPOP", b"b", b"0"])
     move(groups, f"2 SLOTS {B} {B}")
     assert groups.connect(at=4).ask("RPUSH b job") == 1
-    assert wait(client) == [b"b", b"job"]
+    assert client.wait() == [b"b", b"job"]
 
 
 def test_messages_of_a_shard_reach_every_member(groups) -> None:
     subscriber = groups.connect(at=2)
     assert subscriber.ask("SSUBSCRIBE a") == [b"ssubscribe", b"a", 1]
     groups.advance(100)
-    assert ask(groups.connect(at=4), "SPUBLISH a news") == 1
-    assert wait(subscriber) == [b"smessage", b"a", b"news"]
+    assert groups.connect(at=4).ask("SPUBLISH a news") == 1
+    assert subscriber.wait() == [b"smessage", b"a", b"news"]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("at", [1, 2])
 def test_commands_wait_for_the_next_leader_of_another_group(groups, at) -> None:
-    kill(groups, 4)
+    groups.kill(4)
     client = groups.connect(at=at)
     assert client.pipeline("MULTI", "INCR a") == [OK, QUEUED]
-    assert ask(client, "EXEC") == [1]
+    assert client.ask("EXEC") == [1]
     assert says(client.ask("GET a"), "MOVED")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", ["SELECT 1", " ".join(hello(None))])
 def test_clients_that_know_no_slots_are_not_sent_to_other_groups(groups, first) -> None:
-    assert ask(groups.connect(), "RAFT.GROUP MOVE 1 2") == OK
+    assert groups.connect().ask("RAFT.GROUP MOVE 1 2") == OK
     client = groups.connect()
     client.ask(first)
-    assert [ask(client, "INCR a"), ask(client, "INCR a"), ask(client, "INCR b")] == [1, 2, 1]
-    assert [ask(client, "DBSIZE"), *pipeline(client, "GET a", "DBSIZE")] == [2, b"2", 2]
+    assert [client.ask("INCR a"), client.ask("INCR a"), client.ask("INCR b")] == [1, 2, 1]
+    assert [client.ask("DBSIZE"), *client.pipeline("GET a", "DBSIZE")] == [2, b"2", 2]
 
 
 def test_the_source_does_not_redirect_before_the_target_has_taken_the_slot(groups) -> None:
@@ -197,7 +198,7 @@ def test_the_source_does_not_redirect_before_the_target_has_taken_the_slot(group
     groups.deliver = deliver
     for member in (4, 5, 6):
         groups.relink(1, member)
-    assert wait(client) == 1
+    assert client.wait() == 1
 
 
 # ---- CLUSTERSCAN
@@ -217,7 +218,7 @@ def test_clusterscan_finds_the_keys_of_all_shards_during_a_move(groups, where, p
         client.pipeline(*(f"SET {key.decode()} 1" for key in keys))
     cursor, found = b"0", set()
     while True:
-        reply = ask(client, f"CLUSTERSCAN {cursor.decode()} COUNT 5")
+        reply = client.ask(f"CLUSTERSCAN {cursor.decode()} COUNT 5")
         if isinstance(reply, Error):
             assert reply.text.startswith(f"MOVED {hash_slot(cursor)} ")
             client = clients[reply.text[-4:].encode()]

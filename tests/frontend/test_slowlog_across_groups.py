@@ -7,8 +7,7 @@ from itertools import count
 import pytest
 
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask, connect, pipeline
-from tests.frontend.test_groups import groups as groups
+from tests.support.two_groups import groups as groups
 
 SCRIPT = "EVAL return(redis.call('incr',KEYS[1])) 1 k"
 
@@ -19,8 +18,8 @@ def client(groups):
     for member in (4, 5, 6):
         groups.open(member)
         groups.replicas[member].meter._clock_ns = count(0, 11_000_000).__next__
-    client = connect(groups, 2)
-    assert ask(client, "CLIENT SETNAME app") == OK
+    client = groups.connect(at=2, db=1)
+    assert client.ask("CLIENT SETNAME app") == OK
     return client
 
 
@@ -34,18 +33,18 @@ def logged(groups, line):
 @pytest.mark.long
 @pytest.mark.parametrize("line", [SCRIPT, "KEYS *", "SET k v"])
 def test_a_command_is_logged_with_its_client(groups, client, line) -> None:
-    ask(client, line)
+    client.ask(line)
     assert logged(groups, line) == [(2, b"app")]
 
 
 def test_a_command_in_a_transaction_is_logged_and_counted_once(groups, client) -> None:
-    assert pipeline(client, "MULTI", SCRIPT, "EXEC")[-1] == [1]
+    assert client.pipeline("MULTI", SCRIPT, "EXEC")[-1] == [1]
     assert logged(groups, SCRIPT) == [(2, b"app")]
     assert [groups.replicas[member].meter.calls_of(["eval"]) for member in (4, 5, 6)] == [1, 0, 0]
 
 
 @pytest.mark.long
 def test_a_part_of_a_cross_shard_transaction_is_logged_by_its_leader(groups, client) -> None:
-    assert ask(client, "RAFT.GROUP MOVE 1 1 SLOTS 8192 16383") == OK
-    assert pipeline(client, "MULTI", SCRIPT, "INCR a", "EXEC")[-1] == [1, 1]
+    assert client.ask("RAFT.GROUP MOVE 1 1 SLOTS 8192 16383") == OK
+    assert client.pipeline("MULTI", SCRIPT, "INCR a", "EXEC")[-1] == [1, 1]
     assert logged(groups, SCRIPT) == [(4, b"")]

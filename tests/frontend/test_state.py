@@ -30,7 +30,7 @@ class Market(raftkv.Machine):
 
 @pytest.fixture
 def client():
-    with closing(Cluster(1, newest=True, machine_class=f"{__name__}:Market")) as cluster:
+    with closing(Cluster(1, machine_class=f"{__name__}:Market")) as cluster:
         yield cluster.connect()
 
 

@@ -83,7 +83,7 @@ def figures(text: bytes) -> dict[str, Any]:
 def test_the_same_commands_give_the_same_figures_as_in_redis(
     make_cluster: Callable[..., Cluster], redis: RespConnection
 ) -> None:
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     for each in (client.call, redis.call):
         each(b"CONFIG", b"RESETSTAT")
     for line in LINES.split("\n"):
@@ -127,7 +127,7 @@ def test_rates_are_those_of_the_last_seconds(cluster: Cluster, client: Client) -
     shown = info(client)
     assert 45 <= int(shown["instantaneous_ops_per_sec"]) <= 55
     assert 1 < float(shown["instantaneous_input_kbps"]) < 2
-    cluster.advance(3000)
+    cluster.advance(5000)
     assert info(client)["instantaneous_ops_per_sec"] == "0"
 
 

@@ -20,7 +20,7 @@ def test_a_redis_cannot_be_a_replica(make_cluster: Callable[..., Cluster]) -> No
 
 
 def test_the_keys_of_one_group_are_not_given_as_all(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=1, newest=True, client_routing="redirect")
+    cluster = make_cluster(voters=1, client_routing="redirect")
     cluster.add_group(2, [2])
     for member in (1, 2):
         assert "use raftkv export" in cluster.connect(at=member).ask("SYNC").text

@@ -17,6 +17,7 @@ from raftkv.client.tls import make_context
 from raftkv.commands.replies import OK, Simple
 from raftkv.frontend import tls_handshakes
 from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Cluster
 from tests.support.redis_server import encode_command, read_reply
@@ -261,7 +262,7 @@ def test_certificates_change_without_a_restart(make: Any, ca: CertificateAuthori
     assert "new.example" in names_of(cluster, ca, connect)
     ca.issue("other", "newer.example")
     cluster.frontend.certificates._looked_ms = -100_000
-    cluster.advance(10)
+    cluster.advance(2 * IDLE_TICK_INTERVAL_MS)
     assert "newer.example" in names_of(cluster, ca, connect)
     assert old.call(b"PING") == PONG
 

@@ -9,18 +9,18 @@ from raftkv.commands.replies import OK
 from raftkv.frontend.parts import top_keys
 from raftkv.frontend.parts.usage import COUNTED_KEYS_MAX, KEY_BYTES_MAX
 from raftkv.redis.engine.tables import new_table
-from tests.frontend.test_groups import ask, says, wait
 from tests.support.cluster import Cluster
+from tests.support.replies import says
 
 
 @pytest.fixture
 def cluster(make_cluster) -> Cluster:
-    return make_cluster(newest=True)
+    return make_cluster()
 
 
 def sampling(cluster: Cluster, *before: str):
     asker = cluster.connect(resp3=True)
-    assert [ask(asker, line) for line in before] == [OK] * len(before)
+    assert [asker.ask(line) for line in before] == [OK] * len(before)
     asker.send(b"RAFT.TOPKEYS 100 3 BIG".split())
     return asker
 
@@ -34,7 +34,7 @@ def test_reads_writes_transactions_and_scripts_count_in_their_database(cluster) 
     client.pipeline(
         "SET a 1", "GET a", "MGET a b", "GET a", "SELECT 2", "MULTI", "INCR a", "EXEC", "EVAL redis.call('get','a') 0"
     )
-    hot = wait(asker)[b"hot"]
+    hot = asker.wait()[b"hot"]
     assert names(hot) == [(0, b"a"), (2, b"a"), (0, b"b")]
     assert [each[b"reads"] + each[b"writes"] for each in hot] == [4, 2, 1]
     assert hot[0][b"slot"] == hash_slot(b"a")
@@ -54,7 +54,7 @@ def test_big_keys_of_all_databases_and_the_slot_of_a_truncated_name(cluster) -> 
     long = "k" * 2000 + "{tag}"
     cluster.connect().pipeline("SET small 1", "SET text " + "x" * 90000, f"SET {long} 1")
     cluster.connect().pipeline("SELECT 5", "RPUSH list" + " element" * 1000)
-    big = wait(sampling(cluster))[b"big"]
+    big = sampling(cluster).wait()[b"big"]
     assert (big[b"scanned"], big[b"complete"]) == (4, 1)
     assert names(big[b"keys"]) == [(0, b"text"), (5, b"list"), (0, b"k" * KEY_BYTES_MAX)]
     assert (big[b"keys"][1][b"type"], big[b"keys"][2][b"slot"]) == (b"list", hash_slot(b"tag"))
@@ -65,14 +65,14 @@ def test_a_scan_ends_with_its_time_and_survives_a_flush(cluster, monkeypatch) ->
     values = cluster.replicas[1].machine.keyspace.databases[0].values = new_table()
     for number in range(5000):
         values[b"%d" % number] = b"x"
-    big = wait(sampling(cluster))[b"big"]
+    big = sampling(cluster).wait()[b"big"]
     assert 0 < big[b"scanned"] < 5000
     assert not big[b"complete"]
     asker = cluster.connect(resp3=True)
-    assert ask(asker, "RAFT.TOPKEYS 1000 3 BIG")[b"big"][b"scanned"] == 5000
+    assert asker.ask("RAFT.TOPKEYS 1000 3 BIG")[b"big"][b"scanned"] == 5000
     asker.send(b"RAFT.TOPKEYS 1000 3 BIG".split())
     assert cluster.connect().ask("FLUSHALL") == OK
-    assert wait(asker)[b"big"][b"complete"]
+    assert asker.wait()[b"big"][b"complete"]
 
 
 def test_a_user_sees_only_keys_that_it_may_read(cluster) -> None:
@@ -81,19 +81,19 @@ def test_a_user_sees_only_keys_that_it_may_read(cluster) -> None:
     client.pipeline(*writes)
     asker = sampling(cluster, "ACL SETUSER ops on nopass +raft.topkeys %R~app:* %W~drop:* db=0", "AUTH ops x")
     client.pipeline(*writes)
-    reply = wait(asker)
+    reply = asker.wait()
     assert names(reply[b"hot"]) == names(reply[b"big"][b"keys"]) == [(0, b"app:1")]
     asker.send(b"RAFT.TOPKEYS 2000 3 BIG".split())
-    assert ask(client, "ACL SETUSER ops resetkeys") == OK
-    assert says(wait(asker), "permissions of this user changed")
+    assert client.ask("ACL SETUSER ops resetkeys") == OK
+    assert says(asker.wait(), "permissions of this user changed")
 
 
 def test_sampling_is_for_one_client_and_ends_with_it(cluster) -> None:
-    wait(sampling(cluster))
+    sampling(cluster).wait()
     assert cluster.frontend.meter.key_sampler is None
     asker = sampling(cluster)
     assert not cluster.frontend.watching, "clients keep their fast path"
-    assert says(wait(sampling(cluster)), "another client")
+    assert says(sampling(cluster).wait(), "another client")
     asker.close()
     cluster.advance(20)
     assert cluster.frontend.meter.key_sampler is None

@@ -12,6 +12,7 @@ from raftkv.commands.replies import OK, Push, Simple
 from raftkv.frontend.parts import tracking
 from raftkv.group.events import KeysChanged
 from raftkv.redis.engine import tables
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
 
 
@@ -25,7 +26,7 @@ EVERYTHING = Push([b"invalidate", None])
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def members(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three members. The clients are connected to the leader or to a follower."""
-    cluster = Cluster(voters=3, at=request.param, newest=True)
+    cluster = Cluster(voters=3, at=request.param)
     yield cluster
     cluster.close()
 
@@ -203,6 +204,7 @@ def test_a_transaction_that_changes_the_mode_loses_no_message(members: Cluster) 
 def test_a_client_of_the_previous_incarnation_drops_everything(cluster: Cluster) -> None:
     reader, writer = caching(cluster), cluster.connect()
     cluster.frontend.tracking.adopt(reader.connection, cluster.frontend.tracking)
+    cluster.advance(2 * IDLE_TICK_INTERVAL_MS)
     assert received(cluster, reader) == [EVERYTHING]
     reader.ask("get a")
     writer.ask("set a 1")
@@ -233,7 +235,7 @@ def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
 @pytest.mark.slow
 def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_again(make_cluster) -> None:
     """The member has a leader, which answers its reads. But it gets no entries, so it sees no change."""
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     reader, writer = caching(cluster), cluster.connect(at=1)
     cluster.replicas[2].disk_room.on_measured(is_enough=False)
     cluster.advance(1000)
@@ -245,7 +247,7 @@ def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_aga
 
 
 def test_with_noloop_a_client_hears_of_its_own_write_if_it_has_read_the_old_value_since(make_cluster) -> None:
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     reader = caching(cluster, "noloop")
     cluster.replicas[2].disk_room.on_measured(is_enough=False)
     cluster.advance(1000)
@@ -260,7 +262,7 @@ def test_with_noloop_a_client_hears_of_its_own_write_if_it_has_read_the_old_valu
     "lines", [["xread streams a 0"], ["get a", "xread streams s 0"], ["xread block 0 streams a 0"]]
 )
 def test_a_command_that_could_block_does_not_let_a_message_overtake_the_reply(make_cluster, lines: list[str]) -> None:
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     reader, writer = caching(cluster), cluster.connect(at=1)
     writer.ask("xadd a 1-0 f v")
     reader.post(*(line.encode().split() for line in lines))

@@ -136,7 +136,7 @@ def told(line: str) -> list[bytes]:
 def test_stories(redis_port: int, protocol: int, through: str) -> None:
     wrong = []
     for name, story in STORIES.items():
-        cluster = Cluster(voters=3, newest=True, at=1 if through == "leader" else 2)
+        cluster = Cluster(voters=3, at=1 if through == "leader" else 2)
         ours = {who: cluster.connect(protocol == 3) for who in "ABC"}
         theirs = {who: RespConnection(redis_port, protocol=protocol) for who in "ABC"}
         theirs["A"].call(b"FLUSHALL")
@@ -718,7 +718,7 @@ def test_hello_changes_the_protocol_of_the_replies_after_it(client: Client) -> N
 def test_hello_changes_the_protocol_of_replies_about_data(
     make_cluster: Callable[..., Cluster], at: int, first: str
 ) -> None:
-    client = make_cluster(voters=3, at=at, newest=True).connect()
+    client = make_cluster(voters=3, at=at).connect()
     client.ask("hset h a 1")
     lines = ["multi", first, "hgetall h", "hello 3", "hgetall h", "hello 2", "hgetall h", "hello 3", "exec"]
     assert client.pipeline(*lines)[-1][1::2] == [[b"a", b"1"], {b"a": b"1"}, [b"a", b"1"]]

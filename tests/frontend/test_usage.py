@@ -19,7 +19,7 @@ def logged(client: Client, kind: str) -> list[tuple[int, list[bytes]]]:
 
 @pytest.mark.parametrize("member", [1, 2])
 def test_large_requests_and_replies_are_logged(make_cluster: Callable[..., Cluster], member: int) -> None:
-    client = make_cluster(voters=3, newest=True).connect(at=member)
+    client = make_cluster(voters=3).connect(at=member)
     value = "x" * 100
     assert client.ask("config set commandlog-request-larger-than 100 commandlog-reply-larger-than 108") == OK
     client.pipeline(f"set a {value}", "get a", "get b", f"auth {value}", f"echo {value}", "multi", "get a", "exec")

@@ -20,7 +20,7 @@ NO_GROUP = "NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GRO
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    cluster = Cluster(voters=3, at=request.param, newest=True)
+    cluster = Cluster(voters=3, at=request.param)
     yield cluster
     cluster.close()
 
@@ -46,7 +46,7 @@ def test_new_entries_wake_all_readers(cluster: Cluster) -> None:
 
 def test_a_follower_reads_by_itself_before_a_client_waits(make_cluster: Callable[..., Cluster]) -> None:
     """If the leader answered, the follower could be behind, and take an old entry for a new one."""
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     seen = cluster.noted(1, Forward)
     reader = wait_for(cluster, "XREAD BLOCK 0 STREAMS s $")
     assert [message.commands for message in seen] == [[]]
@@ -184,7 +184,7 @@ def test_waiting_reads_do_not_fill_the_memory(cluster: Cluster, monkeypatch: pyt
 
 
 def claimed(client: Client) -> list[bytes]:
-    [[_, entries]] = client.receive()
+    [[_, entries]] = client.wait()
     return [entry[0] for entry in entries]
 
 
@@ -235,7 +235,7 @@ def test_a_waiting_read_keeps_its_limits(cluster: Cluster) -> None:
 
 def test_a_claim_at_a_follower_outlasts_the_leader(make_cluster: Callable[..., Cluster]) -> None:
     """The new leader must find out by itself when the entry is old enough."""
-    cluster = make_cluster(voters=3, at=2, newest=True)
+    cluster = make_cluster(voters=3, at=2)
     producer = cluster.connect()
     producer.pipeline("XADD s 1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g ann STREAMS s >")
     client = wait_for(cluster, "XREADGROUP GROUP g bob BLOCK 0 CLAIM 6000 STREAMS s >")

@@ -56,7 +56,7 @@ def start():
     clusters = []
 
     def start(code, voters=1):
-        cluster = EditedCluster(voters, newest=True, snapshot_idle_bytes_max="0", **(flags_for(code) if code else {}))
+        cluster = EditedCluster(voters, snapshot_idle_bytes_max="0", **(flags_for(code) if code else {}))
         cluster.does_jobs = True
         clusters.append(cluster)
         return cluster

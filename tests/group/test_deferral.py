@@ -27,7 +27,7 @@ def low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def cluster_of_three(make_cluster, at: int) -> Cluster:
-    cluster = make_cluster(voters=3, at=at, newest=True)
+    cluster = make_cluster(voters=3, at=at)
     assert cluster.connect().call(*SHORT) == 1  # now the script is expected to be short
     return cluster
 

@@ -302,7 +302,9 @@ def test_an_entry_for_a_deadline_that_does_not_move_is_rare() -> None:
     assert [what for what, _ in member.reported] == ["deadline_ms"], "the fault is reported once"
 
 
-def test_a_new_deadline_in_the_past_gets_an_entry_at_once() -> None:
+def test_a_new_deadline_in_the_past_gets_an_entry_at_once(monkeypatch) -> None:
+    """That is, with the next tick of a busy member."""
+    monkeypatch.setattr("tests.support.driving.Owner.pause_ms", 10)
     member = Alone(Waiting())
     for count in range(1, 5):
         last = member.replica.node.log.last_index

@@ -9,7 +9,6 @@ from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.health.problems import assess
 from raftkv.redis.machine import RedisMachine
-from tests.frontend.test_groups import ask, kill, revive
 from tests.support.extensions import BLOOM, BLOOM_2, restart_with
 from tests.web.test_metrics import samples_of
 
@@ -24,7 +23,7 @@ def deploy(cluster, *members, machine="redis", extension="", upgrade="manual"):
 
 
 def call(cluster, line, at=1):
-    return ask(cluster.connect(at=at), line)
+    return cluster.connect(at=at).ask(line)
 
 
 def finalize(cluster, at=1):
@@ -44,7 +43,7 @@ def status(cluster):
 
 @pytest.fixture
 def shards(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, machine_class=OLD)
+    cluster = make_cluster(voters=3, machine_class=OLD)
     cluster.add_group(2, [4, 5, 6])
     return cluster
 
@@ -65,7 +64,7 @@ def test_one_member_holds_all_shards_even_while_it_is_down(shards):
     deploy(shards, 6, machine=NEW)
     deploy(shards, 1, 2, 3, 4, 5, machine=NEW, upgrade="auto")
     assert not upgraded(shards)
-    kill(shards, 6)
+    shards.kill(6)
     deploy(shards, 1, machine=NEW, upgrade="auto")
     assert "member 6 is not connected" in finalize(shards).text
     assert not upgraded(shards)
@@ -80,10 +79,10 @@ def test_one_member_holds_all_shards_even_while_it_is_down(shards):
 @pytest.mark.long
 def test_a_member_that_has_stopped_may_return_with_the_old_version(shards):
     deploy(shards, *shards.replicas, machine=NEW)
-    kill(shards, 5)
+    shards.kill(5)
     assert "member 5 is not connected" in finalize(shards).text
     shards._flags["machine-class"] = OLD
-    revive(shards, 5)
+    shards.revive(5)
     assert f"member 5 has machine subclass version {RedisMachine.version + 1}" in finalize(shards).text
     assert not upgraded(shards)
 
@@ -103,7 +102,7 @@ def test_a_shard_waits_for_a_member_that_went_back_during_finalization(shards):
 
 
 def test_a_shard_that_is_added_during_a_hold_can_be_rolled_back(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, machine_class=OLD)
+    cluster = make_cluster(voters=3, machine_class=OLD)
     deploy(cluster, 1, 2, 3, machine=NEW)
     cluster.client_port = cluster.open(1)
     cluster.add_group(2, [4])
@@ -113,13 +112,13 @@ def test_a_shard_that_is_added_during_a_hold_can_be_rolled_back(make_cluster):
 
 @pytest.mark.parametrize("machine", ["redis", "register", f"{MACHINES}:Seats", NEW])
 def test_a_new_cluster_is_finalized_from_the_start(make_cluster, machine):
-    cluster = make_cluster(voters=3, newest=True, machine_class=machine, cluster_upgrade="manual")
+    cluster = make_cluster(voters=3, machine_class=machine, cluster_upgrade="manual")
     assert cluster.replicas[3].system_machine.format == NEWEST_FORMAT
     assert (status(cluster).pending, status(cluster).can_roll_back) == ([], False)
 
 
 def test_each_version_of_an_extension_is_held_again(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     for version, old, new, line in ((1, "", BLOOM, "BLOOM.ADD k a"), (2, BLOOM, BLOOM_2, "BLOOM.BLOCKS k")):
         deploy(cluster, 1, 2, 3, extension=new)
         assert HELD in call(cluster, line, at=2).text
@@ -137,7 +136,7 @@ def test_each_version_of_an_extension_is_held_again(make_cluster):
     [("register", "tests.group.test_versions:Newer", "CLEAR", OK), ("redis", f"{MACHINES}:Hits", "HIT k", 1)],
 )
 def test_new_commands_of_a_machine_wait_for_finalization(make_cluster, old, new, line, reply):
-    cluster = make_cluster(voters=3, newest=True, machine_class=old)
+    cluster = make_cluster(voters=3, machine_class=old)
     deploy(cluster, 1, 2, 3, machine=new)
     assert HELD in call(cluster, line, at=2).text
     deploy(cluster, 3, machine=old)
@@ -147,7 +146,7 @@ def test_new_commands_of_a_machine_wait_for_finalization(make_cluster, old, new,
 
 
 def test_options_can_change_during_a_hold(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, machine_class=OLD)
+    cluster = make_cluster(voters=3, machine_class=OLD)
     cluster._flags["machine-options"] = "step=5"
     deploy(cluster, 1, 2, 3, machine=NEW)
     assert call(cluster, "HIT k") == 5
@@ -155,7 +154,7 @@ def test_options_can_change_during_a_hold(make_cluster):
 
 
 def test_a_leader_that_loses_its_quorum_reports_an_unknown_outcome(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, machine_class=OLD)
+    cluster = make_cluster(voters=3, machine_class=OLD)
     deploy(cluster, 1, 2, 3, machine=NEW)
     cluster.cut_off_only({1})
     assert finalize(cluster).text.startswith("UNKNOWN")
@@ -174,7 +173,7 @@ def test_the_format_of_a_later_release_is_refused(make_cluster):
 def test_force_finalizes_without_a_lost_shard(shards):
     deploy(shards, 1, 2, 3, machine=NEW, upgrade="auto")
     assert "differ" in call(shards, "RAFT.UPGRADE FINALIZE FORCE").text
-    kill(shards, 4, 5, 6)
+    shards.kill(4, 5, 6)
     assert "member 4 is not connected" in finalize(shards).text
     assert call(shards, "RAFT.UPGRADE FINALIZE NOW").text == "ERR syntax error"
     assert call(shards, "RAFT.UPGRADE FINALIZE force", at=2) == OK
@@ -187,14 +186,14 @@ def test_a_change_has_an_unknown_outcome_when_the_link_to_its_shard_breaks(shard
     client = shards.connect(at=5)
     shards.cut_off_only({1})
     client.send(line.encode().split())
-    kill(shards, 1)
+    shards.kill(1)
     shards.advance(50)
     assert not client.is_silent
     assert client.receive().text.startswith("UNKNOWN")
 
 
 def test_the_metrics_follow_an_upgrade(make_cluster):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     deploy(cluster, 1, extension=BLOOM)
     watch = HealthWatch(cluster.open(1)._frontend)
 

@@ -20,7 +20,7 @@ MACHINES = "tests.support.configured_machines"
 
 def started(machine, options="", voters=1):
     name = machine if machine == "redis" or ":" in machine else f"{MACHINES}:{machine}"
-    return closing(Cluster(voters=voters, newest=True, machine_class=name, machine_options=options))
+    return closing(Cluster(voters=voters, machine_class=name, machine_options=options))
 
 
 def restart(cluster, member, *, leader=1, **flags):

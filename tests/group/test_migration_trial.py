@@ -20,7 +20,7 @@ FAILURE = "the migration Counter.convert fails: ValueError("
 class Counters(EditedCluster):
     def __init__(self, directory, source, voters, **flags):
         self._directory = directory
-        super().__init__(voters, newest=True, machine=self._load(source), snapshot_idle_bytes_max="0", **flags)
+        super().__init__(voters, machine=self._load(source), snapshot_idle_bytes_max="0", **flags)
         self.does_jobs = True
 
     def _load(self, source):

@@ -9,7 +9,7 @@ from raftkv.raft.messages import AppendReply
 
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_a_healthy_leader_says_that_it_is_overloaded(make_cluster, monkeypatch, at: int) -> None:
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     client = cluster.connect(at=at)
     with monkeypatch.context() as patch:
         patch.setattr(Proposer, "has_room", False)  # as if other writes filled every entry
@@ -20,7 +20,7 @@ def test_a_healthy_leader_says_that_it_is_overloaded(make_cluster, monkeypatch, 
 
 
 def test_a_leader_whose_followers_store_nothing_blames_the_quorum(make_cluster, monkeypatch) -> None:
-    cluster = make_cluster(voters=3, newest=True, raft_proposals_inflight_max="1")
+    cluster = make_cluster(voters=3, raft_proposals_inflight_max="1")
     deliver = cluster.deliver
     monkeypatch.setattr(
         cluster, "deliver", lambda at, sends: deliver(at, [each for each in sends if type(each[1]) is not AppendReply])

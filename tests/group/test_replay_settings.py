@@ -88,7 +88,7 @@ def test_code_that_executes_entries_imports_no_settings_but_constants():
 @pytest.mark.long
 @pytest.mark.parametrize(("name", "value"), OTHER_VALUES.items())
 def test_a_follower_with_another_value_gets_the_same_state(name, value):
-    with closing(Cluster(voters=3, newest=True)) as cluster:
+    with closing(Cluster(voters=3)) as cluster:
         cluster._flags[name.replace(".", "-").replace("_", "-")] = value
         cluster.restart(2)
         cluster.open(2)

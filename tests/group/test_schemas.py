@@ -46,7 +46,7 @@ MORE_WALLET_FIELDS = edited(WALLET, {"    cents: int": "    is_frozen: bool = Fa
 @contextmanager
 def running(workload, voters=1, has_snapshot=False, **flags):
     flags["snapshot_idle_bytes_max"] = "0"
-    with closing(Cluster(voters, newest=True, **settings_of(workload.source), **workload.settings, **flags)) as cluster:
+    with closing(Cluster(voters, **settings_of(workload.source), **workload.settings, **flags)) as cluster:
         cluster.connect().pipeline(*workload.writes)
         cluster._flags.pop("machine-options", None)
         if has_snapshot:

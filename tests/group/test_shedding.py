@@ -15,7 +15,7 @@ from raftkv.wire.peer import ABANDONED_PROTOCOL, Forward, ForwardsAbandoned
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(voters=3, newest=True, client_turn_commands_max="3")
+    return make_cluster(voters=3, client_turn_commands_max="3")
 
 
 @contextmanager

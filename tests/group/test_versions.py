@@ -16,6 +16,7 @@ from raftkv.group.settings import GroupSettings
 from raftkv.group.system.machine_record import record_in
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
 from tests.support.cluster import Client, Cluster
 
@@ -44,14 +45,14 @@ def _size(machine: Newer, argv: list[bytes]) -> Reply:
 @pytest.fixture
 def three() -> Iterator[Cluster]:
     """The leader has the newer machine. The other members tell their versions when links open."""
-    cluster = Cluster(voters=3, machine_class=f"{__name__}:Newer")
+    cluster = Cluster(voters=3, version=1, machine_class=f"{__name__}:Newer")
     yield cluster
     cluster.close()
 
 
 def say(three: Cluster, peer: int, version: int) -> None:
     three.announce_version(peer, version)
-    three.advance(50)
+    three.advance(IDLE_TICK_INTERVAL_MS)
 
 
 def refused(client: Client, line: str) -> str:
@@ -81,7 +82,7 @@ def test_a_newer_command_is_refused_alone_until_every_member_has_it(three: Clust
 
 
 def test_a_follower_that_answers_reads_itself_refuses_newer_commands() -> None:
-    three = Cluster(voters=3, at=2, machine_class=f"{__name__}:Newer")
+    three = Cluster(voters=3, version=1, at=2, machine_class=f"{__name__}:Newer")
     client = three.connect()
     assert client.ask("SET abc") == OK
     assert "'size' needs version 2 of the machine 'register'" in refused(client, "SIZE")
@@ -96,7 +97,7 @@ def test_a_follower_that_answers_reads_itself_refuses_newer_commands() -> None:
 def test_a_leader_with_older_software_gets_no_newer_commands() -> None:
     """It would let them into the log, because it takes them for wrong commands. Only the newer members would execute
     them."""
-    three = Cluster(voters=3, at=2, machine_class=f"{__name__}:Newer")
+    three = Cluster(voters=3, version=1, at=2, machine_class=f"{__name__}:Newer")
     leader = three.replicas[1]
     leader.machine.commands, leader.admission.versions._newest = RegisterMachine().commands, 1
     leader.admission.follow_system_state()
@@ -114,6 +115,7 @@ def test_a_leader_with_older_software_gets_no_newer_commands() -> None:
 def test_a_member_that_was_never_heard_counts_as_older(three: Cluster) -> None:
     client = three.connect()
     say(three, 2, 2)
+    three.kill(3)
     del three.replicas[1].admission.versions.known[3]
     assert "member 3 has not been heard since this leader started" in refused(client, "CLEAR")
 

@@ -45,7 +45,7 @@ def test_the_manual_names_an_alert_for_each_problem(kind):
 
 @pytest.mark.parametrize(("error", "resolution"), RESOLVED_BY.items())
 def test_an_error_is_a_problem_until_it_is_resolved(make_cluster, error, resolution):
-    frontend = make_cluster(newest=True).frontend
+    frontend = make_cluster().frontend
     for event, expected in ((error, [error]), ("other", [error]), (resolution, [])):
         frontend.log.log(logging.INFO, event)
         assert [problem.kind for problem in assess([own_report(frontend)]).problems] == expected

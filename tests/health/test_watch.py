@@ -13,8 +13,6 @@ from raftkv.frontend.handlers.info import fields_of
 from raftkv.frontend.health_watch import LOOKS_MIN, HealthWatch, own_report
 from raftkv.web.metrics import metrics_of
 from raftkv.wire.peer import BackupOffer, HealthReport
-from tests.frontend.test_groups import ask, pipeline
-from tests.support.cluster import kill
 from tests.support.moving import SPREAD
 
 
@@ -22,7 +20,7 @@ class Watched:
     def __init__(self, cluster) -> None:
         cluster.add_group(2, [4, 5, 6])
         self.cluster, self.client = cluster, cluster.connect()
-        assert ask(self.client, SPREAD) == OK
+        assert self.client.ask(SPREAD) == OK
         self.frontends = {member: cluster.open(member)._frontend for member in (4, 5, 6, 1)}
         self.watches = {member: HealthWatch(frontend) for member, frontend in self.frontends.items()}
         self.logged = []
@@ -42,7 +40,7 @@ class Watched:
 
 @pytest.fixture
 def watched(make_cluster) -> Watched:
-    return Watched(make_cluster(newest=True))
+    return Watched(make_cluster())
 
 
 @pytest.mark.long
@@ -53,7 +51,7 @@ def test_a_full_group_is_named_at_a_member_of_another_group(watched) -> None:
     memory.look, memory.excess_bytes = lambda *_: False, 1
     watched.pass_seconds(1)
     assert "shard 2 is out of memory" in str(watched.client.ask("MEMORY DOCTOR"))
-    assert ask(watched.client, "SET a 1") == MEMORY_FULL.in_group(2)
+    assert watched.client.ask("SET a 1") == MEMORY_FULL.in_group(2)
     assert watched.logged == []
     watched.pass_seconds()
     assert 'raftkv_problem{group="2",kind="memory_full",severity="critical"} 1' in metrics_of(watched.cluster.frontend)
@@ -71,7 +69,7 @@ def test_a_group_without_the_archive_of_the_others(watched) -> None:
 def test_a_dead_group_holds_up_a_move_and_an_acl_change(watched) -> None:
     watched.cluster.cut_off.update((4, 5, 6))
     watched.client.send(b"RAFT.GROUP MOVE 0 1".split())
-    kill(watched.cluster, 4, 5, 6)
+    watched.cluster.kill(4, 5, 6)
     watched.cluster.connect().send(b"ACL SETUSER app on".split())
     watched.pass_seconds()
     assert watched.problems == [("no_quorum", 2), ("acl_behind", 2), ("move_stuck", 2)]
@@ -105,7 +103,7 @@ def test_a_silent_member_is_down_unless_its_release_sends_no_reports(watched) ->
 def test_load_counts_once_in_the_group_that_executes_it(watched, lines, loads) -> None:
     watched.pass_seconds(1)
     for client in (watched.client, watched.cluster.connect(at=5)):
-        pipeline(client, *lines)
+        client.pipeline(*lines)
     watched.pass_seconds(1)
     frontend = watched.cluster.frontend
     groups = frontend.reports.assess(own_report(frontend)).groups
@@ -116,32 +114,32 @@ def test_load_counts_once_in_the_group_that_executes_it(watched, lines, loads) -
 def test_hot_keys_of_cross_shard_commands_are_seen_by_their_owner(watched, through) -> None:
     asker, client = watched.cluster.connect(at=4, resp3=True), watched.cluster.connect(at=through)
     asker.send(b"RAFT.TOPKEYS 900 9".split())
-    assert ask(client, "MSET {a}1 x b x") == OK
-    pipeline(client, "INCR {b}n", "INCR {a}2", "INCR {b}n", "INCR {a}2")
-    ask(client, "MGET {a}3 b")
-    pipeline(client, "GET b", "GET {a}4", "GET b", "GET {a}4")
-    hot = {each[b"key"]: (each[b"reads"], each[b"writes"]) for each in asker.receive()[b"hot"]}
+    assert client.ask("MSET {a}1 x b x") == OK
+    client.pipeline("INCR {b}n", "INCR {a}2", "INCR {b}n", "INCR {a}2")
+    client.ask("MGET {a}3 b")
+    client.pipeline("GET b", "GET {a}4", "GET b", "GET {a}4")
+    hot = {each[b"key"]: (each[b"reads"], each[b"writes"]) for each in asker.wait()[b"hot"]}
     assert hot == {b"{a}1": (0, 1), b"{a}2": (0, 2), b"{a}3": (1, 0), b"{a}4": (2, 0)}
 
 
 def test_info_keyspace_counts_all_groups_and_metrics_only_the_own(watched) -> None:
     frontend = watched.cluster.frontend
-    assert ask(watched.client, "RAFT.GROUP MOVE 1 2") == OK
-    pipeline(watched.client, "MSET a 1 b 1 c 1 d 1", "EXPIRE a 1000", "EXPIRE b 3000", "SELECT 1", "SET x 1")
+    assert watched.client.ask("RAFT.GROUP MOVE 1 2") == OK
+    watched.client.pipeline("MSET a 1 b 1 c 1 d 1", "EXPIRE a 1000", "EXPIRE b 3000", "SELECT 1", "SET x 1")
     watched.pass_seconds(1)
     keys, expires, mean, _ = fields_of(frontend, "keyspace")["db0"].split(",")
     assert (keys, expires) == ("keys=4", "expires=2")
     assert int(mean.removeprefix("avg_ttl=")) == pytest.approx(2_000_000, abs=5000)
     assert fields_of(frontend, "shard")["shard_db0"].startswith("keys=2,")
     assert 'raftkv_keys{group="1",db="db0"} 2\n' in metrics_of(frontend)
-    kill(watched.cluster, 4, 5, 6)
+    watched.cluster.kill(4, 5, 6)
     watched.pass_seconds()
     assert fields_of(frontend, "keyspace")["db1"] == "keys=1,expires=0,avg_ttl=0,subexpiry=0"
 
 
 def test_with_redirects_info_keyspace_has_one_shard_as_in_redis_cluster(make_cluster) -> None:
-    watched = Watched(make_cluster(newest=True, client_routing="redirect"))
-    assert ask(watched.cluster.connect(at=4), "SET a 1") == OK
+    watched = Watched(make_cluster(client_routing="redirect"))
+    assert watched.cluster.connect(at=4).ask("SET a 1") == OK
     watched.pass_seconds(1)
     assert fields_of(watched.cluster.frontend, "keyspace") == {}
 

@@ -30,7 +30,7 @@ from raftkv.redis.registry import COMMANDS
 from tests.hostile import rushes
 from tests.hostile.extremes import ALL_KEYS, PREPARATION, Argv, Extremes
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
-from tests.integration.test_verify import wait_verdicts
+from tests.support.verdicts import wait_verdicts
 
 MEANT_TO_DISTURB: Final = frozenset(
     {

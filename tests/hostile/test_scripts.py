@@ -7,7 +7,7 @@ import pytest
 
 from tests.hostile.test_commands import check_all_serve
 from tests.integration.cluster import Client, Cluster, ReplyError
-from tests.integration.test_verify import verify
+from tests.support.verdicts import verify
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]
 

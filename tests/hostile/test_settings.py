@@ -15,7 +15,8 @@ from raftkv.settings import SETTINGS
 from tests.frontend.test_every_setting import OF_MACHINE, values_of
 from tests.hostile.extremes import PREPARATION
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
-from tests.integration.test_verify import fill, wait_verdicts
+from tests.integration.test_verify import fill
+from tests.support.verdicts import wait_verdicts
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
-from tests.integration.test_verify import wait_verdicts
+from tests.support.verdicts import wait_verdicts
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

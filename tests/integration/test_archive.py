@@ -4,49 +4,17 @@ from __future__ import annotations
 
 import re
 import shutil
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
 
 from raftkv.archive import present
-from raftkv.cli.archive import machine_maker
 from raftkv.cli.commands import app
-from raftkv.cli.past import state_at
-from raftkv.cli.source import opened
-from raftkv.storage.archive import archives_in
-from raftkv.storage.files import Files
-from raftkv.storage.stores import Directory
-from tests.integration.cluster import Cluster, Member, wait_until
-from tests.support.archives import persistence, restored, wait_archived
-from tests.support.forked import run_raftkv
+from tests.integration.cluster import Cluster, wait_until
+from tests.support.archives import flags, persistence, raftkv, restored, values_at, wait_archived, wait_written
 
 pytestmark = pytest.mark.processes
-
-
-def flags(archive: Path, *more: str) -> list[str]:
-    return ["--backup-directory", str(archive), "--backup-log-every", "50ms", *more]
-
-
-def raftkv(*args: object, code: int = 0) -> str:
-    found, output = run_raftkv(*args)
-    assert found == code, output
-    return output
-
-
-def wait_written(archive: Path, member: Member) -> None:
-    """Like `wait_archived`, for a directory with one archive. INFO would tell it up to a second later."""
-    commit = member.status()["commit"]
-    wait_until(
-        "the archive has all",
-        lambda: any(each.end.last >= commit for each in archives_in(Directory(Files()), str(archive))),
-    )
-
-
-def values_at(archive: Path, until: str = "") -> dict[bytes, object]:
-    with opened(str(archive), None) as source:
-        return state_at(source, until, "", machine_maker("", None)).machine.keyspace.databases[0].values
 
 
 @pytest.fixture(scope="module")

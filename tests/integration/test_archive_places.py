@@ -11,8 +11,7 @@ from raftkv.storage.archive_place import ArchivePlace
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
 from tests.integration.cluster import Cluster, wait_until
-from tests.integration.test_archive import flags, raftkv, values_at
-from tests.support.archives import persistence, wait_archived
+from tests.support.archives import flags, persistence, raftkv, values_at, wait_archived
 from tests.support.keys import new_key
 
 

@@ -4,8 +4,7 @@ import pytest
 
 from tests.integration.cluster import wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.test_archive import flags, raftkv
-from tests.support.archives import persistence, wait_archived
+from tests.support.archives import flags, persistence, raftkv, wait_archived
 from tests.support.forked import run_raftkv
 from tests.support.keys import new_key
 

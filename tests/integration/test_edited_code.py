@@ -15,9 +15,8 @@ import pytest
 import raftkv
 from tests.integration.cluster import Cluster, free_ports, wait_until
 from tests.integration.groups import GroupedCluster
-from tests.integration.test_archive import flags as archive_flags
-from tests.integration.test_archive import wait_written
-from tests.support.archives import restored, wait_archived
+from tests.support.archives import flags as archive_flags
+from tests.support.archives import restored, wait_archived, wait_written
 from tests.support.code_as_text import edited
 from tests.support.edited_programs import (
     BANK,

@@ -18,8 +18,7 @@ from raftkv.migration.applying import ImportWriter, position_to_apply
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, _Home
 from tests.integration.cluster import Client, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.test_archive import flags, raftkv
-from tests.support.archives import restored
+from tests.support.archives import flags, raftkv, restored
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import encode_command, start_redis_server
 

@@ -16,8 +16,7 @@ from raftkv.storage.archive import read_log
 from raftkv.storage.files import Files
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.test_archive import flags, raftkv
-from tests.support.archives import archives, restored, values_in
+from tests.support.archives import archives, flags, raftkv, restored, values_in
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 

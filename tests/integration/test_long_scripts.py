@@ -11,8 +11,8 @@ import pytest
 from raftkv.redis.scripting.host import sha_of
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.integration.test_health import wait_for
-from tests.integration.test_verify import verify
 from tests.support.ports import free_ports
+from tests.support.verdicts import verify
 from tests.web.test_health_checks import ask
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]

@@ -14,8 +14,7 @@ import pytest
 from raftkv.commands.keys import hash_slot
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, divide, named
-from tests.integration.test_archive import flags, raftkv
-from tests.support.archives import restored
+from tests.support.archives import flags, raftkv, restored
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

@@ -25,7 +25,10 @@ from tests.integration.old_groups import (
 )
 from tests.support.archives import restored
 
-pytestmark = [pytest.mark.processes, pytest.mark.parametrize("version", ["46b5b564", "255a8354", "906ae97a", "1b0beb6d"])]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.parametrize("version", ["46b5b564", "255a8354", "906ae97a", "1b0beb6d"]),
+]
 
 DATA = Path(__file__).parent.parent / "data"
 

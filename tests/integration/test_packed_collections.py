@@ -6,9 +6,9 @@ import pytest
 
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError
-from tests.integration.test_verify import wait_verdicts
 from tests.redis_machine.both_forms import DIRECT, OTHERS, STREAMS, command
 from tests.support.releases import LAST_RELEASE, use_release
+from tests.support.verdicts import wait_verdicts
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

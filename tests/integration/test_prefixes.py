@@ -9,8 +9,7 @@ import pytest
 from raftkv.client.admin import AdminClient
 from tests.integration.cluster import wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.test_archive import raftkv
-from tests.support.archives import values_in
+from tests.support.archives import raftkv, values_in
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

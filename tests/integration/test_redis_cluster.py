@@ -17,8 +17,8 @@ from raftkv.migration.source import SourceAddress
 from raftkv.settings import OWN_CLIENT_NAME
 from tests.integration.cluster import Client, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
-from tests.integration.test_archive import raftkv
 from tests.integration.test_groups_data import follow
+from tests.support.archives import raftkv
 from tests.support.ports import free_ports
 from tests.support.redis_server import start_redis_server
 

@@ -10,8 +10,7 @@ import pytest
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import PIECE_BYTES
 from tests.integration.cluster import Cluster, wait_until
-from tests.integration.test_archive import flags, raftkv
-from tests.support.archives import persistence, restored, wait_archived
+from tests.support.archives import flags, persistence, raftkv, restored, wait_archived
 from tests.support.keys import new_key
 from tests.support.s3 import S3Server
 

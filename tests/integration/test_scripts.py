@@ -9,9 +9,9 @@ import redis
 
 from raftkv.commands.replies import Error
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
-from tests.integration.test_verify import verify
 from tests.lua.programs import comparable, generate
 from tests.support.redis_server import RespConnection, start_redis_server
+from tests.support.verdicts import verify
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis]
 

@@ -11,7 +11,7 @@ from raftkv.redis.registry import SPECS
 from tests.documents import test_commands as documents
 from tests.integration.cluster import Cluster, ReplyError
 from tests.redis_machine.casework import words
-from tests.redis_machine.test_against_redis import CASES
+from tests.support.cases import CASES
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

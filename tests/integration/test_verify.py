@@ -6,7 +6,6 @@ import contextlib
 import hashlib
 from pathlib import Path
 from random import Random
-from typing import Any
 
 import pytest
 from typer.testing import CliRunner
@@ -15,31 +14,9 @@ from raftkv.cli.commands import app
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.workload import Load
 from tests.redis_machine.one_log import scripts
+from tests.support.verdicts import verify, wait_verdicts
 
 pytestmark = pytest.mark.processes
-
-
-def verify(member: Member) -> dict[str, Any]:
-    with member.client(timeout_s=60) as client:
-        flat = client("RAFT.VERIFY")
-    top = dict(zip(flat[::2], flat[1::2], strict=True))
-    members = [dict(zip(each[::2], each[1::2], strict=True)) for each in top[b"members"]]
-    return {
-        "index": top[b"index"],
-        "equal": top[b"equal"],
-        "verdicts": {each[b"id"]: each[b"verdict"].decode() for each in members},
-    }
-
-
-def wait_verdicts(member: Member, words: set[str]) -> dict[str, Any]:
-    """Wait until the members' verdicts are exactly `words`. A member that is not connected yet gives no verdict. If a
-    consistency check is already running, its result is returned."""
-
-    def found() -> dict[str, Any] | None:
-        last = verify(member)
-        return last if set(last["verdicts"].values()) == words else None
-
-    return wait_until(f"the verdicts are {words}", found)
 
 
 def fill(client: Client, keys: int) -> None:

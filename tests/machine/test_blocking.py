@@ -65,7 +65,7 @@ class Semaphores(raftkv.Machine):
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(voters=3, newest=True, machine_class=f"{__name__}:Semaphores")
+    return make_cluster(voters=3, machine_class=f"{__name__}:Semaphores")
 
 
 def blocked(cluster, line, at=2):
@@ -89,7 +89,7 @@ def test_writes_wake_clients_of_all_members_in_order(cluster, client):
 def test_timers_and_system_writes_wake_a_client(cluster, client, key, command):
     worker = blocked(cluster, f"ACQUIRE {key} w 0")
     client.ask(command)
-    assert worker.receive() == b"w"
+    assert worker.wait() == b"w"
 
 
 def test_waiting_adds_no_entry_and_ends_at_the_timeout(cluster):
@@ -97,7 +97,7 @@ def test_waiting_adds_no_entry_and_ends_at_the_timeout(cluster):
     applied = cluster.replicas[1].applied
     worker = blocked(cluster, "ACQUIRE a w 500")
     EVALUATED.clear()
-    assert worker.receive() == NULL_ARRAY
+    assert worker.wait() == NULL_ARRAY
     assert (cluster.replicas[1].applied, EVALUATED) == (applied, [])
 
 

@@ -56,7 +56,7 @@ def test_the_harness_lists_the_messages():
 
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_a_subscriber_gets_nothing_from_a_refused_command(make_cluster, at):
-    cluster = make_cluster(voters=3, newest=True, machine_class=f"{__name__}:Bell")
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:Bell")
     subscriber = cluster.connect(at=at)
     subscriber.ask("SUBSCRIBE bell")
     cluster.connect().pipeline("ring refused", "ring ding")
@@ -68,7 +68,7 @@ def test_a_subscriber_gets_nothing_from_a_refused_command(make_cluster, at):
 @pytest.mark.slow
 @pytest.mark.parametrize(("machine", "messages"), [("TunedBell", [b"1"]), ("BrokenBell", [])])
 def test_the_trial_of_a_migration_publishes_nothing(make_cluster, machine, messages):
-    cluster = make_cluster(newest=True, machine_class=f"{__name__}:Bell")
+    cluster = make_cluster(machine_class=f"{__name__}:Bell")
     cluster.connect().ask("ring ding")
     cluster._flags["machine-class"] = f"{__name__}:{machine}"
     cluster.restart(1)

@@ -47,7 +47,7 @@ class LowLevel(RegisterMachine):
 
 @pytest.fixture
 def start(make_cluster):
-    return lambda machine: make_cluster(voters=3, newest=True, machine_class=f"{__name__}:{machine.__name__}")
+    return lambda machine: make_cluster(voters=3, machine_class=f"{__name__}:{machine.__name__}")
 
 
 def elect(cluster, member):

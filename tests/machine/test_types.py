@@ -210,7 +210,7 @@ def test_a_durable_effect_gets_what_a_snapshot_would_give_it():
 
 
 def test_a_member_documents_and_replays_such_commands():
-    with closing(Cluster(1, newest=True, machine_class=f"{__name__}:Shop")) as cluster:
+    with closing(Cluster(1, machine_class=f"{__name__}:Shop")) as cluster:
         assert "examples" not in (docs := repr(cluster.connect().ask("COMMAND DOCS place")))
         assert "price" in docs
         cluster.connect().call(*map(str.encode, PLACE))

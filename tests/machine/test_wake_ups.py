@@ -91,7 +91,7 @@ class Board(Base):
 
 
 def new_cluster(voters=1):
-    return closing(Cluster(voters, newest=True, machine_class=f"{__name__}:Board"))
+    return closing(Cluster(voters, machine_class=f"{__name__}:Board"))
 
 
 def blocked(cluster, line):

@@ -16,8 +16,8 @@ from raftkv.migration.applying import ImportWriter
 from raftkv.migration.carrier import Carrier, Position
 from raftkv.migration.rdb_file import BESIDE, Key
 from tests.migration.files import key, rdb
-from tests.migration.test_loading import MachineCarrier
 from tests.redis_machine.rdb.made import payload, string
+from tests.support.carrier import MachineCarrier
 from tests.support.redis_server import RespConnection, encode_command, start_redis_server
 from tests.support.waiting import wait_until
 

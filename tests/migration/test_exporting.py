@@ -19,8 +19,8 @@ from raftkv.redis.rdb.type_numbers import STREAM_2
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
 from tests.migration.files import store
-from tests.migration.test_loading import MachineCarrier, load
 from tests.redis_machine.casework import START_MS, MachineClient
+from tests.support.carrier import MachineCarrier, load
 
 DATE_AHEAD_MS = 1_700_000_000_000
 META = SnapshotMeta(7, 1, START_MS, b"", "redis", 5, "cluster", START_MS + DATE_AHEAD_MS)

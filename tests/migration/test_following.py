@@ -22,8 +22,8 @@ from raftkv.migration.loading import BATCH_COMMANDS_MAX
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.source import PART_BYTES, Copy, ReplicaLink, SourceAddress, Spool, _Conversation
 from tests.migration.files import key, rdb, store
-from tests.migration.test_loading import MachineCarrier
 from tests.redis_machine.rdb.made import payload, string
+from tests.support.carrier import MachineCarrier
 from tests.support.certificates import CertificateAuthority
 from tests.support.redis_server import encode_command
 

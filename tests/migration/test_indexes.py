@@ -13,7 +13,8 @@ from raftkv.migration.source import SourceAddress
 from raftkv.redis.types.module.rdb import module_id
 from raftkv.testing import EmbeddedCluster
 from tests.migration.files import key, rdb, store
-from tests.migration.test_loading import WORD, MachineCarrier, load
+from tests.migration.test_loading import WORD
+from tests.support.carrier import MachineCarrier, load
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import encode_command
 

@@ -5,78 +5,25 @@ from __future__ import annotations
 import gzip
 import lzma
 import struct
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
 import pytest
 import trio
 
-from raftkv.commands.replies import Error
-from raftkv.errors import CommandError, YourFault
+from raftkv.errors import YourFault
 from raftkv.migration import values
-from raftkv.migration.carrier import Carrier, ImportCommand, Position
-from raftkv.migration.layout import Layout
-from raftkv.migration.loading import EXISTS, EXPIRED, Loader, Report, delete_half
-from raftkv.migration.rdb_file import RdbFile
+from raftkv.migration.carrier import Carrier
+from raftkv.migration.loading import EXISTS, EXPIRED, delete_half
 from tests.migration.files import key, rdb, store
 from tests.redis_machine.casework import MachineClient
 from tests.redis_machine.rdb import made
 from tests.redis_machine.rdb.made import OLD_FORMS, length, listpack, payload, string, strings
 from tests.redis_machine.rdb.test_streams import stream
+from tests.support.carrier import MachineCarrier, load
 
 LATE_MS = 9_999_999_999_999
 WORD = payload(0, string(b"word"))
-
-
-class MachineCarrier:
-    """Takes the place of a `Carrier`."""
-
-    def __init__(self) -> None:
-        self.client = MachineClient()
-        self.steps: list[ImportCommand] = []
-        self.stream, self.layout = b"", Layout()
-
-    async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
-        self.steps += steps
-        return [self.call(step.database, *step.args) for step in steps]
-
-    async def finish(self) -> None:
-        self.steps.clear()
-
-    async def ask(self, *commands: Sequence[Any]) -> list[Any]:
-        database, replies = 0, []
-        for command in commands:
-            if command[0] == "SELECT":
-                database = command[1]
-                replies.append(None)
-            else:
-                replies.append(self.call(database, *command))
-        return replies
-
-    async def keyspace(self) -> str:
-        return "".join(f"{name}:{text}\n" for name, text in self.client.machine.info()["Keyspace"].items())
-
-    def call(self, database: int, *args: Any) -> Any:
-        self.client.database = database
-        reply = self.client.call(*(arg if isinstance(arg, bytes) else str(arg).encode() for arg in args))
-        return CommandError(reply.text) if isinstance(reply, Error) else reply
-
-
-def load(carrier: MachineCarrier, path: str, *, replace: bool = False) -> Report:
-    async def run() -> Report:
-        loader = Loader(
-            file,
-            cast(Carrier, carrier),
-            replace=replace,
-            deadline_of=lambda deadline_ms: deadline_ms if deadline_ms > 1000 else None,
-            position=Position(),
-        )
-        return await loader.load(lambda _: None)
-
-    with RdbFile(path) as file:
-        file.verify(lambda _: None)
-        return trio.run(run)
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ from raftkv.migration.deadlines import SLEEP_MS
 from raftkv.migration.following import Follower
 from raftkv.migration.loading import Report
 from raftkv.migration.source import ReplicaLink, SourceAddress, newest_offset
-from tests.migration.test_loading import MachineCarrier
+from tests.support.carrier import MachineCarrier
 from tests.support.redis_server import RespConnection, start_redis_sentinel, start_redis_server
 from tests.support.waiting import let_run_until
 

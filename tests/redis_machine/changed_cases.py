@@ -21,8 +21,8 @@ from tests.redis_machine.casework import words
 from tests.redis_machine.differential import same_reply
 from tests.redis_machine.newer_servers import as_in_redis_7
 from tests.redis_machine.servers import REDIS_7
-from tests.redis_machine.test_against_redis import SHARED
 from tests.redis_machine.words import Argv
+from tests.support.cases import SHARED
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -72,7 +72,7 @@ def differences(port: int, count: int, seed: int) -> Iterator[str]:
     """Play `count` changed cases on both servers. Yield a text for each that shows a difference. `port`: of a
     redis-server that nobody else uses."""
     random = Random(seed)
-    cluster = Cluster(newest=True)
+    cluster = Cluster()
     for number in range(count):
         resp3 = number % 2 == 1
         with RespConnection(port, protocol=2 + resp3) as theirs:

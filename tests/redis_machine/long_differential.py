@@ -26,9 +26,9 @@ from tests.redis_machine.differential import FAMILIES, families
 from tests.redis_machine.newer_servers import OPTIONS
 from tests.redis_machine.servers import Server
 from tests.redis_machine.side_by_side import MARKS, MODES, Marks, Mode, Sides
-from tests.redis_machine.test_against_redis import CASES
 from tests.redis_machine.test_notifications import compare
 from tests.redis_machine.words import DATABASES, Argv
+from tests.support.cases import CASES
 from tests.support.redis_server import RespConnection, start_redis_server
 from tests.support.server_programs import server_program
 

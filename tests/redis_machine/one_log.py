@@ -25,8 +25,8 @@ from tests.hostile.extremes import PREPARATION, Extremes
 from tests.lua.programs import generate
 from tests.redis_machine.casework import MachineClient, words
 from tests.redis_machine.changed_cases import changed
-from tests.redis_machine.test_against_redis import CASES
 from tests.redis_machine.words import Argv
+from tests.support.cases import CASES
 
 PROGRAMS: Final = 150
 ABSURD: Final = 1500

@@ -116,7 +116,7 @@ class Sides:
     the same meaning as in `Mode`."""
 
     def __init__(self, redis_port: int, at: int = 1, server: Server = REDIS_7) -> None:
-        self._cluster = Cluster(voters=3, at=at, newest=True)
+        self._cluster = Cluster(voters=3, at=at)
         self._redis_port, self._server = redis_port, server
         self._pairs: list[Pair] = []
         self._watchers: dict[bytes, Pair] = {}

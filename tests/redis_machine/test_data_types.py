@@ -279,7 +279,7 @@ def filled(example):
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(newest=True, machine_class=MACHINE)
+    return make_cluster(machine_class=MACHINE)
 
 
 @pytest.fixture
@@ -449,7 +449,7 @@ def test_a_new_command_is_split_and_merged_as_its_spec_says(sharded):
 
 
 def test_other_machines_do_not_have_the_type(make_cluster):
-    own, other = MachineClient(new_machine()), make_cluster(newest=True).connect()
+    own, other = MachineClient(new_machine()), make_cluster().connect()
     assert ask(own, "VISIT.ADD k ann *") == 1
     assert "unknown command" in other.ask("VISIT.ADD k ann *").text
     assert "Unknown command or category" in other.ask("ACL SETUSER ann +@visit").text

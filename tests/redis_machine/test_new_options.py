@@ -162,9 +162,8 @@ def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
 @pytest.fixture
 def upgrading() -> Iterator[Cluster]:
     """Member 3 is not upgraded yet."""
-    cluster = Cluster(voters=3)
+    cluster = Cluster(voters=3, version=SECOND_RELEASE)
     cluster.announce_version(2, NEWEST)
-    cluster.announce_version(3, SECOND_RELEASE)
     cluster.advance(100)
     yield cluster
     cluster.close()

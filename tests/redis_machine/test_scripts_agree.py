@@ -425,7 +425,7 @@ def test_a_script_changes_a_watched_key(client: Client) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("at", [1, 2])
 def test_scripts_run_through_any_member(at: int) -> None:
-    cluster = Cluster(voters=3, newest=True, at=at)
+    cluster = Cluster(voters=3, at=at)
     try:
         cluster.advance(100)
         client = cluster.connect()

@@ -135,7 +135,7 @@ def prefixes_in(sequences) -> list[str]:
 
 def compare(redis_port: int, family: str, seed_number: int) -> Comparison:
     resp3 = seed_number % 2 == 1
-    with closing(Cluster(voters=3, newest=True)) as cluster, RespConnection(redis_port, protocol=2 + resp3) as redis:
+    with closing(Cluster(voters=3)) as cluster, RespConnection(redis_port, protocol=2 + resp3) as redis:
         sequences = draw_sequences(family, seed_number, 8)
         redis.call(b"SCRIPT", b"FLUSH")
         cluster.now_ms = int(redis.call(b"TIME")[0]) * 1000

@@ -121,7 +121,7 @@ class ClusterSide:
     """Three members in one thread. Clients talk to the member `at`; member 1 leads."""
 
     def __init__(self, at: int) -> None:
-        self._cluster = Cluster(voters=3, at=at, newest=True)
+        self._cluster = Cluster(voters=3, at=at)
         self._clients = [self._cluster.connect() for _ in range(CLIENTS)]
 
     def tell(self, client: int, step: Step, expected: Collection[int] = ()) -> Heard:

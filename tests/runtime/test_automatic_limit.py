@@ -25,7 +25,7 @@ def served_in_1000_mb(monkeypatch) -> None:
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
 def client_at(request, make_cluster, monkeypatch):
     """Returns a function that sets the memory of all members, and returns a client."""
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.open(2)
     client = cluster.connect(at=request.param)
 

@@ -14,7 +14,7 @@ from raftkv.group.snapshots import log_length
 from raftkv.runtime import backups, clock
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files
-from tests.integration.test_archive import values_at
+from tests.support.archives import values_at
 from tests.support.keys import new_key
 from tests.support.waiting import let_run_until
 

@@ -11,6 +11,7 @@ from raftkv.group.parts import eviction
 from raftkv.group.replica import Replica
 from raftkv.machine.internal_commands import EVICT
 from raftkv.redis.machine import RedisMachine
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.runtime.memory import MemoryGauge
 from raftkv.wire.peer import KeysRead, MemoryExcess
 from tests.support.cluster import Cluster
@@ -51,7 +52,7 @@ class DataGauge(MemoryGauge):
 
 
 def cache(make_cluster: Callable[..., Cluster], policy: str = "allkeys-lru", **arguments: int) -> Cluster:
-    cluster = make_cluster(newest=True, **arguments)
+    cluster = make_cluster(**arguments)
     cluster.frontend.memory = DataGauge(cluster.frontend.replica)
     own = cluster.frontend.replica.eviction
     on_measured = own.on_measured
@@ -134,7 +135,7 @@ def test_memory_that_does_not_fall_does_not_cost_all_data(make_cluster: Callable
 
 def test_a_limit_that_the_program_alone_exceeds_costs_no_data(make_cluster: Callable[..., Cluster]) -> None:
     """redis-server deletes everything, and then refuses writes, too."""
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     assert client.pipeline("SET a 1", "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru") == [OK, OK]
     assert client.pipeline("SET b 1", "GET a") == [OOM, b"1"]
 
@@ -154,7 +155,7 @@ def test_the_member_with_the_least_room_counts(make_cluster: Callable[..., Clust
     cluster = cache(make_cluster, voters=3, at=2)
     excesses = cluster.noted(1, MemoryExcess)
     fill(cluster)
-    cluster.advance(200)
+    cluster.advance(200 + IDLE_TICK_INTERVAL_MS)
     assert excesses
     assert 0.8 * DATA_BYTES_MAX < data_bytes(cluster.replicas[1]) <= DATA_BYTES_MAX
     assert len(digests(cluster)) == 1
@@ -186,7 +187,7 @@ def test_members_tell_each_other_which_keys_are_read(make_cluster: Callable[...,
 
 
 def test_no_key_is_deleted_while_a_member_does_not_know_the_command(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3, version=1)
     cluster.frontend.memory = DataGauge(cluster.frontend.replica)
     client = cluster.connect()
     assert client.ask(f"CONFIG SET maxmemory {LIMIT_BYTES} maxmemory-policy allkeys-lru") == OK
@@ -195,7 +196,7 @@ def test_no_key_is_deleted_while_a_member_does_not_know_the_command(make_cluster
 
 
 def test_clients_cannot_send_the_command(make_cluster: Callable[..., Cluster]) -> None:
-    assert make_cluster(newest=True).connect().call(EVICT, b"x").text.startswith("ERR unknown command")
+    assert make_cluster().connect().call(EVICT, b"x").text.startswith("ERR unknown command")
 
 
 def test_clients_hear_of_deleted_keys(make_cluster: Callable[..., Cluster]) -> None:

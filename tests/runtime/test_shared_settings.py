@@ -13,6 +13,7 @@ from raftkv.commands.replies import OK, Error, Simple
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.raft.state import Role
 from raftkv.runtime import passwords
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.runtime.passwords import hashed
 from raftkv.runtime.shared_settings import FILE, NEW_PASSWORD_FILE, NO_PASSWORD
 from tests.support.cluster import Client, Cluster
@@ -189,7 +190,7 @@ def test_others_are_served_during_a_slow_check(cluster: Cluster) -> None:
     assert first.receive()[b"proto"] == 3
     assert first.receive() == Simple("PONG")
     assert first.connection.name == b"first"
-    assert second.receive() == WRONG, "once the right password is known, a wrong one needs no slow check"
+    assert second.wait() == WRONG, "once the right password is known, a wrong one needs no slow check"
     assert in_flight == []
 
 
@@ -210,7 +211,7 @@ def test_a_client_that_connected_before_the_member_knew_the_password_must_log_in
     cluster.advance(10_000, step_ms=1000)
     assert unauthenticated.ask("ping") == Simple("PONG")
     cluster.frontend.shared.follow = follow  # type: ignore[method-assign]
-    cluster.advance(10)
+    cluster.advance(2 * IDLE_TICK_INTERVAL_MS)
     assert unauthenticated.ask("ping") == NOAUTH
 
 
@@ -312,7 +313,7 @@ def test_an_operator_who_lost_the_password_sets_another_one(cluster: Cluster, tm
         (NO_PASSWORD, ("ping",), [Simple("PONG")]),
     ):
         file.write_text(text + "\n")
-        cluster.advance(1100)
+        cluster.advance(1000 + 2 * IDLE_TICK_INTERVAL_MS)
         client = cluster.connect()
         assert [client.ask(line) for line in lines] == replies
         assert not file.exists()
@@ -324,7 +325,7 @@ def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: P
     for password in ("lost", "lost-again"):
         assert cluster.connect().ask(f"config set requirepass {password}") == OK
         (tmp_path / NEW_PASSWORD_FILE).write_text(NO_PASSWORD)
-        cluster.advance(1100)
+        cluster.advance(1000 + 2 * IDLE_TICK_INTERVAL_MS)
         assert cluster.connect().ask("ping") == Simple("PONG")
 
 

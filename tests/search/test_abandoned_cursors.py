@@ -3,7 +3,6 @@
 import pytest
 
 import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
-from tests.frontend.test_groups import ask
 from tests.support.leftovers import leftovers
 
 OPEN = "FT.AGGREGATE i * LOAD * WITHCURSOR COUNT"
@@ -11,7 +10,7 @@ OPEN = "FT.AGGREGATE i * LOAD * WITHCURSOR COUNT"
 
 @pytest.fixture
 def cluster(make_cluster):
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.connect().pipeline("FT.CREATE i SCHEMA n NUMERIC", "HSET a n 1", "HSET b n 2")
     return cluster
 
@@ -22,13 +21,13 @@ def has_cursor_after(cluster, ms):
 
 
 def test_an_idle_cursor_is_freed(cluster, client):
-    ask(client, f"{OPEN} 1 MAXIDLE 2500")
+    client.ask(f"{OPEN} 1 MAXIDLE 2500")
     assert has_cursor_after(cluster, 2400)
     assert not has_cursor_after(cluster, 200)
 
 
 @pytest.mark.parametrize("line", ["FT.DROPINDEX i", "FLUSHALL"])
 def test_a_cursor_is_freed_with_its_index(cluster, client, line):
-    ask(cluster.connect(at=2), f"{OPEN} 1")
-    ask(client, line)
+    cluster.connect(at=2).ask(f"{OPEN} 1")
+    client.ask(line)
     assert not has_cursor_after(cluster, 1100)

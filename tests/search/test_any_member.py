@@ -7,9 +7,8 @@ from raftkv.commands.replies import OK, Encoded
 from raftkv.frontend import peer_call_server, procedures
 from raftkv.wire.peer import PeerCall, PeerCallReply
 from raftkv.wire.resp_values import error_in
-from tests.frontend.test_groups import ask, pipeline, says, wait
-from tests.support.cluster import kill
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 from tests.support.search import allow_builds, index_info, lose_indexes
 from tests.support.views import use_shortest_slices, views_at
 
@@ -23,18 +22,18 @@ ALTER = "FT.ALTER i SCHEMA ADD extra NUMERIC"
 @pytest.fixture
 def cluster(make_cluster, monkeypatch):
     use_shortest_slices(monkeypatch)
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.add_group(2, [4, 5])
     for member in MEMBERS:
         cluster.open(member)
     writes = [f"HSET {key.decode()} n {n} extra 1" for n, key in enumerate(KEYS)]
-    pipeline(cluster.connect(), SPREAD, *writes, "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC")
+    cluster.connect().pipeline(SPREAD, *writes, "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC")
     cluster.advance(1500, 100)
     return cluster
 
 
 def at(cluster, member, line):
-    return ask(cluster.connect(at=member), line)
+    return cluster.connect(at=member).ask(line)
 
 
 # ---- cursors
@@ -49,21 +48,21 @@ def test_a_cursor_is_read_and_deleted_at_any_member(cluster, monkeypatch, tags):
     read = f"FT.CURSOR READ i {cursor}"
     for n, member in enumerate((1, 5, 2), 1):
         assert at(cluster, member, read) == [[6, [b"n", b"%d" % n]], cursor]
-    assert ask(cluster.connect(at=3, resp3=True), read)[0][b"results"][0][b"extra_attributes"] == {b"n": b"4"}
+    assert cluster.connect(at=3, resp3=True).ask(read)[0][b"results"][0][b"extra_attributes"] == {b"n": b"4"}
     assert at(cluster, 4, f"FT.CURSOR DEL i {cursor}") == OK
     assert {at(cluster, member, read).text for member in MEMBERS} == {"Cursor not found"}
     assert at(cluster, 4, f"FT.CURSOR DEL i {cursor}").text == "Cursor does not exist"
 
 
 def test_a_cursor_needs_its_user_and_that_users_permissions(cluster, client):
-    ask(client, "ACL SETUSER ann on nopass +@all ~d:*")
-    _, (_, cursor) = pipeline(cluster.connect(at=2), "AUTH ann x", OPEN)
+    client.ask("ACL SETUSER ann on nopass +@all ~d:*")
+    _, (_, cursor) = cluster.connect(at=2).pipeline("AUTH ann x", OPEN)
     read, ann = f"FT.CURSOR READ i {cursor}", cluster.connect(at=4)
-    assert ask(client, read).text == "Cursor not found"
-    assert ask(client, f"FT.CURSOR DEL i {cursor}").text == "Cursor does not exist"
-    assert pipeline(ann, "AUTH ann x", read)[1][1] == cursor
-    ask(client, "ACL SETUSER ann resetkeys")
-    assert says(ask(ann, read), "NOPERM")
+    assert client.ask(read).text == "Cursor not found"
+    assert client.ask(f"FT.CURSOR DEL i {cursor}").text == "Cursor does not exist"
+    assert ann.pipeline("AUTH ann x", read)[1][1] == cursor
+    client.ask("ACL SETUSER ann resetkeys")
+    assert says(ann.ask(read), "NOPERM")
 
 
 def test_a_cursor_ends_with_its_member(cluster, client):
@@ -71,8 +70,8 @@ def test_a_cursor_ends_with_its_member(cluster, client):
     read = f"FT.CURSOR READ i {cursor}"
     client.connection.frontend.procedures.peers.on_message = lambda *_: None  # the reply is lost
     client.send(read.encode().split())
-    kill(cluster, 2)
-    for reply in (wait(client), at(cluster, 4, read)):
+    cluster.kill(2)
+    for reply in (client.wait(), at(cluster, 4, read)):
         assert says(reply, "Cursor not found", "member 2", "unreachable")
     cluster.cut_off.clear()
     cluster.restart(2)
@@ -119,7 +118,7 @@ def test_replies_wait_for_a_congested_link_and_count_towards_the_budget(cluster,
 def test_another_member_answers_during_a_rebuild(cluster, client, rebuilding):
     lose_indexes(cluster, *rebuilding)
     for member in MEMBERS:
-        assert ask(client, f"DEL {KEYS[member - 1].decode()}") == 1
+        assert client.ask(f"DEL {KEYS[member - 1].decode()}") == 1
         assert at(cluster, member, ALL) == [6 - member, *KEYS[member:]]
         assert index_info(cluster.connect(at=member), "i", "num_docs", "indexing") == [6 - member, 0]
 
@@ -128,21 +127,21 @@ def test_a_member_that_lags_gives_no_stale_answer(cluster, client, monkeypatch):
     lose_indexes(cluster, 1, 2)
     with monkeypatch.context() as patch:
         patch.setattr(cluster.replicas[3], "on_message", lambda *_: None)
-        ask(client, "DEL d:{b}5")
+        client.ask("DEL d:{b}5")
         client.send(ALL.encode().split())
         cluster.advance(100)
         assert client.is_silent
     cluster.relink(1, 3)
-    assert wait(client) == [5, *KEYS[:5]]
+    assert client.wait() == [5, *KEYS[:5]]
 
 
 def test_a_search_waits_for_the_first_member_that_has_the_index(cluster, client):
     lose_indexes(cluster, *MEMBERS)
-    assert says(ask(client, f"{ALL} TIMEOUT 50"), "LOADING")
+    assert says(client.ask(f"{ALL} TIMEOUT 50"), "LOADING")
     client.send(ALL.encode().split())
     allow_builds(cluster, 3, 5)
-    assert wait(client) == [6, *KEYS]
-    assert says(ask(client, "FT.SEARCH i (("), "Syntax error")
+    assert client.wait() == [6, *KEYS]
+    assert says(client.ask("FT.SEARCH i (("), "Syntax error")
 
 
 def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
@@ -155,9 +154,9 @@ def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
 
     stop_builds(1, 2, 4)
     assert [at(cluster, member, ALL) for member in MEMBERS] == [[6, *KEYS]] * 5
-    assert "OOM" in str(ask(client, "FT.INFO i"))
+    assert "OOM" in str(client.ask("FT.INFO i"))
     stop_builds(3)
-    assert says(ask(client, ALL), "OOM", "does not fit")
+    assert says(client.ask(ALL), "OOM", "does not fit")
 
 
 # ---- FT.ALTER
@@ -166,33 +165,33 @@ def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
 @pytest.mark.long
 def test_the_old_index_answers_what_needs_no_new_field(cluster, client):
     allow_builds(cluster, *MEMBERS, allowed=False)
-    assert pipeline(client, ALTER, "FT.ALTER i SCHEMA ADD $.a-b TAG") == [OK, OK]
+    assert client.pipeline(ALTER, "FT.ALTER i SCHEMA ADD $.a-b TAG") == [OK, OK]
     cluster.advance(6000, 200)
-    ask(client, "DEL d:{a}0")
+    client.ask("DEL d:{a}0")
     lose_indexes(cluster, 2)
     assert [at(cluster, member, ALL) for member in MEMBERS] == [[5, *KEYS[1:]]] * 5
     assert index_info(client, "i", "num_docs", "indexing") == [5, 1]
     for search in ("-@extra>0", "* SORTBY extra", "* FILTER extra 0 1", "* RETURN 1 extra", r"@\$\.a\-b:{x}"):
-        assert says(ask(client, f"FT.SEARCH i {search} TIMEOUT 20"), "LOADING")
+        assert says(client.ask(f"FT.SEARCH i {search} TIMEOUT 20"), "LOADING")
     allow_builds(cluster, *MEMBERS)
-    assert ask(client, "FT.SEARCH i @extra>0")[0] == 5
+    assert client.ask("FT.SEARCH i @extra>0")[0] == 5
     cluster.advance(2000, 100)
     assert [len(views_at(cluster, member)) for member in MEMBERS] == [1] * 5
 
 
 def test_a_small_index_is_complete_when_the_command_returns(cluster, client):
-    assert ask(client, "FT.ALTER i SCHEMA ADD extra TEXT") == OK
+    assert client.ask("FT.ALTER i SCHEMA ADD extra TEXT") == OK
     assert [at(cluster, member, "FT.SEARCH i 1")[0] for member in MEMBERS] == [6] * 5
 
 
 def test_a_dropped_index_does_not_answer_for_a_new_one(cluster, client):
     allow_builds(cluster, *MEMBERS, allowed=False)
-    pipeline(client, "FT.DROPINDEX i", "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC extra TEXT")
-    assert says(ask(client, "FT.SEARCH i 1 TIMEOUT 20"), "LOADING")
+    client.pipeline("FT.DROPINDEX i", "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC extra TEXT")
+    assert says(client.ask("FT.SEARCH i 1 TIMEOUT 20"), "LOADING")
 
 
 def test_the_old_index_goes_if_only_one_fits(cluster, client, monkeypatch):
     views = cluster.replicas[1].machine_view.extensions.views
     monkeypatch.setattr(views.memory, "room_for_views", lambda: 1 - len(views_at(cluster, 1)))
-    assert ask(client, ALTER) == OK
+    assert client.ask(ALTER) == OK
     assert [(slot.failures, slot.live.is_filled) for slot in views._slots()] == [(0, True)]

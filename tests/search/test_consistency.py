@@ -14,7 +14,6 @@ from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.replies import OK
 from raftkv.machine.internal_commands import evict_command
 from raftkv.redis.engine.database import Database
-from tests.support.cluster import kill
 from tests.support.moving import Moving
 from tests.support.views import use_shortest_slices
 
@@ -40,7 +39,7 @@ QUERIES = {
 
 class History:
     def __init__(self, make_cluster, seed):
-        self.cluster = make_cluster(voters=3, newest=True)
+        self.cluster = make_cluster(voters=3)
         self.cluster.add_group(2, [4, 5, 6])
         self.cluster.does_jobs = True
         self.chance, self.moving = Random(seed), Moving(self.cluster, seed, ("a:", "a:b:", "c:"))
@@ -130,7 +129,7 @@ class History:
         follower = cluster.replicas[behind]
         self.until(lambda: follower.leader_id is not None)
         leader, before = cluster.replicas[follower.leader_id], follower.machine.keyspace
-        kill(cluster, behind)
+        cluster.kill(behind)
         client = self.client(at=leader.node.id)
         self.moving.pipeline(client, *map(self.document, KEYS))
         self.until(lambda: leader.applied > follower.node.log.last_index)

@@ -17,9 +17,10 @@ from raftkv.machine import query_memory
 from raftkv.redis.extensions.views import queries, transfer
 from raftkv.redis.extensions.views.queries import ViewQueries
 from raftkv.runtime import memory
-from tests.frontend.test_groups import ask, pipeline, says, wait
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.search.driver import Driver
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 from tests.support.views import use_shortest_slices, views_at
 
 MIB = 1 << 20
@@ -33,7 +34,7 @@ CURSOR = "FT.AGGREGATE i -@state:{hidden} LOAD * SORTBY 1 @n MAX 1000 WITHCURSOR
 
 def fill(client, text=TEXT):
     for n in range(DOCUMENTS):
-        ask(client, f"HSET doc:{n} n {n} text {text}")
+        client.ask(f"HSET doc:{n} n {n} text {text}")
 
 
 def numbers(rows):
@@ -45,12 +46,12 @@ def limit_memory(cluster, monkeypatch, free_bytes):
     monkeypatch.setattr(query_memory, "ALLOWANCE_SHARE", LIMIT)
     monkeypatch.setattr(memory, "resident_bytes", lambda: LIMIT)
     monkeypatch.setattr(cluster.frontend.memory, "used_bytes", lambda: LIMIT - free_bytes())
-    assert ask(cluster.connect(), f"CONFIG SET maxmemory {LIMIT}") == OK
+    assert cluster.connect().ask(f"CONFIG SET maxmemory {LIMIT}") == OK
 
 
 @pytest.fixture
 def cluster(make_cluster):
-    return make_cluster(newest=True)
+    return make_cluster()
 
 
 @pytest.fixture(params=[1, 2], ids=["one shard", "two shards"])
@@ -58,41 +59,41 @@ def reader(cluster, client, request):
     """A client of an index whose documents exceed the limit of a result."""
     if request.param == 2:
         cluster.add_group(2, [2])
-        assert ask(client, SPREAD) == OK
+        assert client.ask(SPREAD) == OK
     fill(client)
-    assert pipeline(client, CREATE, f"CONFIG SET client-query-result-bytes-max {MIB}") == [OK, OK]
+    assert client.pipeline(CREATE, f"CONFIG SET client-query-result-bytes-max {MIB}") == [OK, OK]
     return client
 
 
 def test_the_limit_of_a_result_is_a_setting(reader):
     grouping = "FT.AGGREGATE i * LOAD 1 text GROUPBY 1 @text"
     for line in (ALL, grouping):
-        assert says(ask(reader, line), "client.query_result_bytes_max")
-    ask(reader, f"CONFIG SET client-query-result-bytes-max {8 * MIB}")
-    assert ask(reader, grouping)[0] == 1
+        assert says(reader.ask(line), "client.query_result_bytes_max")
+    reader.ask(f"CONFIG SET client-query-result-bytes-max {8 * MIB}")
+    assert reader.ask(grouping)[0] == 1
 
 
 def test_a_page_loads_only_its_own_values(reader):
     for offset in (17, 100, 197, 300):
-        reply = ask(reader, f"FT.SEARCH i * SORTBY n LIMIT {offset} 5")
+        reply = reader.ask(f"FT.SEARCH i * SORTBY n LIMIT {offset} 5")
         assert (reply[0], numbers(reply[2::2])) == (DOCUMENTS, list(range(DOCUMENTS))[offset : offset + 5])
-    assert len(numbers(ask(reader, "FT.AGGREGATE i * LOAD * LIMIT 150 3")[1:])) == 3
-    assert numbers(ask(reader, "FT.AGGREGATE i * LOAD * SORTBY 2 @n DESC LIMIT 1 2")[1:]) == [198, 197]
-    assert ask(reader, "FT.AGGREGATE i * LOAD * GROUPBY 0 REDUCE MAX 1 @n AS m") == [1, [b"m", b"199"]]
+    assert len(numbers(reader.ask("FT.AGGREGATE i * LOAD * LIMIT 150 3")[1:])) == 3
+    assert numbers(reader.ask("FT.AGGREGATE i * LOAD * SORTBY 2 @n DESC LIMIT 1 2")[1:]) == [198, 197]
+    assert reader.ask("FT.AGGREGATE i * LOAD * GROUPBY 0 REDUCE MAX 1 @n AS m") == [1, [b"m", b"199"]]
 
 
 def test_two_passes_give_the_reply_of_one(client, monkeypatch):
     fill(client, "short")
-    ask(client, CREATE)
+    client.ask(CREATE)
     lines = [
         "FT.AGGREGATE i * LOAD * APPLY @n*2 AS n FILTER @n>9 SORTBY 2 @n DESC LIMIT 3 4",
         "FT.AGGREGATE i * ADDSCORES LOAD 4 @__key text AS t LIMIT 30 2",
         "FT.AGGREGATE i * LOAD * FILTER @n<0",
     ]
-    expected = pipeline(client, *lines)
+    expected = client.pipeline(*lines)
     assert [len(reply) for reply in expected] == [5, 3, 1]
     monkeypatch.setattr(aggregation, "_ONE_PASS_BYTES_MAX", 0)
-    assert pipeline(client, *lines) == expected
+    assert client.pipeline(*lines) == expected
 
 
 def test_a_row_that_changes_between_the_passes_is_selected_again(reader, monkeypatch):
@@ -104,52 +105,52 @@ def test_a_row_that_changes_between_the_passes_is_selected_again(reader, monkeyp
         return (yield from load(self, keys))
 
     monkeypatch.setattr(aggregation._Aggregation, "load", write_and_load)
-    assert numbers(ask(reader, "FT.AGGREGATE i * LOAD * SORTBY 1 @n LIMIT 0 2")[1:]) == [1, 2]
+    assert numbers(reader.ask("FT.AGGREGATE i * LOAD * SORTBY 1 @n LIMIT 0 2")[1:]) == [1, 2]
 
 
 def test_a_large_cursor_loads_page_by_page(reader):
-    page, cursor = ask(reader, CURSOR)
+    page, cursor = reader.ask(CURSOR)
     found = numbers(page[1:])
-    pipeline(reader, "DEL doc:50", "HSET doc:51 state hidden")
-    assert says(ask(reader, f"FT.CURSOR READ i {cursor} COUNT 1000"), "exceeds")
+    reader.pipeline("DEL doc:50", "HSET doc:51 state hidden")
+    assert says(reader.ask(f"FT.CURSOR READ i {cursor} COUNT 1000"), "exceeds")
     while cursor:
-        page, cursor = ask(reader, f"FT.CURSOR READ i {cursor} COUNT 8")
+        page, cursor = reader.ask(f"FT.CURSOR READ i {cursor} COUNT 8")
         found += numbers(page[1:])
     assert found == [n for n in range(DOCUMENTS) if n not in (50, 51)]
 
 
 def test_a_full_member_answers_small_queries_and_refuses_large_ones(cluster, client, monkeypatch):
     fill(client)
-    pipeline(client, CREATE, "FT.SEARCH i *")
+    client.pipeline(CREATE, "FT.SEARCH i *")
     budget = cluster.frontend.query_memory
     limit_memory(cluster, monkeypatch, lambda: 1000 - budget.reserved_bytes)
     for line in (ALL, "FT.AGGREGATE i * LOAD *"):
-        assert says(ask(client, line), "OOM", "query")
+        assert says(client.ask(line), "OOM", "query")
     assert budget.reserved_bytes == 0
-    assert len(numbers(ask(client, "FT.SEARCH i *")[2::2])) == 10
-    assert all(ask(client, CURSOR)[1] for _ in range(3))
+    assert len(numbers(client.ask("FT.SEARCH i *")[2::2])) == 10
+    assert all(client.ask(CURSOR)[1] for _ in range(3))
     cluster.advance(200)
     assert budget.reserved_bytes > 1000
-    assert ask(client, "SET k v") == OK
+    assert client.ask("SET k v") == OK
 
 
 def test_ft_info_works_while_the_budget_is_exhausted(cluster, client, monkeypatch):
     fill(client)
-    pipeline(client, CREATE, "FT.SEARCH i *")
+    client.pipeline(CREATE, "FT.SEARCH i *")
     limit_memory(cluster, monkeypatch, lambda: 1000)
     cluster.frontend.query_memory.reserved_bytes = 2 * MIB
-    assert says(ask(client, ALL), "OOM")
-    assert b"num_docs" in ask(client, "FT.INFO i")
-    assert ask(client, "SET k v") == OK
+    assert says(client.ask(ALL), "OOM")
+    assert b"num_docs" in client.ask("FT.INFO i")
+    assert client.ask("SET k v") == OK
 
 
 def test_a_cursor_gives_way_to_the_data(cluster, client, monkeypatch):
     fill(client)
-    _, (_, cursor) = pipeline(client, CREATE, CURSOR)
+    _, (_, cursor) = client.pipeline(CREATE, CURSOR)
     limit_memory(cluster, monkeypatch, lambda: MIB)
-    cluster.advance(200)
+    cluster.advance(200 + IDLE_TICK_INTERVAL_MS)
     assert cluster.frontend.query_memory.reserved_bytes == 0
-    assert says(ask(client, f"FT.CURSOR READ i {cursor}"), "Cursor not found")
+    assert says(client.ask(f"FT.CURSOR READ i {cursor}"), "Cursor not found")
 
 
 def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, monkeypatch):
@@ -158,17 +159,17 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     fill(client, "short")
     views, room = cluster.replicas[1].machine_view.extensions.views, [5000]
     limit_memory(cluster, monkeypatch, lambda: room[0] - views.unfinished_bytes())
-    ask(client, CREATE)
-    assert says(ask(client, ALL), "OOM", "does not fit")
+    client.ask(CREATE)
+    assert says(client.ask(ALL), "OOM", "does not fit")
     cluster.advance(3000, 100)
     assert [slot.failures for slot in views._slots()] == [1]
-    info = ask(client, "FT.INFO i")
+    info = client.ask("FT.INFO i")
     assert info[info.index(b"indexing") + 1] == 0
     assert "index_too_large" in [each.kind for each in assess([own_report(cluster.frontend)]).problems]
     assert cluster.frontend.procedures.has_loaded_views()
-    assert ask(client, "SET k v") == OK
+    assert client.ask("SET k v") == OK
     room[0] = MIB
-    assert ask(client, ALL)[0] == DOCUMENTS
+    assert client.ask(ALL)[0] == DOCUMENTS
 
 
 def test_large_hits_are_decoded_one_at_a_time():
@@ -179,8 +180,8 @@ def test_large_hits_are_decoded_one_at_a_time():
 
 def test_the_default_timeout_is_a_setting(cluster, client):
     cluster.replicas[1].machine_view.extensions.views.load_modules = lambda _: False
-    pipeline(client, CREATE, "CONFIG SET client-query-timeout-ms 70")
-    assert says(ask(client, ALL), "LOADING", "70 ms")
+    client.pipeline(CREATE, "CONFIG SET client-query-timeout-ms 70")
+    assert says(client.ask(ALL), "LOADING", "70 ms")
 
 
 def test_the_arrays_of_a_search_count():
@@ -197,7 +198,7 @@ def test_the_arrays_of_a_search_count():
 
 def test_queries_take_turns_while_memory_is_scarce(cluster, client, monkeypatch):
     fill(client)
-    pipeline(client, CREATE, "FT.SEARCH i *")
+    client.pipeline(CREATE, "FT.SEARCH i *")
     limit_memory(cluster, monkeypatch, lambda: 1000)
     monkeypatch.setattr(queries, "SLICE_NS", 0)
     [index] = views_at(cluster, 1)
@@ -213,7 +214,7 @@ def test_queries_take_turns_while_memory_is_scarce(cluster, client, monkeypatch)
     readers = [cluster.connect() for _ in range(8)]
     for each in readers:
         each.post(b"FT.SEARCH i * LIMIT 0 0".split())
-    assert list(map(wait, readers)) == 8 * [[DOCUMENTS]]
+    assert [reader.wait() for reader in readers] == 8 * [[DOCUMENTS]]
 
 
 def test_the_largest_query_fails_first():
@@ -229,13 +230,13 @@ def test_the_largest_query_fails_first():
 def test_the_fragmentation_that_a_build_leaves_fails_no_write(cluster, client, monkeypatch):
     budget, gauge = cluster.frontend.query_memory, cluster.frontend.memory
     monkeypatch.setattr(gauge, "used_bytes", lambda: 0.7 * LIMIT)
-    ask(client, f"CONFIG SET maxmemory {LIMIT}")
+    client.ask(f"CONFIG SET maxmemory {LIMIT}")
 
     def measure(*, resident, build):
         monkeypatch.setattr(memory, "resident_bytes", lambda: int(resident * LIMIT))
         budget.unfinished_view_bytes = lambda: int(build * LIMIT)
         cluster.advance(1000, 100)
-        assert ask(client, "SET k v") == OK
+        assert client.ask("SET k v") == OK
 
     measure(resident=0.9, build=0.1)
     measure(resident=1.12, build=0.2)
@@ -246,7 +247,7 @@ def test_the_fragmentation_that_a_build_leaves_fails_no_write(cluster, client, m
 
 def test_a_reply_counts_until_its_client_has_read_it(cluster, client):
     fill(client)
-    pipeline(client, CREATE, "FT.SEARCH i *")
+    client.pipeline(CREATE, "FT.SEARCH i *")
     client.send(ALL.encode().split())
     cluster.advance(200)
     assert cluster.frontend.query_memory.reserved_bytes > DOCUMENTS * len(TEXT)
@@ -259,7 +260,7 @@ def test_a_reply_counts_until_its_client_has_read_it(cluster, client):
 def test_a_result_may_exceed_a_message(cluster, client, monkeypatch, lost_answer):
     cluster.add_group(2, [2])
     fill(client)
-    pipeline(client, SPREAD, CREATE)
+    client.pipeline(SPREAD, CREATE)
     monkeypatch.setattr(GroupSettings, "message_bytes_max", 200_000)
     monkeypatch.setattr(transfer, "ANSWER_BYTES", 100_000)
     execute, answers = ViewQueries.execute, count()
@@ -270,5 +271,5 @@ def test_a_result_may_exceed_a_message(cluster, client, monkeypatch, lost_answer
 
     monkeypatch.setattr(ViewQueries, "execute", execute_again)
     line = "FT.AGGREGATE i * LOAD 1 text APPLY @n+strlen(@text) AS size GROUPBY 0 REDUCE SUM 1 @size AS sum"
-    assert ask(client, line) == [1, [b"sum", b"%d" % sum(n + len(TEXT) for n in range(DOCUMENTS))]]
+    assert client.ask(line) == [1, [b"sum", b"%d" % sum(n + len(TEXT) for n in range(DOCUMENTS))]]
     assert cluster.frontend.query_memory.reserved_bytes == 0

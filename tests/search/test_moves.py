@@ -6,7 +6,6 @@ import pytest
 
 import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask, pipeline, wait
 from tests.support.moving import SPREAD, use_small_portions
 from tests.support.views import use_shortest_slices, views_at
 
@@ -17,11 +16,11 @@ MOVE = "RAFT.GROUP MOVE 0 2 PREFIX doc:"
 
 @pytest.fixture
 def cluster(make_cluster, monkeypatch):
-    cluster = make_cluster(newest=True)
+    cluster = make_cluster()
     cluster.add_group(2, [2])
     client = cluster.connect()
-    pipeline(client, *(f"HSET doc:{n} n {n}" for n in range(DOCUMENTS)), "SET stays 0")
-    pipeline(client, "RAFT.GROUP MOVE 0 2 PREFIX q:", "SET q:count 0", "FT.CREATE i SCHEMA n NUMERIC", ALL)
+    client.pipeline(*(f"HSET doc:{n} n {n}" for n in range(DOCUMENTS)), "SET stays 0")
+    client.pipeline("RAFT.GROUP MOVE 0 2 PREFIX q:", "SET q:count 0", "FT.CREATE i SCHEMA n NUMERIC", ALL)
     use_shortest_slices(monkeypatch)
     return cluster
 
@@ -37,9 +36,9 @@ def test_writes_do_not_wait_for_the_indexing_of_moved_keys(cluster, client, monk
         return update(key)
 
     monkeypatch.setattr(target.view, "update", write_at_first_update)
-    assert ask(client, MOVE) == OK
-    assert wait(writer) == 1
-    assert ask(client, ALL)[0] == DOCUMENTS + 1
+    assert client.ask(MOVE) == OK
+    assert writer.wait() == 1
+    assert client.ask(ALL)[0] == DOCUMENTS + 1
     assert indexed.index(b"q:doc") < DOCUMENTS / 2
 
 
@@ -53,7 +52,7 @@ def test_a_portion_waits_until_the_previous_one_is_indexed(cluster, client, monk
         yield from range(10)
 
     monkeypatch.setattr(target.view, "update", update_slowly)
-    assert ask(client, SPREAD) == OK
+    assert client.ask(SPREAD) == OK
     assert 0 < max(waiting_keys) <= 8
 
 
@@ -75,5 +74,5 @@ def test_a_search_across_a_handover_finds_each_key_once(cluster, client, monkeyp
     while client.is_silent:
         cluster.step_randomly(chance)
     assert client.receive() == OK
-    total, *keys = wait(reader)
+    total, *keys = reader.wait()
     assert total == len(keys) == DOCUMENTS

@@ -9,7 +9,6 @@ from raftkv.commands.replies import OK
 from raftkv.extensions.search.commands import expiry
 from raftkv.frontend.procedures import Await
 from raftkv.redis.extensions.procedure_host import PAUSE
-from tests.frontend.test_groups import ask, pipeline
 from tests.support.moving import SPREAD
 
 CREATE = "FT.CREATE i PREFIX 1 d: TEMPORARY 5 FILTER @n>0 SCHEMA n NUMERIC"
@@ -20,49 +19,49 @@ ALIVE, EXPIRED = ([b"i"], 4), ([], 2)
 def filled(cluster):
     client = cluster.connect()
     for line in (CREATE, "HSET d:{a} n 1", "HSET d:{b} n 2", "HSET d:unindexed n 0", "HSET other n 1"):
-        assert ask(client, line) in (OK, 1)
+        assert client.ask(line) in (OK, 1)
     return cluster
 
 
 @pytest.fixture(params=["three members", "two shards"])
 def cluster(make_cluster, request):
     if request.param == "three members":
-        return filled(make_cluster(voters=3, newest=True))
-    cluster = make_cluster(newest=True)
+        return filled(make_cluster(voters=3))
+    cluster = make_cluster()
     cluster.add_group(2, [2])
-    assert ask(cluster.connect(), SPREAD) == OK
+    assert cluster.connect().ask(SPREAD) == OK
     return filled(cluster)
 
 
 def state_after(cluster, ms, at=1):
     cluster.advance(ms, 100)
     client = cluster.connect(at=at)
-    return ask(client, "FT._LIST"), ask(client, "DBSIZE")
+    return client.ask("FT._LIST"), client.ask("DBSIZE")
 
 
 @pytest.mark.parametrize("use", ["FT.SEARCH i *", "HSET d:{a} n 1", "FT.INFO i", "FT.ALIASUPDATE a i"])
 def test_it_lives_as_long_as_any_member_uses_it(cluster, use):
     for _ in range(4):
         assert state_after(cluster, 4900) == ALIVE
-        ask(cluster.connect(at=2), use)
+        cluster.connect(at=2).ask(use)
     assert state_after(cluster, 12_000) == EXPIRED
     assert not cluster.replicas[1].machine.keyspace.databases[0].catalog.entries
     assert not any(replica.machine.keyspace.watches.count for replica in cluster.replicas.values())
 
 
 def test_it_expires_in_the_database_that_it_was_swapped_into(make_cluster):
-    cluster = filled(make_cluster(newest=True))
+    cluster = filled(make_cluster())
     assert state_after(cluster, 7000) == ALIVE
     client = cluster.connect()
-    assert pipeline(client, "SWAPDB 0 1", "HSET d:{a} n 1", "SELECT 1") == [OK, 1, OK]
+    assert client.pipeline("SWAPDB 0 1", "HSET d:{a} n 1", "SELECT 1") == [OK, 1, OK]
     assert state_after(cluster, 12_000) == ([], 1)
-    assert ask(client, "DBSIZE") == 2
+    assert client.ask("DBSIZE") == 2
 
 
 def test_a_permanent_index_with_the_same_name_stays(cluster):
     assert state_after(cluster, 7000) == ALIVE
     for line in ("FT.DROPINDEX i", PERMANENT):
-        assert ask(cluster.connect(), line) == OK
+        assert cluster.connect().ask(line) == OK
     assert state_after(cluster, 12_000) == ALIVE
 
 
@@ -78,17 +77,17 @@ def test_another_member_finishes_the_deletion(make_cluster, monkeypatch):
         return (yield from find_matches(client, *arguments))
 
     monkeypatch.setattr(expiry, "find_matches", stop_after_one_batch)
-    cluster = filled(make_cluster(voters=3, newest=True))
+    cluster = filled(make_cluster(voters=3))
     assert state_after(cluster, 12_000) == ([], 3)
-    ask(cluster.connect(at=2), "FT.SEARCH i *")
+    cluster.connect(at=2).ask("FT.SEARCH i *")
     assert state_after(cluster, 12_000) == EXPIRED
 
 
 @pytest.mark.parametrize(("rules", "may"), [("~d:*", True), ("%R~*", False), ("~* -unlink", False)])
 def test_its_creator_must_be_allowed_to_delete_its_keys(make_cluster, rules, may):
-    client = make_cluster(newest=True).connect()
+    client = make_cluster().connect()
     assert client.pipeline(f"ACL SETUSER ann on nopass +@all -@dangerous {rules}", "AUTH ann any") == [OK, OK]
-    reply = ask(client, CREATE)
+    reply = client.ask(CREATE)
     assert reply == OK if may else reply.text.startswith("NOPERM")
 
 
@@ -105,16 +104,16 @@ def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatc
 
     monkeypatch.setattr(expiry.IndexExpiry, "_replace_mark", pause_before_deleting)
     client = cluster.connect()
-    assert ask(client, "FT.ALIASADD alias i") == OK
+    assert client.ask("FT.ALIASADD alias i") == OK
     assert state_after(cluster, 12_000) == ([], 4)
     for line in ("FT.SEARCH i *", "FT.INFO alias", "FT.ALIASADD b i", "FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD t TAG"):
-        assert ask(client, line).text.lower().startswith(("unknown index", "no such index")), line
-    assert pipeline(client, *creation, "HSET d:{a} n 7", "HSET d:{b} n 8")[-3] == OK
-    assert ask(client, "FT.INFO alias").text == "Unknown index name"
+        assert client.ask(line).text.lower().startswith(("unknown index", "no such index")), line
+    assert client.pipeline(*creation, "HSET d:{a} n 7", "HSET d:{b} n 8")[-3] == OK
+    assert client.ask("FT.INFO alias").text == "Unknown index name"
     [resume] = paused
     resume(None)
     cluster.advance(1000, 100)
-    assert ask(client, "FT.SEARCH i *")[0] == 2
+    assert client.ask("FT.SEARCH i *")[0] == 2
     assert not any(replica.machine.keyspace.watches.count for replica in cluster.replicas.values())
 
 
@@ -131,20 +130,20 @@ def test_a_member_reports_a_use_while_it_deletes_many_other_indexes(make_cluster
         raise raftkv.Refused("TRYAGAIN")
 
     monkeypatch.setattr(expiry, "find_matches", slow_at_member_1)
-    cluster = filled(make_cluster(voters=3, newest=True))
+    cluster = filled(make_cluster(voters=3))
     assert state_after(cluster, 100, at=2) == ALIVE
     client = cluster.connect(at=1)
     for number in range(30):
-        assert ask(client, f"FT.CREATE idle{number} PREFIX 1 x: TEMPORARY 1 SCHEMA n NUMERIC") == OK
+        assert client.ask(f"FT.CREATE idle{number} PREFIX 1 x: TEMPORARY 1 SCHEMA n NUMERIC") == OK
     for _ in range(20):
         cluster.advance(1000, 100)
-        assert ask(client, "FT.SEARCH i * LIMIT 0 0") == [2]
+        assert client.ask("FT.SEARCH i * LIMIT 0 0") == [2]
 
 
 def test_a_command_counts_as_a_use_even_if_it_reaches_no_view(cluster):
     client = cluster.connect(at=2)
-    _, cursor = ask(client, "FT.AGGREGATE i * WITHCURSOR COUNT 1")
+    _, cursor = client.ask("FT.AGGREGATE i * WITHCURSOR COUNT 1")
     assert state_after(cluster, 7000) == ALIVE
-    assert ask(client, f"FT.CURSOR DEL i {cursor}") == OK
+    assert client.ask(f"FT.CURSOR DEL i {cursor}") == OK
     assert state_after(cluster, 7000) == ALIVE
     assert state_after(cluster, 5000) == EXPIRED

@@ -5,9 +5,9 @@ import pytest
 from raftkv.commands.failures import INDEXED_KEYS_CHANGED
 from raftkv.commands.replies import OK
 from raftkv.frontend import procedure_transactions, procedures
-from tests.frontend.test_groups import ask, pipeline, says, wait
 from tests.search.commands.shop import connect
 from tests.support.moving import SPREAD
+from tests.support.replies import says
 from tests.support.search import allow_builds, lose_indexes
 from tests.support.views import use_shortest_slices
 
@@ -23,20 +23,20 @@ def replies_for(n):
 def cluster(make_cluster, monkeypatch):
     use_shortest_slices(monkeypatch)
     monkeypatch.setattr(procedures, "SLICE_MS", 0)
-    cluster = make_cluster(voters=3, newest=True)
+    cluster = make_cluster(voters=3)
     cluster.open(2)
     cluster.open(3)
-    pipeline(cluster.connect(), "HSET d:1 n 0", "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC")
+    cluster.connect().pipeline("HSET d:1 n 0", "FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC")
     cluster.advance(600, 100)
     return cluster
 
 
 def execute(client, *lines):
-    return pipeline(client, "MULTI", *lines, "EXEC")[-1]
+    return client.pipeline("MULTI", *lines, "EXEC")[-1]
 
 
 def begin(client):
-    pipeline(client, "MULTI", *READS)
+    client.pipeline("MULTI", *READS)
     client.post([b"EXEC"])
 
 
@@ -85,11 +85,11 @@ def test_a_follower_that_lags_sees_acknowledged_writes(cluster, client, monkeypa
     reader = cluster.connect(at=2)
     with monkeypatch.context() as patch:
         patch.setattr(cluster.replicas[2], "on_message", lambda *_: None)
-        ask(client, "HSET d:1 n 7")
+        client.ask("HSET d:1 n 7")
         begin(reader)
         cluster.advance(50)
     cluster.relink(1, 2)
-    assert wait(reader) == replies_for(b"7")
+    assert reader.wait() == replies_for(b"7")
 
 
 def test_another_member_executes_it_during_a_rebuild(cluster, client):
@@ -100,25 +100,25 @@ def test_another_member_executes_it_during_a_rebuild(cluster, client):
     begin(client)
     cluster.advance(50)
     allow_builds(cluster, 1)
-    assert wait(client) == replies_for(b"0")
+    assert client.wait() == replies_for(b"0")
 
 
 def test_the_database_can_be_in_another_shard_but_not_in_several(cluster, client):
     cluster.add_group(2, [4])
     other = cluster.connect(at=4)
     assert execute(other, *READS) == replies_for(b"0")
-    pipeline(client, "RAFT.GROUP MOVE 1 2", "SELECT 1", "HSET d:1 n 5", "FT.CREATE i SCHEMA n NUMERIC")
+    client.pipeline("RAFT.GROUP MOVE 1 2", "SELECT 1", "HSET d:1 n 5", "FT.CREATE i SCHEMA n NUMERIC")
     assert execute(client, *READS) == replies_for(b"5")
-    assert ask(other, SPREAD) == OK
+    assert other.ask(SPREAD) == OK
     assert says(execute(other, SEARCH), "EXECABORT", "sharded database", "without MULTI")
 
 
 def test_permissions_hold_at_the_member_that_executes_it(cluster, client):
-    ask(client, "ACL SETUSER ann on nopass +@all ~own")
+    client.ask("ACL SETUSER ann on nopass +@all ~own")
     cluster.add_group(2, [4])
     for member in (1, 4):
         ann = cluster.connect(at=member)
-        ask(ann, "AUTH ann x")
+        ann.ask("AUTH ann x")
         search, script = execute(ann, SEARCH, "EVAL_RO return(redis.call('hget','d:1','n')) 0")
         assert says(search, "NOPERM")
         assert "key" in script.text
@@ -136,6 +136,6 @@ def test_permissions_hold_at_the_member_that_executes_it(cluster, client):
     ],
 )
 def test_other_transactions_are_refused_as_a_whole(client, before, queued, reason):
-    ask(client, before)
+    client.ask(before)
     assert says(execute(client, queued, SEARCH), "EXECABORT", reason)
     assert execute(client, SEARCH)[0][0] == 1

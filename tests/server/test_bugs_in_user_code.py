@@ -20,8 +20,8 @@ from raftkv.runtime import watchdog
 from raftkv.runtime.read_timeout import InterruptibleReads, ReadTimedOut
 from raftkv.web.metrics import metrics_of
 from tests.integration.cluster import Cluster
-from tests.server.test_embed import FAST
 from tests.support.buggy_code import RELEASED, Buggy, buggy
+from tests.support.embedding import FAST
 from tests.support.waiting import TIMEOUT_S, let_run_until, wait_until
 
 IMPATIENT = FAST | {"machine.read_timeout_ms": 50}

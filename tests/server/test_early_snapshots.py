@@ -9,8 +9,8 @@ import trio
 
 import raftkv
 from raftkv.runtime import early_snapshots
-from tests.server.test_embed import FAST
 from tests.support.code_as_text import COUNTER, DOUBLED, LOW_LEVEL_COUNTER, edited, imported
+from tests.support.embedding import FAST
 from tests.support.waiting import let_run_until
 
 NO_SNAPSHOTS = {"snapshot.stop_timeout_ms": 0, "snapshot.idle_bytes_max": 0}

@@ -48,17 +48,10 @@ from raftkv.runtime.driver import Driver
 from raftkv.storage.wal import Wal
 from tests.integration.cluster import Client
 from tests.support.buggy_code import Buggy
+from tests.support.embedding import FAST
 from tests.support.machines import Recorder, Words
 from tests.support.ports import free_ports
 from tests.support.waiting import let_run_until
-
-FAST = {
-    "storage.fsync": "off",
-    "storage.segment_bytes": 65536,
-    # On a busy machine, even a lone member may need seconds until it leads.
-    "raft.no_leader_wait_ms": 60_000,
-    "raft.request_timeout_ms": 60_000,
-}
 
 
 @pytest.fixture(autouse=True)

@@ -11,8 +11,8 @@ import trio
 import raftkv
 from examples.counter import Counter
 from raftkv.errors import CommandError, MemberFailed, NotDone, OutcomeUnknown, ServerStopped, Unavailable
-from tests.server.test_embed import FAST
 from tests.support.certificates import CertificateAuthority
+from tests.support.embedding import FAST
 from tests.support.under_asyncio import under_asyncio
 
 pytestmark = pytest.mark.slow

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from tests.server.test_embed import FAST
 from tests.support.code_as_text import imported
+from tests.support.embedding import FAST
 
 SOURCE = """import datetime, logging, random, time, uuid, raftkv
 def value():

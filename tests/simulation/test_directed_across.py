@@ -1,8 +1,7 @@
-"""Locks and unbatched transactions, in the cluster of test_directed_groups.py. test_across_mutants.py adds bugs.
+"""Locks and unbatched transactions, in the cluster of `tests/support/simulated_transactions.py`.
 
-Database 0 is spread. The key "two" is in group 2, "three" in group 3, and all others in group 1. A lock is old after
-300 ms, and an idle leader notices that a little later. The invariants watch all locks and decisions, so
-some tests only have to reach their situation.
+A lock is old after 300 ms, and an idle leader notices that a little later. The invariants watch all locks and
+decisions, so some tests only have to reach their situation. test_across_mutants.py adds bugs.
 """
 
 from __future__ import annotations
@@ -11,77 +10,31 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
-from raftkv.commands.keys import hash_slot
 from raftkv.group.events import ClientServed
 from raftkv.group.settings import GroupSettings
-from raftkv.machine.internal_commands import evict_command, exec_command, last_change_command, watch_command
+from raftkv.machine.internal_commands import evict_command, last_change_command
 from raftkv.sharding.entries import RemoveGroup, groups_command
-from raftkv.sharding.state import shard_state
-from raftkv.testing.simulator.history import Operation
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT
-from tests.simulation.test_directed_groups import (
+from tests.support.simulated_groups import (
     ask,
     begin_move,
     end_of_move,
     events_at,
-    grouped,
     move,
     replies,
     says,
     send,
     step_until,
 )
+from tests.support.simulated_transactions import BOTH, decided, multi, prepared, read, slot_of, spread, watch
 from tests.support.unbatched import without_rounds
 
 pytestmark = pytest.mark.slow
-
-BOTH = "MSET one 1 two 1"
 
 
 @pytest.fixture(autouse=True)
 def _unbatched(monkeypatch):
     without_rounds(monkeypatch)
-
-
-def slot_of(key: str):
-    return ((hash_slot(key.encode()),) * 2,)
-
-
-def spread(groups: int = 2, raft=PATIENT, **options) -> Simulation:
-    simulation = grouped(raft, groups=groups, added=groups, **options)
-    for group, key in list(enumerate(("two", "three"), 2))[: groups - 1]:
-        move(simulation, 0, group, slot_of(key))
-    simulation.wait_for_groups()
-    return simulation
-
-
-def multi(*lines: str, watched=()) -> list[bytes]:
-    return exec_command([line.encode().split() for line in lines], {}, list(watched))
-
-
-def watch(simulation: Simulation, *keys: bytes) -> list:
-    return [(0, key, stamp) for key, stamp in zip(keys, ask(simulation, 2, 0, watch_command([*keys])), strict=True)]
-
-
-def prepared(simulation: Simulation, command=BOTH, for_ms: int = 100) -> Operation:
-    """Member 2 sends a command. Group 1 has locked its keys, and `Decide` is late."""
-    simulation.network.delay(2, 4, for_ms * 1000)
-    operation = send(simulation, 2, 0, command)
-    step_until(simulation, lambda: shard_state(simulation.members[2].replica.system_machine).transactions.prepared)
-    return operation
-
-
-def decided(simulation: Simulation, for_ms: int = 100) -> Operation:
-    """Member 2 sends BOTH. Group 2 has executed its branch, and the reply is late."""
-    simulation.network.delay(4, 2, for_ms * 1000)
-    operation = send(simulation, 2, 0, BOTH)
-    step_until(simulation, lambda: simulation.across.decided)
-    return operation
-
-
-def read(simulation: Simulation, command, at: int = 5):
-    return ask(simulation, at, 0, command, Kind.READ)
 
 
 # ---- locks

@@ -7,8 +7,6 @@ import pytest
 from raftkv.group.events import ClientServed, WaitLost
 from raftkv.sharding.transactions import limits
 from tests.simulation.directing import IMPATIENT
-from tests.simulation.test_directed_across import multi, read, slot_of, spread, watch
-from tests.simulation.test_directed_groups import ask, events_at, move, replies, says, send, step_until
 from tests.simulation.test_directed_rounds import (
     answers,
     assert_all_over,
@@ -18,6 +16,8 @@ from tests.simulation.test_directed_rounds import (
     prepared,
     table_at,
 )
+from tests.support.simulated_groups import ask, events_at, move, replies, says, send, step_until
+from tests.support.simulated_transactions import multi, read, slot_of, spread, watch
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

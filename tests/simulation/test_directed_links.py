@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.commands.failures import USERS_OUTDATED
 from raftkv.machine.internal_commands import users_command
-from tests.simulation.test_directed_groups import ask, begin_move, end_of_move, grouped, replies, says, send
+from tests.support.simulated_groups import ask, begin_move, end_of_move, grouped, replies, says, send
 
 
 def reroute(simulation) -> None:

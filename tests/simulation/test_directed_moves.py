@@ -1,4 +1,4 @@
-"""Moves with data, in the cluster of test_directed_groups.py. test_move_mutants.py runs these tests with bugs.
+"""Moves with data, in the cluster of `tests/support/simulated_groups.py`. test_move_mutants.py adds bugs.
 
 The invariants compare the keys before and after each portion. So many tests only have to reach their situation.
 """
@@ -23,7 +23,7 @@ from raftkv.sharding.moves.entries import Arrive
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.testing.simulator.scenario import TINY_MOVES
 from raftkv.testing.simulator.simulation import Simulation
-from tests.simulation.test_directed_groups import (
+from tests.support.simulated_groups import (
     ask,
     begin_move,
     end_of_move,

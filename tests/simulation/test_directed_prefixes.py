@@ -9,10 +9,10 @@ import pytest
 
 from raftkv.commands.slots import ALL_SLOTS
 from raftkv.sharding.entries import BeginMove, groups_command
-from tests.simulation.test_directed_across import multi, read, slot_of, spread
 from tests.simulation.test_directed_copies import until_written
-from tests.simulation.test_directed_groups import ask, end_of_move, replies, send, step_until
 from tests.simulation.test_directed_rounds import answers, decided, in_one_round
+from tests.support.simulated_groups import ask, end_of_move, replies, send, step_until
+from tests.support.simulated_transactions import multi, read, slot_of, spread
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

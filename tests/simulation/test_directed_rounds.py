@@ -1,4 +1,4 @@
-"""Rounds, in the cluster of test_directed_across.py. test_round_mutants.py runs these tests with bugs.
+"""Rounds, in the cluster of `tests/support/simulated_transactions.py`. test_round_mutants.py adds bugs.
 
 Member 1 is the sequencer. It waits 240 ms for a vote. A lock is old after 300 ms, and a group is down after 600 ms.
 """
@@ -15,8 +15,7 @@ from raftkv.redis.engine import database
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.entries import Resolve
-from tests.simulation.test_directed_across import BOTH, multi, read, slot_of, spread, watch
-from tests.simulation.test_directed_groups import (
+from tests.support.simulated_groups import (
     ask,
     begin_move,
     end_of_move,
@@ -27,6 +26,7 @@ from tests.simulation.test_directed_groups import (
     send,
     step_until,
 )
+from tests.support.simulated_transactions import BOTH, multi, read, slot_of, spread, watch
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -68,3 +68,27 @@ def archives(directory: Path) -> dict:
 
 def archived_until_ms(directory):
     return min(archive.complete_ms for archive in archives(Path(directory)).values())
+
+
+def flags(archive: Path, *more: str) -> list[str]:
+    return ["--backup-directory", str(archive), "--backup-log-every", "50ms", *more]
+
+
+def raftkv(*args: object, code: int = 0) -> str:
+    found, output = run_raftkv(*args)
+    assert found == code, output
+    return output
+
+
+def wait_written(archive: Path, member: Member) -> None:
+    """Like `wait_archived`, for a directory with one archive. INFO would tell it up to a second later."""
+    commit = member.status()["commit"]
+    wait_until(
+        "the archive has all",
+        lambda: any(each.end.last >= commit for each in archives_in(Directory(Files()), str(archive))),
+    )
+
+
+def values_at(archive: Path, until: str = "") -> dict[bytes, object]:
+    with opened(str(archive), None) as source:
+        return state_at(source, until, "", machine_maker("", None)).machine.keyspace.databases[0].values

@@ -1,13 +1,16 @@
 """A whole cluster in one thread, without trio, files or clocks. It has real replicas and drivers. One has the real
 `Frontend`, to which clients connect over socket pairs. Nothing happens between two calls, so tests need not wait.
 
+The members run the newest machine version, and pause between their ticks as real members do.
+
 Other members get their `Frontend` when the first client connects to them: `cluster.connect(at=2)`.
 
     cluster = Cluster()              one member, which leads
     cluster = Cluster(voters=3)      three members. Clients talk to the first one, which leads
+    cluster = Cluster(voters=3, version=14)    an upgrade that is not finished: version 14 is in force
     client = cluster.connect()
-    client.call(b"SET", b"a", b"1")
-    cluster.add_group(2, [4, 5, 6])  a second group. `Cluster(newest=True)` only
+    client.ask("SET a 1")            time passes until the reply is there
+    cluster.add_group(2, [4, 5, 6])  a second group
     cluster.advance(100)             milliseconds
 """
 
@@ -91,11 +94,11 @@ class FakeLinks:
 
 class Cluster:
     """`at` is the member to which clients connect. With an empty `cluster_id`, the member waits until it is told its
-    cluster. With `newest`, the newest machine version is in force. Otherwise the members do not know each other's
-    versions. Other settings are written like flags: `client_requirepass="x"`."""
+    cluster. With `version`, the members pose as this machine version to each other, so it is in force until they
+    announce another one, restart or get new links. Other settings are written like flags: `client_requirepass="x"`."""
 
     def __init__(
-        self, voters: int = 1, at: int = 1, cluster_id: str = CLUSTER_ID, newest: bool = False, **flags: str
+        self, voters: int = 1, at: int = 1, cluster_id: str = CLUSTER_ID, version: int | None = None, **flags: str
     ) -> None:
         self.now_ms = 1_000_000
         self.cut_off: set[int] = set()
@@ -133,7 +136,7 @@ class Cluster:
         }
         for number, replica in self.replicas.items():
             for peer in members.keys() - {number}:
-                replica.on_link_up(peer, replica.machine.version if newest else 1)
+                replica.on_link_up(peer, version or replica.machine.version)
         self.event_loop = EventLoop()
         self.event_loop._read_clock = lambda: self.now_ms
         self.ports: dict[int, ClientPort] = {}
@@ -146,8 +149,10 @@ class Cluster:
         if cluster_id:
             self.replicas[1].node.campaign()
         self.run()
-        if newest:
+        if cluster_id and voters > 1:
             self.advance(100)
+        if version is not None:
+            assert {replica.system_machine.version for replica in self.replicas.values()} == {version}
 
     def _settings_of(self, member: int) -> Settings:
         own = {"id": str(member), "port": str(7000 + member), "peer-port": str(8000 + member)}
@@ -206,6 +211,20 @@ class Cluster:
                 self.relink(first, second)
                 if first in self.ports and second in self.ports:
                     self.link(first, second)
+
+    def kill(self, *members: int) -> None:
+        """Cut off these members, and close their links."""
+        self.cut_off.update(members)
+        for member in members:
+            for other in self.replicas.keys() - {member}:
+                self.replicas[other].on_link_down(member)
+
+    def revive(self, *members: int) -> None:
+        """Restart killed members, and let them catch up."""
+        self.cut_off.difference_update(members)
+        for member in members:
+            self.restart(member)
+        self.advance(3000)
 
     def open(self, member: int) -> ClientPort:
         """Let clients talk to this member, too."""
@@ -282,11 +301,16 @@ class Cluster:
             replica.applier._apply_entry(entry)
         return replica
 
-    def connect(self, resp3: bool = False, at: int | None = None) -> Client:
+    def keys_at(self, member: int, db: int) -> list[bytes]:
+        return sorted(self.replicas[member].machine.keyspace.databases[db].values)
+
+    def connect(self, resp3: bool = False, at: int | None = None, db: int = 0) -> Client:
         """Connect a client. It talks to the member `at`, or by default to the usual member of this cluster."""
         client = Client(self, self.client_port if at is None else self.open(at))
         self.clients.append(client)
         client.connection.resp3 = resp3
+        if db:
+            assert client.ask(f"SELECT {db}") == OK
         return client
 
     def run(self) -> None:
@@ -364,19 +388,16 @@ class Cluster:
                 submit_jobs=lambda jobs: self._jobs.extend(jobs),
                 send_all=lambda sends: self.deliver(number, sends),
                 on_event=partial(self._on_event, number),
-                on_tick=partial(self._on_tick, number),
+                frontend=partial(self._frontend_of, number),
             )
         return self._drivers[number]
 
-    def _on_tick(self, number: int) -> None:
-        if number in self.ports:
-            self.ports[number]._frontend.on_tick()
+    def _frontend_of(self, number: int) -> Frontend | None:
+        return self.ports[number]._frontend if number in self.ports else None
 
     def _on_event(self, number: int, event: Event) -> None:
         if isinstance(event, KEPT_EVENTS):
             self.events[number].append(event)
-        if number in self.ports:
-            self.ports[number]._frontend.on_event(event)
 
     def deliver(self, sender: int, sends: Sequence[tuple[int, PeerMessage]]) -> None:
         for peer, message in sends:
@@ -411,15 +432,9 @@ class Cluster:
         self.event_loop.close()
 
 
-def kill(cluster: Cluster, *members: int) -> None:
-    cluster.cut_off.update(members)
-    for member in members:
-        for other in cluster.replicas.keys() - {member}:
-            cluster.replicas[other].on_link_down(member)
-
-
 class Client:
-    """The client's end of a connection."""
+    """The client's end of a connection. `call`, `ask` and `pipeline` send commands, and `wait` for their replies. A
+    test that asserts when a reply comes uses `send`, `Cluster.advance` and `receive`."""
 
     def __init__(self, cluster: Cluster, port: ClientPort) -> None:
         ours, theirs = socket.socketpair()
@@ -443,28 +458,28 @@ class Client:
 
     def call(self, *words: bytes) -> Any:
         self.send(list(words))
-        return self.receive()
+        return self.wait()
 
     def pipeline(self, *commands: str) -> list[Any]:
         """Send all commands at once, each written as a line. Return their replies."""
         self.send(*(command.encode().split() for command in commands))
-        return [self.receive() for _ in commands]
+        return [self.wait() for _ in commands]
 
     def ask(self, line: str) -> Any:
         return self.call(*line.encode().split())
 
-    def receive(self) -> Any:
-        """Return the next reply. If it is not there yet, time passes: for example, the reply to a wrong password comes
-        late, and so does the reply to BLPOP."""
-        waited_ms = 0
-        while self.is_silent and self._waits and waited_ms < 1000:
-            self._cluster.advance(100)
-            waited_ms += 100
-        return read_reply(self._file)
+    def wait(self, ms: int = 10_000) -> Any:
+        """Return the next reply. Time passes until it is there, but at most `ms`."""
+        for _ in range(0, ms, 10):
+            if not self.is_silent or self.connection.closed:
+                break
+            self._cluster.advance(10)
+        return self.receive()
 
-    @property
-    def _waits(self) -> bool:
-        return self.connection in self.connection.frontend.polling.clients or self.connection.waiting is not None
+    def receive(self) -> Any:
+        """Return the next reply, which must be there."""
+        assert not self.is_silent or self.connection.closed, "there is no reply"
+        return read_reply(self._file)
 
     def receive_bytes(self, count: int) -> bytes:
         """Receive more bytes than a socket can hold. The member sends the next ones when there is room."""

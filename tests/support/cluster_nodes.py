@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import wait
 from tests.support.cluster import Client, Cluster
 
 LIBRARY = """#!lua name=shop
@@ -16,7 +15,7 @@ redis.register_function{function_name='names', flags={'no-writes'},
 
 def two_shards(make_cluster, prefix: str = "") -> Cluster:
     """Member 1 leads member 2, and has the keys b and c. Member 3 leads member 4, and has a and d."""
-    cluster = make_cluster(voters=2, newest=True, client_routing="redirect")
+    cluster = make_cluster(voters=2, client_routing="redirect")
     cluster.add_group(2, [3, 4])
     for member in cluster.replicas:
         cluster.open(member)
@@ -33,9 +32,9 @@ def words_of(line: str) -> list[bytes]:
 
 def call(client: Client, line: str, *more: bytes):
     client.send([*words_of(line), *more])
-    return wait(client)
+    return client.wait()
 
 
 def call_all(client: Client, *lines: str):
     client.send(*map(words_of, lines))
-    return [wait(client) for _ in lines]
+    return [client.wait() for _ in lines]

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from raftkv.runtime.driver import TICK_INTERVAL_MS, Driver
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
 
 
 def ignore(*_):
@@ -22,13 +22,34 @@ class InstantDisk:
         self._send_all(promises)
 
 
+class Owner:
+    """Takes the place of the incarnation. `frontend()` returns the member's `Frontend`, or None if it has none."""
+
+    def __init__(self, on_event, frontend):
+        self._on_event, self._frontend = on_event, frontend
+
+    @property
+    def pause_ms(self):
+        frontend = self._frontend()
+        return IDLE_TICK_INTERVAL_MS if frontend is None else frontend.pause_ms
+
+    def on_tick(self):
+        if (frontend := self._frontend()) is not None:
+            frontend.on_tick()
+
+    def on_event(self, event):
+        self._on_event(event)
+        if (frontend := self._frontend()) is not None:
+            frontend.on_event(event)
+
+
 def instant_driver(
-    replica, *, now_ms, wall_ms, append, submit_jobs, on_event, send_all=ignore, on_tick=ignore
+    replica, *, now_ms, wall_ms, append, submit_jobs, on_event, send_all=ignore, frontend=ignore
 ) -> Driver:
     """The member has no spare CPU time, sends no liveness heartbeats, and leaves its effects to the test."""
     return Driver(
         replica,
-        SimpleNamespace(pause_ms=TICK_INTERVAL_MS, on_tick=on_tick, on_event=on_event),
+        Owner(on_event, frontend),
         clock=SimpleNamespace(now_ms=now_ms, wall_ms=wall_ms, computed_ms=now_ms),
         links=SimpleNamespace(send_all=send_all),
         disk=InstantDisk(replica, append, send_all),

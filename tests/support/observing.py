@@ -201,11 +201,7 @@ class OfCluster(Observation):
         return [self.connect(member) for member in self._cluster.replicas]
 
     def receive(self, client):
-        for _ in range(1000):
-            if not client.is_silent:
-                return client.receive()
-            self._cluster.advance(10)
-        raise AssertionError("no reply")
+        return client.wait()
 
     def settle(self):
         """Members tell each other once a second which keys were read."""

@@ -1,7 +1,6 @@
 """Steers the indexes of a cluster in memory."""
 
 import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would outrun the import thread)
-from tests.frontend.test_groups import ask
 
 
 def allow_builds(cluster, *members, allowed=True):
@@ -18,5 +17,5 @@ def lose_indexes(cluster, *members):
 
 
 def index_info(client, index, *names):
-    info = ask(client, f"FT.INFO {index}")
+    info = client.ask(f"FT.INFO {index}")
     return [info[info.index(name.encode()) + 1] for name in names]

@@ -77,7 +77,7 @@ async def test_a_member_that_looks_for_its_cluster_lives_and_is_not_ready(tmp_pa
 
 @pytest.fixture
 def three() -> Iterator[Cluster]:
-    with closing(Cluster(voters=3, newest=True, storage_log_cache_bytes_max="0")) as cluster:
+    with closing(Cluster(voters=3, storage_log_cache_bytes_max="0")) as cluster:
         yield cluster
 
 

@@ -18,9 +18,8 @@ from raftkv.health.problems import KINDS
 from raftkv.storage.disk_space import DiskSpace
 from raftkv.web.metrics import metrics_during, metrics_of
 from raftkv.wire.peer import BackupOffer
-from tests.frontend.test_groups import ask, revive
 from tests.support.certificates import CertificateAuthority
-from tests.support.cluster import Cluster, kill
+from tests.support.cluster import Cluster
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ALERTS = DEPLOY / "prometheus" / "alerts.yml"
@@ -31,7 +30,7 @@ ALERT_NAMES = re.findall(r"alert: (\w+)", ALERTS.read_text())
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
     """Three members, which have certificates. The clients are connected to the leader."""
-    cluster = make_cluster(voters=3, newest=True, **CertificateAuthority(tmp_path).flags("optional"))
+    cluster = make_cluster(voters=3, **CertificateAuthority(tmp_path).flags("optional"))
     cluster.frontend.disk_watch.found = DiskSpace(free=50 << 30, reserve=256 << 20, total=100 << 30)
     client = cluster.connect()
     assert client.ask("set a 1") == OK
@@ -61,7 +60,7 @@ def begin_move_to_a_dead_group(cluster: Cluster) -> None:
 
 def leave_a_lock(cluster: Cluster) -> None:
     """Group 2 locks the key a for a transaction, and is cut off before it hears the decision."""
-    assert ask(cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
+    assert cluster.connect().ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
     deliver = cluster.deliver
 
     def deliver_until_locked(sender, sends) -> None:
@@ -131,7 +130,7 @@ def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> 
 
     cluster.add_group(2, [4])
     leave_a_lock(cluster)
-    kill(cluster, 4)
+    cluster.kill(4)
     cluster.advance(6000, 50)
     cluster.connect(at=4).send(b"GET a".split())
     cluster.advance(20)
@@ -141,7 +140,7 @@ def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> 
     assert (
         samples['raftkv_prepared_transactions{group="2"}'] == samples['raftkv_lock_requests_waiting{group="2"}'] == "1"
     )
-    revive(cluster, 4)
+    cluster.revive(4)
     assert shown() == [0, 0, None, 0]
     assert not [series for series in samples_of(cluster, 4) if "lock_age" in series]
 

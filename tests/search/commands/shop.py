@@ -10,7 +10,6 @@ import redis
 
 import raftkv.extensions.search.engine.view  # noqa: F401 (virtual time would outrun the import in a thread)
 from raftkv.commands.replies import OK
-from tests.frontend.test_groups import ask
 from tests.support.cluster import Cluster
 from tests.support.moving import SPREAD
 
@@ -71,10 +70,10 @@ def vector(x):
 
 @contextlib.contextmanager
 def open_shop(shards):
-    with contextlib.closing(Cluster(newest=True)) as cluster:
+    with contextlib.closing(Cluster()) as cluster:
         if shards == 2:
             cluster.add_group(2, [2])
-            assert ask(cluster.connect(), SPREAD) == OK
+            assert cluster.connect().ask(SPREAD) == OK
         with connect(cluster) as client:
             for command in shop_commands():
                 client.execute_command(*command)

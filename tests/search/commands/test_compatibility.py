@@ -87,7 +87,7 @@ def test_a_database_that_was_upgraded_with_indexes_keeps_dialect_2(monkeypatch):
 
 @pytest.mark.parametrize(("setting", "total"), [("0", 1), ("2", 3)])
 def test_the_default_dialect_is_a_setting(setting, total):
-    cluster = Cluster(newest=True, redis_search_default_dialect=setting)
+    cluster = Cluster(redis_search_default_dialect=setting)
     with contextlib.closing(cluster), connect(cluster) as client:
         for line in DATA:
             send(client, line)
