@@ -230,7 +230,7 @@ def test_a_read_notices_a_change_between_its_rounds(three, gate, at) -> None:
 def test_a_read_that_has_to_lock_stops_no_other_read(three, gate) -> None:
     client, reader = three.connect(at=2), three.connect(at=5)
     gate.run_until(Commit, client, "MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")
-    reader.send([b"MGET", b"a", b"b"])  # group 1 logs one inquiry about the lock
+    reader.send([b"MGET", b"a", b"b"])  # the first read may log an inquiry
     assert reader.receive() == [None, None]
     before = entries(three)
     assert [reader.ask("MGET a b"), entries(three)] == [[None, None], before]
