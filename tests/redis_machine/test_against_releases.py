@@ -1,0 +1,71 @@
+"""A release and today's code apply the same entries, at the release's machine version. Replies, cost units and states
+must be equal. Another cost would move the point at which a replay aborts a script or defers commands."""
+
+import os
+import pickle
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from raftkv.redis.engine.versions import NEWEST
+from tests.faults.topology import check_out
+from tests.redis_machine import release_player
+from tests.redis_machine.release_log import Log, payments
+from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
+
+pytestmark = pytest.mark.long
+
+VERSIONS = {"18050e3": 1} | {release: 10 + age for age, release in enumerate([*EARLIER_RELEASES, LAST_RELEASE])}
+"""Release -> its version of the Redis machine."""
+
+
+def releases(since_version):
+    wanted = [release for release, version in VERSIONS.items() if version >= since_version]
+    return [pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.deep) for each in wanted]
+
+
+def played_by(checkout, *arguments):
+    played = subprocess.run(
+        [sys.executable, "-P", release_player.__file__],
+        input=pickle.dumps(arguments),
+        stdout=subprocess.PIPE,
+        env=os.environ | {"PYTHONPATH": str(checkout)},
+        check=True,
+    )
+    package, results = pickle.loads(played.stdout)
+    assert Path(package).is_relative_to(checkout)
+    return results
+
+
+def state_hash(name, snapshot):
+    machine = release_player.make_machine(name)
+    machine.restore(iter(snapshot))
+    return machine.state_hash()
+
+
+def differences(checkout, name, version, entries):
+    released = played_by(checkout, name, version, entries)
+    played = zip(entries, released, release_player.play(name, version, entries), strict=True)
+    for index, (entry, old, new) in enumerate(played, 1):
+        if old == new:
+            continue
+        if entry is None:
+            if state_hash(name, old) != state_hash(name, new):
+                yield f"the states differ before entry {index}"
+        elif old[0] != new[0] or old[1] is not None:
+            yield f"entry {index}, {entry!r:.300}: {old[0]!r:.200} for {old[1]} units, now {new[0]!r:.200} for {new[1]}"
+
+
+@pytest.mark.parametrize("release", releases(since_version=1))
+def test_entries_of_the_redis_machine(release, tmp_path):
+    version = VERSIONS[release]
+    assert version <= NEWEST
+    found = list(differences(check_out(release, tmp_path), "redis", version, Log(version).entries))
+    assert not found, "\n".join([f"{len(found)} differences", *found[:10]])
+
+
+@pytest.mark.parametrize("release", releases(since_version=13))
+def test_entries_of_a_declared_machine(release, tmp_path):
+    assert list(differences(check_out(release, tmp_path), "ledger", 1, list(payments()))) == []
