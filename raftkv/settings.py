@@ -318,11 +318,17 @@ class PeerSettings:
         " empty if all members listen on loopback and run as the same user. Otherwise set it, or peer.trust_network.",
         "path",
     )
+    accepted_secret_file: str = _setting(
+        "",
+        "File with a second secret that this member accepts from others while you rotate the secret. It still"
+        " authenticates itself only with peer.secret_file.",
+        "path",
+    )
     trust_network: bool = _setting(
         False,
         "Accept members without the secret. Anyone who can reach the peer port can then read and change all data. Set"
-        " it together with peer.secret_file while you introduce or rotate the secret in a running cluster: this member"
-        " then still authenticates itself to the others.",
+        " it together with peer.secret_file while you introduce a secret in a running cluster: this member then still"
+        " authenticates itself to the others.",
     )
     frame_bytes_max: int = _setting(
         72 * MIB,
@@ -465,6 +471,10 @@ class ClusterSettings:
     learner: bool = _setting(
         False,
         "With cluster.join: replicate the log, but never vote. A distant learner adds no write latency.",
+    )
+    allow_single_voter: bool = _setting(
+        False,
+        "Report no problem if this member is the only voter of its shard, although cluster.join names several members.",
     )
     sentinel_name: str = _setting(
         "mymaster",

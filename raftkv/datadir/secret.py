@@ -4,6 +4,8 @@
 Without this setting, and when only processes on this machine can reach the members, all members of one user share a
 file in the user's home directory; the first member creates it. So a cluster for trying out needs no settings, and other
 users of the machine still cannot join.
+
+During a rotation, a member also accepts proofs of the secret in `peer.accepted_secret_file`.
 """
 
 from __future__ import annotations
@@ -35,18 +37,23 @@ WHAT_TO_SET: Final = (
 
 
 class Secret:
-    __slots__ = ("_key",)
+    __slots__ = ("_accepted_keys", "_key")
 
-    def __init__(self, key: bytes) -> None:
+    def __init__(self, key: bytes, accepted_key: bytes | None = None) -> None:
         self._key = key
+        self._accepted_keys = (key,) if accepted_key is None else (key, accepted_key)
 
     def prove(self, text: bytes) -> bytes:
         """Return the proof for `text`. Only a member with the same secret can make it."""
-        return hmac.digest(self._key, text, "sha256")
+        return _proof(self._key, text)
 
     def is_proof(self, proof: bytes, text: bytes) -> bool:
-        """Return whether `proof` was made for `text` with the same secret."""
-        return hmac.compare_digest(proof, self.prove(text))
+        """Return whether `proof` was made for `text` with a secret that this member accepts."""
+        return any(hmac.compare_digest(proof, _proof(key, text)) for key in self._accepted_keys)
+
+
+def _proof(key: bytes, text: bytes) -> bytes:
+    return hmac.digest(key, text, "sha256")
 
 
 def find(settings: Settings, new_secret: Callable[[], str], log: Any, files: Files | None = None) -> Secret | None:
@@ -72,14 +79,21 @@ def find(settings: Settings, new_secret: Callable[[], str], log: Any, files: Fil
         # instance.
         log.warning("no_secret_for_others", path=path, reason=error.strerror, to_let_members_join=WHAT_TO_SET)
         return Secret(new_secret().encode())
-    return _load(files, path)
+    return Secret(_load(files, "peer.secret_file", path))
 
 
 def named_by(settings: Settings, files: Files | None = None) -> Secret | None:
     """Return the secret that the settings name. Raises ConfigError if it is wrong, or if members need one and have
     none."""
-    if settings.peer.secret_file:
-        return _load(files or Files(), settings.peer.secret_file)
+    files, peer = files or Files(), settings.peer
+    if peer.secret_file:
+        key = _load(files, "peer.secret_file", peer.secret_file)
+        if not peer.accepted_secret_file:
+            return Secret(key)
+        return Secret(key, _load(files, "peer.accepted_secret_file", peer.accepted_secret_file))
+    if peer.accepted_secret_file:
+        reason = "is a second secret, so set peer.secret_file, too"
+        raise ConfigError("settings", "peer.accepted_secret_file", peer.accepted_secret_file, reason)
     if _needs_none(settings):
         return None
     for name, host in _hosts(settings):
@@ -112,9 +126,9 @@ def make(files: Files, path: str, new_secret: Callable[[], str]) -> None:
     files.fsync_directory(directory)
 
 
-def _load(files: Files, path: str) -> Secret:
+def _load(files: Files, setting: str, path: str) -> bytes:
     def wrong(reason: str) -> ConfigError:
-        return ConfigError("settings", "peer.secret_file", path, reason)
+        return ConfigError("settings", setting, path, reason)
 
     try:
         permissions, text = files.permissions(path), text_files.read(path, files).strip()
@@ -130,7 +144,7 @@ def _load(files: Files, path: str) -> Secret:
             f"holds {counted(len(text), 'character')}, not {LENGTH_MIN} to {LENGTH_MAX};"
             " raftkv secret FILE makes a secret"
         )
-    return Secret(text)
+    return text
 
 
 def _hosts(settings: Settings) -> Iterator[tuple[str, str]]:

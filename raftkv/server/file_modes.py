@@ -18,7 +18,8 @@ _SETS_PASSWORD: Final = re.compile(rb"""^[^#\n]*requirepass["']?\s*=\s*(?!(""|''
 def exposed_files(settings: Settings) -> Iterator[str]:
     """Yield a warning for each exposed file that the settings name."""
     key_file = settings.tls.key_file or settings.tls.cert_file
-    for path in (settings.client.users_file, key_file, settings.audit.file, settings.peer.secret_file):
+    secret_files = settings.peer.secret_file, settings.peer.accepted_secret_file
+    for path in (settings.client.users_file, key_file, settings.audit.file, *secret_files):
         yield from _exposed(path, is_secret=True)
     yield from _exposed(settings.node.data_dir, is_secret=False)  # the files in it have modes of their own
 

@@ -147,6 +147,23 @@ def test_files_that_are_refused(tmp_path: Path, text: str, mode: int, reason: st
     assert find(peer__secret_file=str(path)) is not None
 
 
+def test_a_second_secret_is_accepted_but_not_proven(tmp_path) -> None:
+    paths = [str(tmp_path / name) for name in ("first", "second", "other")]
+    for path in paths:
+        secret.make(Files(), path, new_secret)
+    singles = [find(peer__secret_file=path) for path in paths]
+    both = find(peer__secret_file=paths[0], peer__accepted_secret_file=paths[1])
+    assert [both.is_proof(each.prove(b"text"), b"text") for each in singles] == [True, True, False]
+    assert [each.is_proof(both.prove(b"text"), b"text") for each in singles] == [True, False, False]
+    assert not both.is_proof(b"", b"text")
+
+    with pytest.raises(ConfigError, match=r"set peer\.secret_file, too"):
+        find(peer__accepted_secret_file=paths[1])
+    Path(paths[1]).write_text("")
+    with pytest.raises(ConfigError, match=r"peer\.accepted_secret_file.*holds 0 characters"):
+        find(peer__secret_file=paths[0], peer__accepted_secret_file=paths[1])
+
+
 @pytest.mark.parametrize(("mode", "warnings"), [(0o644, 1), (0o660, 0)])
 def test_a_mounted_secret_may_have_any_mode(tmp_path, monkeypatch, mode, warnings) -> None:
     """Nobody can change its mode where it is mounted."""
