@@ -18,6 +18,9 @@ from raftkv.web.http_port import GRACE_MS, METRICS, Answer, HttpRequest, HttpSer
 
 CLOSE: Final = (("Connection", "close"),)
 
+READY_EXCEPT_SCRIPT: Final = "/readyz?exclude=script"
+"""For a load balancer that closes the connections of members whose check times out."""
+
 
 def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) -> AbstractContextManager[None]:
     """Answer on `listeners` while the body runs, and then close them. `problem`: why the member is not ready."""
@@ -69,8 +72,8 @@ class _Loading(HttpServer):
 
 
 class _Busy(_Loading):
-    """Other requests than /livez and /metrics wait, as they do behind any long command. All members run the same
-    script, so a quick 503 would make a load balancer drop all of them within seconds."""
+    """Other requests than /livez, /metrics and `READY_EXCEPT_SCRIPT` wait, as they do behind any long command. All
+    members run the same script, so a quick 503 would make a load balancer drop them all within seconds."""
 
     def __init__(self, is_alive: Callable[[], bool], metrics: Callable[[], bytes], log: Any) -> None:
         super().__init__("this member was busy with a script", log)
@@ -78,6 +81,8 @@ class _Busy(_Loading):
         self._metrics = metrics
 
     async def _answer(self, request: HttpRequest, place: Place, address: str) -> Answer:
+        if request.path == READY_EXCEPT_SCRIPT and self._is_alive():
+            return Answer(200, b"ok\n", headers=CLOSE)
         path = request.path.partition("?")[0]
         if path not in ("/livez", "/metrics") or not self._is_alive():
             await self._has_ended.wait()

@@ -39,6 +39,9 @@ def check_alive_during_script(member: Member, port: int, log_start: int) -> None
         connection.request("GET", "/livez")
         answer = connection.getresponse()
         assert (answer.status, answer.headers["Connection"]) == (200, "close")  # the event loop would keep it open
+        connection.request("GET", "/readyz?exclude=script")
+        answer = connection.getresponse()
+        assert (answer.status, answer.headers["Connection"]) == (200, "close")
 
 
 def test_a_script_may_run_longer_than_a_stall(tmp_path: Path) -> None:
