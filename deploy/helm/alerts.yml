@@ -331,6 +331,22 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has fenced members, which refuse all keys"
           description: "raftkv status gives the reason and the next step."
 
+      - alert: RaftkvHandshakeRefused
+        expr: max by (job, group) (raftkv_problem{kind="handshake_refused"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Members{{ with $labels.group }} of shard {{ . }}{{ end }} refuse a member's handshake, so commands fail there"
+          description: "Its log has the reason. Compare the secrets, certificates and settings of both sides."
+
+      - alert: RaftkvSingleVoter
+        expr: max by (job, group) (raftkv_problem{kind="single_voter"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has one voter, so it survives no failure"
+          description: "Start the other members in cluster.join, or read their logs."
+
       - alert: RaftkvUnresolvedError
         expr: max by (job, group, kind) (raftkv_problem{kind=~"data_lost|settings_not_reloaded|certificate_refused"})
         for: 5m

@@ -354,6 +354,29 @@ tests:
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
+  - name: members that do not get in
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="handshake_refused", severity="critical"}', values: "1x5"}
+      - {series: 'raftkv_problem{job="raftkv", instance="b", group="2", kind="single_voter", severity="warning"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvHandshakeRefused}
+      - eval_time: 2m
+        alertname: RaftkvHandshakeRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Members of shard 2 refuse a member's handshake, so commands fail there"
+              description: "Its log has the reason. Compare the secrets, certificates and settings of both sides."
+      - {eval_time: 0m, alertname: RaftkvSingleVoter}
+      - eval_time: 2m
+        alertname: RaftkvSingleVoter
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has one voter, so it survives no failure"
+              description: "Start the other members in cluster.join, or read their logs."
+
   - name: commits stalled
     interval: 1m
     input_series:

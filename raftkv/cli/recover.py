@@ -17,8 +17,10 @@ from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 
+import trio
 import typer
 
+from raftkv.cli.listening import listening_voters
 from raftkv.cli.restore import members_table
 from raftkv.datadir import origin
 from raftkv.datadir.hold import held
@@ -52,9 +54,22 @@ def recover_majority(directory: Path, members: str, founders: str, cluster_name:
     table = members_table(members)
     with held(Files(), str(directory), time.sleep), closing(Recovery(str(directory), table, began)) as recovery:
         plan, began_as = recovery.plan, origin.load(Files(), str(directory))
+        _warn_of_majority(plan)
         typer.echo(f"{what_is_recovered(plan, directory)}\n{STOP_THE_OTHERS}")
         ask(yes)
         execute(recovery, directory, _next_steps(plan, began_as.group if began_as else FIRST_GROUP))
+
+
+def _warn_of_majority(plan: RecoveryPlan) -> None:
+    """It is no refusal, because members that have lost their data listen, too."""
+    listening, before = trio.run(listening_voters, plan), plan.before
+    if any(2 * len(listening & {*voters}) > len(voters) for voters in (before.voters, before.outgoing)):
+        typer.secho(
+            f"WARNING: a majority of the voters ({_listed(listening)}) is still listening, and may be serving clients."
+            " Going on can split the cluster. Run `raftkv status` at their client addresses, and go on only if they"
+            " have lost their data, or once you have stopped them.",
+            fg="red",
+        )
 
 
 def execute(recovery: Recovery, directory: Path, next_steps: str = "") -> None:

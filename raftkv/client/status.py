@@ -40,6 +40,14 @@ class ListedMember(msgspec.Struct, frozen=True):
     relayed_by: int | None = None
 
 
+class LinkFailure(msgspec.Struct, frozen=True):
+    """Why the member has no link to member `id`. refused: a process runs there, but the handshake fails."""
+
+    id: int
+    reason: str
+    refused: bool = False
+
+
 class ListedSlots(msgspec.Struct, frozen=True):
     """The slots that a group has of one prefix of a spread database."""
 
@@ -92,6 +100,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     listed_groups: None if the cluster has one group. Empty if this member has not heard of group 1 yet.
     stream_db: the database with the group's stream of changes. None: it has no whole database.
     fenced: why the member refuses all keys. missed_move: why its group has dropped or lacks keys. Normally empty.
+    caught_up: it has applied what the leader had when they met, so it has the cluster's shared settings.
+    expects_peers: `cluster.join` names several members of its group.
     fields: the whole reply, for JSON output.
     """
 
@@ -133,6 +143,9 @@ class MemberStatus(msgspec.Struct, frozen=True):
     missed_move: str = ""
     disk_stalled_ms: int = 0
     commits_stalled_ms: int = 0
+    caught_up: bool = True
+    link_failures: tuple[LinkFailure, ...] = ()
+    expects_peers: bool = False
     fields: dict[str, Any] = {}
 
     @property

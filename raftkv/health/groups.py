@@ -49,7 +49,8 @@ class Group(msgspec.Struct, frozen=True):
 
     @property
     def member_settings(self) -> dict[int, dict[str, str]]:
-        return {member: each.settings for member, each in self.member_resources.items()}
+        """A member that is catching up lacks the shared settings, so it is left out."""
+        return {each.id: each.resources.settings for each in self.reports if each.resources and each.caught_up}
 
     @property
     def resources(self) -> Resources | None:

@@ -6,11 +6,13 @@ A problem is *critical* if commands fail or data is at risk, and otherwise a *wa
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import groupby
 from typing import Final
 
 import msgspec
 
 from raftkv.client.running_script import RunningScript
+from raftkv.client.status import LinkFailure
 from raftkv.errors import HOW_TO_DEPLOY, HOW_TO_REPAIR_MIGRATION
 from raftkv.health import long_scripts
 from raftkv.health.agreement import differences
@@ -59,7 +61,14 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         f"Keep all data directories, and choose one side: see {_TROUBLESHOOTING}#different-histories",
     ),
     "script_running": (CRITICAL, long_scripts.WAIT_FOR_SCRIPT),
-    "no_quorum": (CRITICAL, "Start the missing members. If their data is lost, {recovery}"),
+    "handshake_refused": (
+        CRITICAL,
+        f"Compare the secrets, certificates and settings of both sides: see {_TROUBLESHOOTING}#refused-handshakes",
+    ),
+    "no_quorum": (
+        CRITICAL,
+        "Check the missing members and the network, and start those that are down. If their data is lost, {recovery}",
+    ),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
     "results_differ": (CRITICAL, _KEEP_ONE),
     "outvoted": (
@@ -81,6 +90,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "archive_gap": (WARNING, "It resumes with a new backup. Times within the gap cannot be restored"),
     "disk_damaged": (WARNING, "Check or replace their disks. A restart clears this warning"),
     "member_down": (WARNING, "Start each missing member, or check its network. Replace it only if its data is lost"),
+    "single_voter": (
+        WARNING,
+        "Start the other members in cluster.join, or read their logs. If you want one, set cluster.allow_single_voter",
+    ),
     "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
     "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
     "acl_behind": (WARNING, "Restore its quorum and its links to shard 1. The change then arrives automatically"),
@@ -201,19 +214,49 @@ def _histories(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem("history_differs", group, text, {member for pair in pairs for member in pair})
 
 
-def _availability(group: Group, _groups: Groups) -> Iterator[Problem]:
+def _availability(group: Group, groups: Groups) -> Iterator[Problem]:
+    """Members that do not answer may still serve others, so the texts say whose view they give."""
     if not group.members:
         yield _problem("declared_lost", group, "was declared lost, but still owns slots")
         return
     voters = {*(group.reports[0].voters if group.reports else group.members)}
     lacks_quorum = bool(voters) and 2 * len(voters - {*group.down}) <= len(voters)
     missing = {*group.down}.difference(*group.differing_pairs)  # the advice for those could destroy the only copy
+    reports = group.reports or [report for each in groups.values() for report in each.reports]
+    failures = _link_failures(reports, missing)
+    absence = f"no answer from {_named(missing)}{_reasons(failures)}"
     if group.leader is None and lacks_quorum:
-        yield from _at_members("no_quorum", group, "has no quorum, so its commands fail: no answer from {}", missing)
+        observers = _named([each.id for each in reports])
+        if any(failure.refused for _, failure in failures):
+            text = f"may be serving elsewhere, but its commands fail at {observers}{_reasons(failures)}"
+            yield _problem("handshake_refused", group, text, missing)
+        elif missing:
+            text = f"has no quorum as seen from {observers}, where its commands fail: {absence}"
+            yield _problem("no_quorum", group, text, missing)
         return
     if group.leader is None:
         yield _problem("no_leader", group, "has no leader, so its commands wait or fail")
-    yield from _at_members("member_down", group, "is incomplete: no answer from {}", missing)
+    if missing:
+        yield _problem("member_down", group, f"is incomplete: {absence}", missing)
+
+
+def _link_failures(reports: Iterable[MemberReport], members: Collection[int]) -> list[tuple[int, LinkFailure]]:
+    """For each of `members`, one member that cannot reach it, and why. A refusal is preferred, because it says more."""
+    found = [(report.id, each) for report in reports for each in report.link_failures if each.id in members]
+    found.sort(key=lambda pair: (pair[1].id, not pair[1].refused, pair[0]))
+    return [next(pairs) for _, pairs in groupby(found, key=lambda pair: pair[1].id)]
+
+
+def _reasons(failures: Iterable[tuple[int, LinkFailure]]) -> str:
+    """Further sentences for the text of a problem."""
+    return "".join(f". Member {member} cannot reach member {each.id}: {each.reason}" for member, each in failures)
+
+
+def _voters(group: Group, _groups: Groups) -> Iterator[Problem]:
+    leader = group.leader_report
+    if leader is not None and leader.voters == (leader.id,) and leader.expects_peers:
+        text = "has only {} as a voter, although cluster.join names several, so it survives no failure"
+        yield from _at_members("single_voter", group, text, leader.voters)
 
 
 def _scripts(scripts: Collection[RunningScript], groups: Groups) -> Iterator[Problem]:
@@ -349,7 +392,9 @@ def _links(group: Group, groups: Groups) -> Iterator[Problem]:
         named = ", ".join(sorted(broken.values())[:LINKS_NAMED_MAX])
         more = " and others" if len(broken) > LINKS_NAMED_MAX else ""
         members = {member for pair in broken for member in pair if member in group.members}
-        yield _problem("link_broken", group, f"has {counted(len(broken), 'broken link')}: {named}{more}", members)
+        reasons = _reasons(_link_failures(group.reports, up)[:LINKS_NAMED_MAX])
+        text = f"has {counted(len(broken), 'broken link')}: {named}{more}{reasons}"
+        yield _problem("link_broken", group, text, members)
 
 
 def _acl(group: Group, groups: Groups) -> Iterator[Problem]:
@@ -488,6 +533,7 @@ def _has_expiring_certificate(resources: Resources) -> bool:
 _RULES: Final = (
     _histories,
     _availability,
+    _voters,
     _commits,
     _ownership,
     _memory,

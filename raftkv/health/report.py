@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.client.status import MemberStatus
+from raftkv.client.status import LinkFailure, MemberStatus
 from raftkv.health.agreement import values_in
 
 INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "settings", "keyspace")
@@ -128,6 +128,9 @@ class MemberReport(msgspec.Struct, frozen=True):
     holds_upgrade: bool = False
     disk_stalled_ms: int = 0
     commits_stalled_ms: int = 0
+    caught_up: bool = True
+    link_failures: tuple[LinkFailure, ...] = ()
+    expects_peers: bool = False
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -166,6 +169,9 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         holds_upgrade=status.holds_upgrade,
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,
+        caught_up=status.caught_up,
+        link_failures=status.link_failures,
+        expects_peers=status.expects_peers,
     )
 
 

@@ -19,6 +19,7 @@ from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
 from raftkv.runtime.effect_runner import EffectStats
 from raftkv.runtime.memory import PROGRAM, MemoryGauge
+from raftkv.runtime.peers.failures import LinkFailures
 from raftkv.runtime.peers.histories import Histories
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.scrub import Scrub
@@ -56,6 +57,7 @@ class Member:
         self.replica = replica
         self.meter = replica.meter
         self.links = links
+        self.link_failures: LinkFailures = {}
         self.histories = Histories(replica.node, links, lambda: replica.system_machine.history, log)
         self.cluster_id = cluster_id
         self.founders = founders

@@ -378,6 +378,7 @@ class Incarnation:
             self._liveness,
             self._skipped,
             self.frontend.histories,
+            self.frontend.link_failures,
             plan.certificates,
             plan.random,
             plan.log,

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+import socket
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -18,15 +21,29 @@ from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.errors import NotDone, YourFault
 from raftkv.raft.messages import HardState
 from raftkv.storage.files import Files
-from tests.datadir.directories import CLUSTER, THREE, add_log, no_ops, open_log
+from tests.datadir.directories import CLUSTER, add_log, no_ops, open_log
 
 OWN = "1=h1:8001"
 
 
 @pytest.fixture
-def directory(tmp_path: Path) -> Path:
+def peer_ports() -> Iterator[dict[int, socket.socket]]:
+    """They refuse connections until a test calls `listen`."""
+    with socket.socket() as first, socket.socket() as second, socket.socket() as third:
+        for sock in (first, second, third):
+            sock.bind(("127.0.0.1", 0))
+        yield {1: first, 2: second, 3: third}
+
+
+def address_of(sock: socket.socket) -> str:
+    return f"127.0.0.1:{sock.getsockname()[1]}"
+
+
+@pytest.fixture
+def directory(tmp_path: Path, peer_ports: dict[int, socket.socket]) -> Path:
+    members = {member: address_of(sock) for member, sock in peer_ports.items()}
     add_log(tmp_path, no_ops(1, 5, term=3), HardState(term=3, vote=2, commit=2))
-    origin.store(Files(), str(tmp_path), ClusterOrigin(CLUSTER, THREE))
+    origin.store(Files(), str(tmp_path), ClusterOrigin(CLUSTER, members))
     return tmp_path
 
 
@@ -66,6 +83,18 @@ def test_it_warns_and_keeps_what_it_did(directory: Path) -> None:
 def test_other_survivors_are_told_how_to_come_back(directory: Path) -> None:
     result = run(directory, f"{OWN},3=h3:8001", "--yes")
     assert "Start 3 with raftkv serve --rebuild yes --join HOST:PORT, never with their old data" in result.output
+
+
+@pytest.mark.parametrize(
+    ("listening", "listed", "warns"), [((2, 3), (), True), ((2, 3), (2, 3), True), ((1, 2), (), False), ((), (), False)]
+)
+def test_it_warns_first_of_a_majority_that_listens(directory: Path, peer_ports, listening, listed, warns) -> None:
+    for member in listening:
+        peer_ports[member].listen()
+    members = [OWN, *(f"{member}={address_of(peer_ports[member])}" for member in listed)]
+    result = run(directory, ",".join(members), "--yes")
+    assert bool(re.match(r".*\(2, 3\) is still listening.* can split the cluster", result.output)) == warns
+    assert (result.exit_code, last_index(directory)) == (0, 6)
 
 
 @pytest.mark.usefixtures("on_a_terminal")

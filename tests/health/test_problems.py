@@ -16,6 +16,8 @@ OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0
 INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
 DIVERGENCE = {"raft_divergence_index": "9", "raft_divergence_commands": "{pay}", "raft_divergence_members": "5,6"}
 CODE = {"code_versions": "jobs@1", "code_source_hash": "a"}
+LEADERLESS = {"second": {"leader": None}}
+REFUSED = [{"id": 4, "reason": "{secret}", "refused": 1}, {"id": 5, "reason": "no route"}]
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
 
 
@@ -49,6 +51,8 @@ CASES = {
     "declared_lost": everybody(without=(4, 5, 6), second={"members": [], "leader": None}),
     "history_differs": everybody(report(4, INFO | {"raft_history_differs": "6"}, unlinked=(6,))),
     "no_quorum": everybody(without=(4, 5), second={"leader": None}),
+    "handshake_refused": everybody(report(6, link_failures=REFUSED, **LEADERLESS), without=(4, 5), **LEADERLESS),
+    "single_voter": everybody(report(4, voters=[4], expects_peers=1)),
     "no_leader": everybody(second={"leader": None}),
     "results_differ": with_info(**DIVERGENCE),
     "outvoted": with_info(**DIVERGENCE, raft_divergence_outvoted="1", raft_divergence_replayable="1"),
@@ -103,6 +107,10 @@ HARMLESS = {
     "a follower sees no progress": everybody(report(5, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
     "one member missed a confirmation": everybody(report(2, second={"acl_behind": 1})),
     "a deposed leader": everybody(report(5, role="leader", term=1, lock_age_ms=9000), term=2),
+    "one voter on purpose": everybody(report(4, voters=[4])),
+    "the settings of a member that catches up": everybody(
+        report(4, INFO | {"backup.keep": "1"}), report(5, INFO | {"backup.keep": "8"}, caught_up=0)
+    ),
     "an older release": everybody(info=OLD_INFO),
 }
 
@@ -147,6 +155,17 @@ def test_nobody_is_told_to_replace_or_recover_a_member_with_another_history() ->
     minority = everybody(report(6, INFO | {"raft_history_differs": "4,5"}, **leaderless), without=(4, 5), **leaderless)
     for reports in (majority, minority):
         assert [each.kind for each in assess(reports).problems] == ["history_differs"]
+
+
+@pytest.mark.parametrize(("member", "without"), [(6, (4, 5)), (3, (4, 5, 6))])
+def test_nobody_is_told_to_give_up_members_that_refuse_a_handshake(member, without) -> None:
+    refused = report(member, link_failures=REFUSED, **LEADERLESS)
+    [problem] = assess(everybody(refused, without=without, **LEADERLESS)).problems
+    assert problem.text.endswith(
+        f"Member {member} cannot reach member 4: {{secret}}. Member {member} cannot reach member 5: no route"
+    )
+    assert "recover" not in problem.next_step
+    assert "--lost" not in problem.next_step
 
 
 def test_the_archive_is_not_blamed_for_a_missing_leader() -> None:

@@ -48,7 +48,9 @@ def start() -> int:
     """Returns the exit code."""
     pod = Pod()
     is_wanted_back = trio.run(_prepare, pod)
-    settings = config.with_values({"cluster.rebuild": is_wanted_back}, "kubernetes", pod.settings)
+    # The chart's cluster.join names five pods, whatever the number of replicas is.
+    values = {"cluster.rebuild": is_wanted_back, "cluster.allow_single_voter": True}
+    settings = config.with_values(values, "kubernetes", pod.settings)
     return app.run(settings, beside=partial(_look_after, pod))
 
 

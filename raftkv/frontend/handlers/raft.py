@@ -12,6 +12,7 @@ from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
 from raftkv.frontend.handlers.members import ask_leader
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
+from raftkv.runtime.joining import addresses_in
 
 command: Final = LocalSpecs("server", in_transaction="refused")
 
@@ -76,9 +77,27 @@ def status_of(frontend: Frontend) -> Reply:
             _peer_status(frontend, peer, status.last, status.peers[peer.id].machine_version, offsets_ms.get(peer.id))
             for peer in peers(frontend)
         ],
+        b"link_failures": [
+            {b"id": peer, b"reason": failure.reason.encode(), b"refused": int(failure.refused)}
+            for peer, failure in sorted(frontend.link_failures.items())
+        ],
+        b"caught_up": int(status.has_caught_up and not _awaits_first_group(frontend)),
+        b"expects_peers": int(_expects_peers(frontend)),
         **fields_of_groups(frontend),
         **fields_of_recovery(frontend),
     }
+
+
+def _awaits_first_group(frontend: Frontend) -> bool:
+    groups = frontend.replica.groups
+    return groups.are_several and groups.table is None
+
+
+def _expects_peers(frontend: Frontend) -> bool:
+    """A member of a further group joins through the members of other groups, so those do not count."""
+    cluster, foreign = frontend.settings.cluster, frontend.replica.groups.addresses
+    elsewhere = {*foreign.values(), *(frontend.links.client_addresses.get(member) for member in foreign)}
+    return not cluster.allow_single_voter and len({*addresses_in(cluster.join)} - elsewhere) > 1
 
 
 def _peer_status(

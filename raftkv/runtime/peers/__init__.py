@@ -10,5 +10,6 @@ links.py                the connections that carry messages
 liveness_thread.py      the connections that carry liveness heartbeats
 rerouting.py            routes a broken link between groups through a third member
 relay.py                the part of that third member
+failures.py             why a link is missing, for RAFT.STATUS
 complaints.py           few log lines about many faults
 """

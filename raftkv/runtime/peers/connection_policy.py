@@ -47,6 +47,12 @@ need a few seconds (`KEEPALIVE_S`) to notice that the former process is gone."""
 CONNECTED_ALREADY: Final = "connected already"
 """Why a connection is refused if two members dial each other at the same moment. The other connection remains."""
 
+NO_CLUSTER: Final = "this member belongs to no cluster yet"
+
+
+class NoClusterThere(ProtocolError):
+    """The process at a member's address has none of its data."""
+
 
 class ConnectionPolicy:
     def __init__(
@@ -103,6 +109,8 @@ class ConnectionPolicy:
     def check_reply(self, reply: HelloReply, peer_id: int, purpose: Purpose) -> None:
         """Raises ProtocolError if the other member refused, and Removed as soon as a quorum says that this one was
         removed."""
+        if reply.reason == NO_CLUSTER:
+            raise NoClusterThere("the process at its address belongs to no cluster yet")
         if reply.member_id != peer_id:
             raise ProtocolError(f"member {reply.member_id} answers at the address of member {peer_id}")
         if reply.removed:
@@ -184,7 +192,7 @@ class ConnectionPolicy:
         if hello.protocol < PROTOCOL_VERSION_OLDEST or hello.protocol_oldest > PROTOCOL_VERSION:
             return f"protocol version {hello.protocol}, but this member speaks {PROTOCOL_VERSION}"
         if not identity.cluster_id:
-            return "this member belongs to no cluster yet"
+            return NO_CLUSTER
         is_foreign = hello.group != identity.group
         if is_foreign and (hello.first_cluster_id or hello.cluster_id) == (
             identity.first_cluster_id or identity.cluster_id

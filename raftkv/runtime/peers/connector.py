@@ -41,6 +41,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.peers.complaints import Complaints
 from raftkv.runtime.peers.connection_policy import CONNECTED_ALREADY, ConnectionPolicy
+from raftkv.runtime.peers.failures import LinkFailures, failure_of, reason_of
 from raftkv.runtime.peers.first_group import FirstGroup
 from raftkv.runtime.peers.handshake import Handshake, receive, send
 from raftkv.runtime.peers.histories import Histories
@@ -80,8 +81,6 @@ LIVENESS_S = 5.0
 LOOK_S = 5.0
 """How often to write the log lines that are due (`complaints.py`)."""
 
-REASON_LENGTH_MAX: Final = 500
-
 RELAYED_MAX: Final = 128
 """How many connections a member relays at once. A link has two, and each takes two threads."""
 
@@ -102,6 +101,7 @@ class Peers:
         liveness: LivenessThread,
         skipped: SkippedEntries,
         histories: Histories,
+        failures: LinkFailures,
         certificates: Certificates,
         jitter: random.Random,
         log: Any,
@@ -119,6 +119,7 @@ class Peers:
         self._links = links
         self._liveness = liveness
         self._histories = histories
+        self._failures = failures
         self._first_group = FirstGroup(settings, identity.first_cluster_id, groups, log)
         self._policy = ConnectionPolicy(
             settings.node.data_dir, identity, node, groups, self._first_group, links, skipped, histories
@@ -168,6 +169,7 @@ class Peers:
                 scope.cancel()
                 del self._dialled[peer_id]
                 self._steps.pop(peer_id, None)
+                self._failures.pop(peer_id, None)
         for peer_id, address in addresses.items():
             if peer_id != self._identity.member_id and peer_id not in self._dialled:
                 scope = trio.CancelScope()
@@ -208,9 +210,11 @@ class Peers:
             raise
         except Exception as error:
             is_back = self._links.get(peer_id) is not None or peer_id in self._handshaking  # it has dialled meanwhile
+            if not is_back:
+                self._failures[peer_id] = failure_of(peer_id, error)
             # A member that starts at the same time as this one answers before the pauses are longest.
             if not is_back and wait_ms == settings.reconnect_ms_max:
-                self._complaints.say(peer_id, "peer_unreachable", _reason(error), address=address)
+                self._complaints.say(peer_id, "peer_unreachable", reason_of(error), address=address)
             # The jitter keeps members that started together from dialling each other at the same moments for ever.
             await trio.sleep(wait_ms * self._jitter.uniform(0.5, 1.0) / 1000)
             return min(wait_ms * 2, settings.reconnect_ms_max)
@@ -249,7 +253,7 @@ class Peers:
                 except Fatal:
                     raise
                 except Exception as error:
-                    self._complaints.say(peer_id, "pulses_unreachable", _reason(error), address=address)
+                    self._complaints.say(peer_id, "pulses_unreachable", reason_of(error), address=address)
             waits = False
             pause_s = LIVENESS_S if self._liveness.has(peer_id) else MISSING_LIVENESS_S
             with trio.move_on_after(pause_s * self._jitter.uniform(0.5, 1.0)):
@@ -271,7 +275,7 @@ class Peers:
         """
 
         def on_no_tls(error: Exception) -> None:
-            self._complaints.say(peer_id, "peer_without_tls", _reason(error), address=address)
+            self._complaints.say(peer_id, "peer_without_tls", reason_of(error), address=address)
 
         open_relayed = partial(self._open_relayed, relay_id, peer_id) if relay_id else None
         with self._handshake.time_limit(RELAYED_HANDSHAKES if relay_id else 1):
@@ -349,9 +353,9 @@ class Peers:
             raise
         except Exception as error:
             if caller is None:
-                self._unauthenticated.say("stranger", "peer_handshake_failed", _reason(error))
+                self._unauthenticated.say("stranger", "peer_handshake_failed", reason_of(error))
             elif str(error) not in (CONNECTED_ALREADY, CANNOT_RELAY):
-                self._complaints.say(caller, "peer_refused", _reason(error))
+                self._complaints.say(caller, "peer_refused", reason_of(error))
         finally:
             on_failure.close()  # after the log has the reason
 
@@ -415,6 +419,7 @@ class Peers:
 
     def _add_link(self, stream: ByteStream, peer_id: int, said: Hello | HelloReply, relay_id: int) -> None:
         self._complaints.forget(peer_id)
+        self._failures.pop(peer_id, None)
         self._policy.on_linked(peer_id)
         protocol = min(said.protocol, PROTOCOL_VERSION)
         sock = take_socket(stream)
@@ -429,8 +434,3 @@ class Peers:
                 step.cancel()
         else:
             self._histories.on_linked(link, said)
-
-
-def _reason(error: Exception) -> str:
-    """Return one short line, whatever bytes the other end has sent."""
-    return ascii(str(error) or type(error).__name__)[1:-1][:REASON_LENGTH_MAX]

@@ -101,10 +101,11 @@ class Handshake:
         """Return when the other end has proven itself. Raises ProtocolError, and the exceptions of trio."""
         knock = Knock(own_id, peer_id, clock.new_salt(NONCE_BYTES))
         await send(stream, knock)
-        challenge = await receive(stream, Challenge, closed="closed at once; does an older version run there?")
+        challenge = await receive(stream, Challenge, closed="closed at once; compare tls.members and the versions")
         text = encode_frame(knock) + encode_frame(challenge)
         await send(stream, self._prove(b"dialler", text))
-        proof = await receive(stream, Proof, closed="did not accept this member's secret (peer.secret_file)")
+        credential = "certificate (tls.member_names)" if isinstance(stream, TlsStream) else "secret (peer.secret_file)"
+        proof = await receive(stream, Proof, closed=f"did not accept this member's {credential}")
         self._check(stream, peer_id, proof, b"listener" + text)
 
     async def as_listener(self, stream: ByteStream) -> Knock:

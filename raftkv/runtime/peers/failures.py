@@ -1,0 +1,27 @@
+"""Why this member has no link to another one. `RAFT.STATUS` reports it, for the health rules."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from raftkv.client.status import LinkFailure
+from raftkv.errors import ProtocolError
+from raftkv.runtime.peers.connection_policy import NoClusterThere
+
+REASON_LENGTH_MAX: Final = 500
+
+LinkFailures = dict[int, LinkFailure]
+"""Member -> why the last attempt to dial it has failed. A member with a link is not in it."""
+
+
+def failure_of(peer_id: int, error: Exception) -> LinkFailure:
+    """A member without a cluster refuses, too. But it has no data, so it cannot be serving."""
+    was_connected = isinstance(error, ProtocolError | ConnectionError | trio.BrokenResourceError)
+    return LinkFailure(peer_id, reason_of(error), refused=was_connected and not isinstance(error, NoClusterThere))
+
+
+def reason_of(error: Exception) -> str:
+    """Return one short line, whatever bytes the other end has sent."""
+    return ascii(str(error) or type(error).__name__)[1:-1][:REASON_LENGTH_MAX]
