@@ -86,9 +86,10 @@ def test_systemd_starts_a_member_again_if_that_can_help() -> None:
 def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
     docs = DEPLOY.parent / "docs"
     text = (docs / "operations/production.md").read_text() + (docs / "operations/security.md").read_text()
-    files = set(re.findall(r'\b(?:data_dir|users_file|file) = "(/.+?)"', text))
-    assert files == {"/var/lib/raftkv", "/etc/raftkv/users.acl", "/var/log/raftkv/audit.log"}
-    writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", UNIT["ReadWritePaths"])
+    files = set(re.findall(r'\b(?:data_dir|users_file|file|directory) = "(/.+?)"', text))
+    assert files == {"/var/lib/raftkv", "/etc/raftkv/users.acl", "/var/log/raftkv/audit.log", "/mnt/backups"}
+    listed = re.findall(r"^ReadWritePaths=-?(.*)", (DEPLOY / "raftkv.service").read_text(), re.MULTILINE)
+    writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", *listed)
     assert all(file.startswith(writable) for file in files)
 
 

@@ -643,7 +643,10 @@ def test_without_a_file(cluster: Cluster) -> None:
 def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
     cluster = make_cluster(client_users_file="conf/users.acl")
     lines = {
-        "app": ("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
+        "app": (
+            *("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
+            *("sentinel masters", "role", "info replication", "client setname x"),
+        ),
         "monitor": ("info", "ping", "raft.status", "raft.group list", "slowlog len", "latency latest", "acl log"),
         "operator": ("config set maxmemory 0", "raft.node list", "flushall", "acl users"),
         "backup": ("raft.status", "raft.snapshot list"),
@@ -671,6 +674,8 @@ def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
         assert not (isinstance(reply, Error) and reply.text.startswith("NOPERM")), line
     for line in refused[name]:
         assert client.ask(line).text.startswith("NOPERM"), line
+    if name == "app":
+        assert client.ask("subscribe +switch-master") == [b"subscribe", b"+switch-master", 1]
 
 
 # ---- the log of refusals

@@ -70,6 +70,9 @@ REQUIREMENTS = {
     "helm": Requirement("helm", "helm", "helm version", conda="kubernetes-helm=4"),
     "minio": Requirement("minio", "minio", "minio --version", conda="minio-server"),
     "actionlint": Requirement("actionlint", "actionlint", "actionlint --version", conda="actionlint"),
+    "haproxy": Requirement(
+        "HAProxy", "haproxy", "haproxy -v", apt="haproxy", apt_launcher='exec "$root/usr/sbin/haproxy"'
+    ),
 }
 
 INSTALL_BUILD_TOOLS = {
