@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from urllib.request import urlopen
@@ -11,6 +12,7 @@ import pytest
 from raftkv.client.running_script import running_script
 from raftkv.redis.scripting.host import sha_of
 from tests.integration.cluster import Cluster, Member, wait_until
+from tests.support.certificates import CertificateAuthority
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
 
@@ -35,15 +37,16 @@ def recover(member: Member, entry: object, *more: str) -> tuple[int, str]:
 
 
 def test_the_way_out_of_an_endless_script(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 3)
-    ports = free_ports(3)
+    """The members and `raftkv status` use TLS."""
+    cluster, ports = Cluster(tmp_path, 3), free_ports(3)
+    flags = CertificateAuthority(tmp_path).flags("optional", tls_members="required", tls_member_names="localhost")
+    tls = {f"RAFTKV_{name.upper()}": value for name, value in flags.items()}
     for member, port in zip(cluster, ports, strict=True):
-        member.env["RAFTKV_HTTP_PORT"] = str(port)
+        member.env |= tls | {"RAFTKV_HTTP_PORT": str(port)}
     with cluster, cluster.wait_leader().client(PATIENCE_S) as client:
         start_loop(cluster, client, 1e15)
-        code, text = run_raftkv(
-            "status", "--check", "--timeout-ms", 5000, *(f"127.0.0.1:{each.port}" for each in cluster)
-        )
+        addresses = [f"127.0.0.1:{each.port}" for each in cluster]
+        code, text = run_raftkv("status", "--check", "--timeout-ms", 5000, *addresses, env=os.environ | tls)
         assert code == 2
         assert re.search(f"running script {SHA} for .* at members 1, 2, 3", text), text
         assert "drops all commands of the entry" in text
