@@ -171,6 +171,19 @@ def test_a_member_that_serves_clients_gets_the_commit_index_at_once() -> None:
     assert alone.receives(2, accepted(term, 2)) == [], "told once"
 
 
+def test_a_leader_in_a_long_entry_tells_all_followers_the_commit_index_once() -> None:
+    alone = Alone()
+    term = alone.becomes_leader()
+    for member in (2, 3):
+        alone.receives(member, accepted(term, 1))
+    alone.cluster.propose(1, b"x")
+    alone.sent()
+    alone.node.on_message(3, accepted(term, 2))
+    notice = Append(term, 2, term, 2, [], only_tells_commit=True)
+    assert alone.node.take_commit_notices() == [(2, notice), (3, notice)]
+    assert alone.node.take_commit_notices() == []
+
+
 def test_an_append_that_only_tells_the_commit_index_is_answered_only_if_the_logs_differ() -> None:
     """The answer would cost both members a wake-up for each write that a follower forwards."""
     alone = Alone()
