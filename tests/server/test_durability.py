@@ -9,35 +9,34 @@ import trio
 
 import raftkv
 from raftkv.server.embed import local_members
-from raftkv.storage.files import Files
 from tests.support.waiting import TIMEOUT_S, let_run_until
 
 
 class HeldSyncs:
-    """Holds back each member's syncs of its log."""
+    """Holds back each member's syncs of its log, at the calls of the kernel."""
 
     def __init__(self, monkeypatch):
         self.gates = {member: threading.Event() for member in (1, 2, 3)}
         self.waiting = set()
         self._members = {}
-        for name in ("fdatasync", "pwritev_dsync"):
-            monkeypatch.setattr(Files, name, self._held(getattr(Files, name)))
+        monkeypatch.setattr(os, "fdatasync", self._held(os.fdatasync, lambda: True))
+        monkeypatch.setattr(os, "pwritev", self._held(os.pwritev, lambda buffers, offset, flags=0: flags))
 
     def begin(self, directory):
         self._members = {path.stat().st_ino: int(path.parent.name) for path in directory.glob("*/*.wal")}
 
-    def _held(self, sync):
-        def held(files, fd, *arguments):
-            if member := self._members.get(os.fstat(fd).st_ino):
+    def _held(self, call, is_sync):
+        def held(fd, *arguments):
+            if is_sync(*arguments) and (member := self._members.get(os.fstat(fd).st_ino)):
                 self.waiting.add(member)
                 self.gates[member].wait(TIMEOUT_S)
-            sync(files, fd, *arguments)
+            return call(fd, *arguments)
 
         return held
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("first", ["leader", "follower"])
+@pytest.mark.slow
+@pytest.mark.parametrize("first", [pytest.param("leader", marks=pytest.mark.long), "follower"])
 async def test_a_write_is_answered_only_when_a_majority_has_synced_it(tmp_path, monkeypatch, nursery, first):
     syncs, answered = HeldSyncs(monkeypatch), trio.Event()
     async with AsyncExitStack() as stack:
