@@ -2,7 +2,7 @@
 
 ``NotDone``         the request was not executed, and never will be. Try again, perhaps at another member.
 ``OutcomeUnknown``  the request may have been executed, or not. Read the data before retrying.
-``YourFault``       the command, the input or a setting is wrong. The same request will fail again.
+``InvalidRequest``  the command, the input or a setting is wrong. The same request will fail again.
 ``Fatal``           this process must stop: its disk failed, or raftkv itself has a bug.
 
 Catching these four is sufficient. Their subclasses add details.
@@ -78,19 +78,19 @@ class OutcomeUnknown(RaftkvError):
     """The request may have been executed, or may still be. Read the data before retrying."""
 
 
-class YourFault(RaftkvError):
+class InvalidRequest(RaftkvError):
     """The command, the input or a setting is wrong. The same request will fail again."""
 
 
-InvalidRequest = YourFault
-"""Another name of `YourFault`."""
+YourFault = InvalidRequest
+"""The older name of `InvalidRequest`."""
 
 
-class Unsupported(YourFault):
+class Unsupported(InvalidRequest):
     """This version of raftkv, or its state machine, cannot do this."""
 
 
-class CommandError(YourFault):
+class CommandError(InvalidRequest):
     """The reply to a command is an error. The message is the text that Redis clients see."""
 
     @property
@@ -108,23 +108,23 @@ def command_error(text: str) -> CommandError:
     return NoAnswer(text) if text.startswith("NOANSWER ") else CommandError(text)
 
 
-class DirtyReadDisabled(YourFault):
+class DirtyReadDisabled(InvalidRequest):
     """This member does not allow dirty reads (`client.dirty_reads`)."""
 
 
-class LastServer(YourFault):
+class LastServer(InvalidRequest):
     """The last member of a cluster cannot be removed."""
 
 
-class InvalidMembership(YourFault):
+class InvalidMembership(InvalidRequest):
     """The membership is invalid, for example because it has too few voters or reuses a removed ID."""
 
 
-class NotVoter(YourFault):
+class NotVoter(InvalidRequest):
     """The target of a leadership transfer is not a voter, or there is no other voter."""
 
 
-class ConfigError(YourFault):
+class ConfigError(InvalidRequest):
     """A setting is wrong. `source` is the file, flag or variable that has it, and `reason` says what is wrong."""
 
     def __init__(self, source: str, key: str, value: object, reason: str) -> None:
@@ -137,7 +137,7 @@ class Unavailable(ConfigError):
     yet, or a disk is not mounted."""
 
 
-class ProtocolError(YourFault):
+class ProtocolError(InvalidRequest):
     """The remote end violated the protocol, and the connection is closed."""
 
 
