@@ -40,8 +40,8 @@ from raftkv.wording import counted
 PROTOCOL_VERSION: Final = 11
 PROTOCOL_VERSION_OLDEST: Final = 7
 """The protocol versions that this member speaks. Two members use the newest version that both speak, so members can be
-upgraded one after the other. The oldest version is that of the previous release. A message that it does not have may
-only be sent to members with a newer version (`Outbound.protocols`)."""
+upgraded one after the other. The oldest version is that of raftkv 0.2.0, and raising it would break rolling upgrades
+from it. A message that it does not have may only be sent to members with a newer version (`Outbound.protocols`)."""
 
 BACKUPS_PROTOCOL: Final = 8
 """The version that has `BackupOffer` and `BackupPlan`."""
