@@ -18,6 +18,7 @@ import re
 import tomllib
 import typing
 from collections.abc import Container, Iterable, Iterator, Mapping
+from functools import cache
 from operator import attrgetter
 from pathlib import Path
 
@@ -154,11 +155,17 @@ def _is_in_use(path: Path) -> bool:
         return True
 
 
-def _assemble(values: Mapping[str, object]) -> Settings:
+@cache
+def _layout() -> list[tuple[str, type, dict[str, str]]]:
+    """Return the name and the class of each section, and the name of the setting for each of its attributes."""
     kinds = typing.get_type_hints(Settings)
+    return [(each, kinds[each], {s.attribute: s.name for s in SETTINGS if s.section == each}) for each in _SECTIONS]
+
+
+def _assemble(values: Mapping[str, object]) -> Settings:
     sections = {
-        section: kinds[section](**{s.attribute: values[s.name] for s in SETTINGS if s.section == section})
-        for section in _SECTIONS
+        section: kind(**{attribute: values[name] for attribute, name in names.items()})
+        for section, kind, names in _layout()
     }
     return Settings(**sections)
 

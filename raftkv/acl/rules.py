@@ -284,9 +284,12 @@ def added_categories(specs: Iterable[Command]) -> dict[str, Command]:
     return {name: spec for name, spec in found.items() if name not in CATEGORIES}
 
 
-def rule_finder(commands: Mapping[bytes, Command]) -> Find:
-    """Return the `Find` that checks rules. For an added category such as "@json", it finds one of its commands."""
-    categories = {f"@{name}".encode(): spec for name, spec in added_categories(commands.values()).items()}
+def rule_finder(commands: Mapping[bytes, Command], added: Mapping[str, Command] | None = None) -> Find:
+    """Return the `Find` that checks rules. For an added category such as "@json", it finds one of its commands.
+    `added`: the `added_categories` of these commands, if the caller has them."""
+    if added is None:
+        added = added_categories(commands.values())
+    categories = {f"@{name}".encode(): spec for name, spec in added.items()}
     targets = {**commands, **categories}
     return lambda name: targets.get(name.lower())
 

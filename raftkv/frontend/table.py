@@ -25,8 +25,9 @@ class CommandTable(dict[bytes, Command]):
         super().__init__(commands)
         self._of_group = member.replica.commands
         self.specs = tuple({spec.name: spec for spec in commands.values()}.values())
-        self.categories = (*CATEGORIES, *added_categories(self.specs))
-        self.find_for_rule = rule_finder(commands)
+        added = added_categories(self.specs)
+        self.categories = (*CATEGORIES, *added)
+        self.find_for_rule = rule_finder(commands, added)
         self.bytes_max = command_bytes_max(member.settings)
         machine = member.replica.machine_view
         self.kinds_with_blocking = {

@@ -12,6 +12,7 @@ import typing
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from types import CodeType, FunctionType, NoneType, UnionType
 from typing import Any, Final, Literal, NamedTuple
 
@@ -39,6 +40,7 @@ def has_local_name(option: str) -> bool:
     return option in _LOCAL_NAMES or (words[-1] in _LOCAL_WORDS and "per" not in words)
 
 
+@lru_cache
 def is_used_locally(kind: type, option: str) -> bool:
     """Whether the attribute named after an option is used, and only by effects and other callbacks outside the log."""
     attributes = {option, f"_{option}"}
@@ -46,6 +48,7 @@ def is_used_locally(kind: type, option: str) -> bool:
     return bool(uses) and all(uses)
 
 
+@lru_cache
 def is_unused_by_writes(kind: type, option: str) -> bool:
     """Whether the attribute named after an option is used, and only by reads, local callbacks and their helpers."""
     attributes, methods = {option, f"_{option}"}, list(_methods(kind))

@@ -5,7 +5,6 @@ import re
 
 import msgspec
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.commands import app
@@ -31,6 +30,7 @@ from raftkv.storage.archive import ArchiveOwner, archive_of, snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from raftkv.storage.stores import Directory
+from tests.support.command_line import CliRunner
 
 BEGIN_S = 1_700_000_000
 

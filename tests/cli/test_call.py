@@ -3,12 +3,12 @@
 import threading
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from raftkv.client import blocking
 from raftkv.errors import CommandError, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member
+from tests.support.command_line import CliRunner
 from tests.support.waiting import TIMEOUT_S
 
 

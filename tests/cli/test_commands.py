@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 from typer.main import get_command
-from typer.testing import CliRunner
 
 from raftkv.cli import settings as manual
 from raftkv.cli.commands import app
@@ -24,6 +23,7 @@ from raftkv.cli.serve import command as serve_command
 from raftkv.config import load
 from raftkv.errors import StorageCorrupt
 from raftkv.settings import SETTINGS, Settings
+from tests.support.command_line import CliRunner
 
 ROOT = Path(__file__).parent.parent.parent
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from raftkv.errors import ConfigError, YourFault
+from tests.support.command_line import CliRunner
 
 DECLARED = "tests.machine.declared_examples:Counter"
 

@@ -10,7 +10,6 @@ from collections import deque
 from contextlib import ExitStack
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli import move
 from raftkv.cli.commands import app
@@ -20,6 +19,7 @@ from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import RaftkvError
 from tests.cli.fake_member import GONE, HELLO, member, peer, status
+from tests.support.command_line import CliRunner
 from tests.support.tool_clock import use_virtual_clock
 
 GROUP_OF = {1: 1, 2: 1, 3: 2, 4: 3}

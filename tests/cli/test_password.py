@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli import password
 from raftkv.cli.commands import app
@@ -13,6 +12,7 @@ from raftkv.datadir import origin
 from raftkv.errors import YourFault
 from raftkv.runtime.passwords import fits
 from raftkv.storage.files import Files
+from tests.support.command_line import CliRunner
 
 
 @pytest.fixture

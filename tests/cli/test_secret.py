@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from raftkv.errors import YourFault
+from tests.support.command_line import CliRunner
 
 
 def test_it_makes_a_file_and_never_changes_one(tmp_path: Path) -> None:

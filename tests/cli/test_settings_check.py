@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from raftkv.errors import YourFault
+from tests.support.command_line import CliRunner
 
 UNSAFE = (
     "Clients on other machines are refused until the cluster has a password (client.requirepass) or users"

@@ -7,11 +7,11 @@ import re
 import socket
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.archive.moments import shown_date
 from raftkv.cli.commands import app
 from tests.cli.fake_member import HELLO, member, peer, status
+from tests.support.command_line import CliRunner
 from tests.support.ports import free_ports
 
 

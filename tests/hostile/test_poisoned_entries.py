@@ -7,11 +7,11 @@ import struct
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.support import hazards
+from tests.support.command_line import CliRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -7,12 +7,12 @@ import shutil
 from types import SimpleNamespace
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.archive import present
 from raftkv.cli.commands import app
 from tests.integration.cluster import Cluster, wait_until
 from tests.support.archives import flags, persistence, raftkv, restored, values_at, wait_archived, wait_written
+from tests.support.command_line import CliRunner
 
 pytestmark = pytest.mark.processes
 

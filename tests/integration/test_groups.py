@@ -13,13 +13,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from raftkv.errors import RaftkvError
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.support.certificates import CertificateAuthority
+from tests.support.command_line import CliRunner
 
 pytestmark = pytest.mark.processes
 

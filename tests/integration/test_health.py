@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from tests.faults.topology import check_out
 from tests.integration.cluster import Member, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
+from tests.support.command_line import CliRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -9,13 +9,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli import commands_in_use
 from raftkv.cli.commands import app
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.test_groups import PATIENT, counting, patient_commands, run, status  # noqa: F401
+from tests.support.command_line import CliRunner
 
 pytestmark = pytest.mark.processes
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from typer.testing import CliRunner
 
 from raftkv.cli.commands import app
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.workload import Load
 from tests.redis_machine.one_log import scripts
+from tests.support.command_line import CliRunner
 from tests.support.verdicts import verify, wait_verdicts
 
 pytestmark = pytest.mark.processes

@@ -31,8 +31,11 @@ class ScriptHost:
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.commands = commands
-        self.runner = Runner(commands)
         self.scripts: dict[bytes, Script] = {}
+
+    @cached_property
+    def runner(self) -> Runner:
+        return Runner(self.commands)
 
     @cached_property
     def libraries(self) -> Libraries:
