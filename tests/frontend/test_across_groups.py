@@ -91,7 +91,9 @@ def send(cluster: Cluster, at: int, line: str) -> Client:
 
 
 def entries(cluster: Cluster) -> list[int]:
-    return [cluster.replicas[member].node.log.last_index for member in (1, 4, 7)]
+    """Count each group's entries, without the periodic inquiries about unfinished transactions."""
+    logs = [cluster.stores[each].read(1, cluster.replicas[each].node.log.last_index, 1 << 30) for each in (1, 4, 7)]
+    return [sum(b"inquire" not in entry.data for entry in log) for log in logs]
 
 
 def assert_all_over(cluster: Cluster) -> None:
@@ -230,8 +232,6 @@ def test_a_read_notices_a_change_between_its_rounds(three, gate, at) -> None:
 def test_a_read_that_has_to_lock_stops_no_other_read(three, gate) -> None:
     client, reader = three.connect(at=2), three.connect(at=5)
     gate.run_until(Commit, client, "MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")
-    reader.send([b"MGET", b"a", b"b"])  # the first read may log an inquiry
-    assert reader.receive() == [None, None]
     before = entries(three)
     assert [reader.ask("MGET a b"), entries(three)] == [[None, None], before]
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK
+from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.settings import MoveLimits
 from raftkv.group.state import commands_of
 from raftkv.machine.internal_commands import GROUPS
@@ -254,7 +255,7 @@ def test_a_snapshot_has_the_hidden_keys(groups, move, step, member) -> None:
 @pytest.mark.long
 @BOTH
 @pytest.mark.parametrize("trouble", ["memory_is_full", "disks_are_full", "gone", "stopped"])
-def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> None:
+def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble, monkeypatch) -> None:
     client = groups.connect()
     fill(client)
     before, operator = contents(groups), begin(groups, move)
@@ -275,6 +276,7 @@ def test_the_source_keeps_its_data_if_the_move_stops(groups, move, trouble) -> N
     elif trouble == "stopped":
         assert client.ask("RAFT.GROUP STOP") == OK
     else:
+        monkeypatch.setattr(DiskRoom, "on_tick", lambda *_: None)  # it would find that the disks have room
         setattr(groups.replicas[4].admission, trouble, True)
     why = {"gone": "group 2 does not take", "stopped": "an operator"}.get(trouble, "group 2 is full")
     assert says(operator.wait(), "MOVESTOPPED", why)
