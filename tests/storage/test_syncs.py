@@ -47,6 +47,7 @@ class PageCache:
 
     def _on_rename(self, source, target):
         assert os.stat(source).st_ino not in self._dirty, f"{target} gets its name before its data is synced"
+        assert not [path for path in self.unsynced() if path.endswith(".wal")], f"{target} may name a missing segment"
 
     def forget_syncs(self, *files: Path) -> None:
         """Take the data of these files, and all names, as not synced."""
