@@ -13,12 +13,13 @@ from pathlib import Path
 import raftkv
 from raftkv.wire.resp_encode import encode
 
+EXTENSIONS_SINCE = 13
 IS_FIRST_RELEASE = Path(raftkv.__file__).with_name("machines").is_dir()
 Context = import_module("raftkv.machines.interface" if IS_FIRST_RELEASE else "raftkv.machine.interface").Context
 CONTEXT_FIELDS = set(inspect.signature(Context).parameters)
 
 
-def make_machine(name):
+def make_machine(name, version):
     if IS_FIRST_RELEASE:
         return import_module("raftkv.machines.redis.machine").RedisMachine()
     loading, settings = import_module("raftkv.server.machine_loading"), import_module("raftkv.settings").Settings()
@@ -26,7 +27,8 @@ def make_machine(name):
         ledger = runpy.run_path(str(Path(__file__).parents[1] / "support/released_ledger.py"), run_name="ledger")
         return loading.ready(ledger["Ledger"](), settings)
     machine = loading.make_machine(settings)
-    if extensions := getattr(getattr(machine, "inspection_part", None), "extensions", None):
+    if version >= EXTENSIONS_SINCE:
+        extensions = machine.inspection_part.extensions
         extensions.activate({name: versions for name, versions in extensions.newest.items() if versions[0] == 1})
     return machine
 
@@ -39,7 +41,7 @@ def cost_of(machine):
 
 def play(name, version, entries):
     """Yield the reply and the cost of each entry, and a snapshot in place of each None."""
-    machine = make_machine(name)
+    machine = make_machine(name, version)
     for index, entry in enumerate(entries, 1):
         if entry is None:
             yield [bytes(chunk) for chunk in machine.snapshot()]

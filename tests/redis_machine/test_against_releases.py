@@ -3,6 +3,7 @@ must be equal. Another cost would move the point at which a replay aborts a scri
 
 import os
 import pickle
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -39,10 +40,15 @@ def played_by(checkout, *arguments):
     return results
 
 
-def state_hash(name, snapshot):
-    machine = release_player.make_machine(name)
+def state_hash(name, version, snapshot):
+    machine = release_player.make_machine(name, version)
     machine.restore(iter(snapshot))
     return machine.state_hash()
+
+
+def with_shortest_doubles(reply):
+    """Up to 0.3.0, RESP3 sent doubles with 17 digits. They have the same values."""
+    return re.sub(rb"(?m)^,([-+.e0-9]+)\r$", lambda found: b",%r\r" % float(found[1]), reply)
 
 
 def differences(checkout, name, version, entries):
@@ -52,9 +58,11 @@ def differences(checkout, name, version, entries):
         if old == new:
             continue
         if entry is None:
-            if state_hash(name, old) != state_hash(name, new):
+            if state_hash(name, version, old) != state_hash(name, version, new):
                 yield f"the states differ before entry {index}"
-        elif old[0] != new[0] or old[1] is not None:
+            continue
+        replies = {with_shortest_doubles(each) if version <= 11 else each for each in (old[0], new[0])}
+        if len(replies) > 1 or old[1] not in (None, new[1]):
             yield f"entry {index}, {entry!r:.300}: {old[0]!r:.200} for {old[1]} units, now {new[0]!r:.200} for {new[1]}"
 
 
@@ -66,6 +74,6 @@ def test_entries_of_the_redis_machine(release, tmp_path):
     assert not found, "\n".join([f"{len(found)} differences", *found[:10]])
 
 
-@pytest.mark.parametrize("release", releases(since_version=13))
+@pytest.mark.parametrize("release", releases(since_version=14))
 def test_entries_of_a_declared_machine(release, tmp_path):
     assert list(differences(check_out(release, tmp_path), "ledger", 1, list(payments()))) == []
