@@ -110,6 +110,10 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """For a blocking command, parses the timeout in milliseconds from argv. 0 blocks indefinitely, and None does not
     block. Raises `Refused`."""
 
+    check_arguments: Callable[[list[bytes]], Error | None] | None = None
+    """Returns an error if the arguments violate a constraint. raftkv calls it before a command enters the log or a read
+    is executed, and never in a replay. It must not raise, or depend on the state."""
+
     takes_many_words: bool = False
     """Whether this connection command may exceed ARGS_MAX arguments."""
 

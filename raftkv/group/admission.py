@@ -21,6 +21,7 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import AUTOMATIC_MEMORY_FULL, DISKS_FULL, MEMORY_FULL, OUTBOX_FULL, Failure, Reason
 from raftkv.commands.replies import Error, Reply, unknown_command
+from raftkv.group.argument_checks import ArgumentChecks
 from raftkv.group.request import Request, answer
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
@@ -71,6 +72,7 @@ class Admission:
         self.checks: list[Check] = []
         """Further checks of writes by the present state. They let everything pass that they cannot judge."""
 
+        self.arguments = ArgumentChecks(state.machine)
         self._system_machine = state.system_machine
         self._is_settled = is_settled
         self._meter = state.meter
@@ -97,6 +99,8 @@ class Admission:
         if self.look_at_memory is not None:
             self.look_at_memory()
         if self._may_refuse or (self.has_system and any(request.system for request in requests)):
+            return True
+        if self.arguments.exist and any(self.arguments.concern(request.commands) for request in requests):
             return True
         return self._lacks_transactions and any(transaction_positions(request.commands) for request in requests)
 
@@ -166,7 +170,7 @@ class Admission:
         """The replies to reads, some of which may be refused."""
 
         def read_one(alone: ReadContext, command: list[list[bytes]]) -> list[Reply]:
-            refusal = self._machine_refusal(Kind.READ, command[0], by_state=False)
+            refusal = self._machine_refusal(Kind.READ, command[0], by_state=False) or self.arguments.refusal(command[0])
             return read(alone, command) if refusal is None else [refusal]
 
         return read_one_by_one(read_one, context, commands)
@@ -176,11 +180,13 @@ class Admission:
         is_system = self._system_machine.is_system(argv)
         refusal = self._system_machine.refusal(argv) if is_system else None
         inner = self._system_machine.inner(argv) or argv
-        return refusal or self._machine_refusal(Kind.WRITE, inner, by_version=by_version)
+        return (
+            refusal or self._machine_refusal(Kind.WRITE, inner, by_version=by_version) or self.arguments.refusal(inner)
+        )
 
     def _refusal(self, request: Request, argv: list[bytes]) -> Error | None:
         if not self._system_machine.is_system(argv):
-            return self._machine_refusal(request.kind, argv)
+            return self._machine_refusal(request.kind, argv) or self.arguments.refusal(argv)
         # Requests are joined. A command whose request has no `system` flag must not become raftkv's own by the flag of
         # its neighbour.
         refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
@@ -190,21 +196,22 @@ class Admission:
             return MEMORY_FULL
         if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
-        if refusal is None and self._may_refuse and (branch := extension.machine_command_in(argv)) is not None:
+        may_refuse = self._may_refuse or self.arguments.exist
+        if refusal is None and may_refuse and (branch := extension.machine_command_in(argv)) is not None:
             return self.branch_refusal(request.kind, branch)
         if refusal is not None or inner is None:
             return refusal
         # The state may have changed since the command was applied, and a repeat must get its first reply nevertheless.
         # Whether the command is a repeat is certain only when no entry is in flight.
-        return self._machine_refusal(
-            request.kind, inner, by_state=self._is_settled() and self._system_machine.is_new(argv)
-        )
+        is_new = self._system_machine.is_new(argv)
+        refusal = self._machine_refusal(request.kind, inner, by_state=is_new and self._is_settled())
+        return refusal or (self.arguments.refusal(inner) if is_new else None)
 
     def branch_refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
         """Why this group's part of a cross-shard transaction may not be executed. It must not run out of memory after
         other groups have committed, so it is refused if it might. A pipeline is then sent command by command."""
         machine = self._system_machine.machine
-        refusal = self._machine_refusal(kind, argv)
+        refusal = self.arguments.refusal(argv) or self._machine_refusal(kind, argv)
         if refusal is None and self.memory_is_full and any(map(machine.may_grow, machine.commands_in(argv))):
             return MEMORY_FULL
         return refusal

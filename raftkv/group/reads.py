@@ -216,7 +216,7 @@ class ReadExecutor:
             return [DIVERGED] * len(commands)
         context = ReadContext(self._time.now_ms, databases, self._time.applied_date_ahead_ms, self._group.state.applied)
         handle = self._handle if self._machine.has_transactions else self._handle_unwrapped
-        if self._admission.version_check is None:
+        if self._admission.version_check is None and not self._admission.arguments.concern(commands):
             return handle(context, commands)
         return self._admission.read_admitted(handle, context, commands)
 

@@ -156,7 +156,7 @@ class LoadedExtensions:
         """The extensions that are active, but not loaded (`redis/extensions/removal.py`)."""
 
         self._activated: tuple[ActiveVersions, Sequence[CodeSchema]] = {}, ()
-        self._active_commands: dict[bytes, Command] = {}
+        self.active_commands: dict[bytes, Command] = {}
         self._has_unrecorded = False
         self.decoders: dict[str, Callable[[list[bytes], int], object]] = {}
         """Type of a user's extension -> its `from_chunks` in the newest version."""
@@ -195,8 +195,13 @@ class LoadedExtensions:
         tables = (self._commands[each] for each in self.newest.items())
         return {name: spec for table in tables for name, spec in table.items() if spec.kind is LOCAL}
 
+    @property
+    def command_tables(self) -> Iterable[Mapping[bytes, Command]]:
+        """Those of all loaded versions."""
+        return self._commands.values()
+
     def active_spec(self, command: bytes) -> Command:
-        return self._active_commands[command]
+        return self.active_commands[command]
 
     def awaited_by(self, argv: list[bytes]) -> str | None:
         """Return the extension whose activation or upgrade this command needs, if any."""
@@ -204,7 +209,7 @@ class LoadedExtensions:
         name = self.owners.get(command)
         if name is None or name not in self.active:
             return name
-        active = self._active_commands.get(command)
+        active = self.active_commands.get(command)
         if active is None:
             return name
         newest = self._commands[name, self.newest[name]][command]
@@ -226,9 +231,9 @@ class LoadedExtensions:
                 active[name] = self._loaded_as(name, version, has_schema=schema is not None)
         self.in_force = sorted(self._on_activated(active, schemas, missing))
         self.active, self.missing, self._activated = active, missing, (versions, schemas)
-        self._active_commands = {name: spec for each in self.in_force for name, spec in each.commands.items()}
+        self.active_commands = {name: spec for each in self.in_force for name, spec in each.commands.items()}
         loaded = {name: spec.arity for each in active.items() for name, spec in self._commands[each].items()}
-        self._has_unrecorded = loaded != {name: spec.arity for name, spec in self._active_commands.items()}
+        self._has_unrecorded = loaded != {name: spec.arity for name, spec in self.active_commands.items()}
 
     def _loaded_as(self, name: str, version: ExtensionVersion, *, has_schema: bool) -> ExtensionVersion:
         """A recorded schema replaces the checksum, which allows no change at all."""

@@ -130,6 +130,8 @@ class Harness:
             return unknown_command(argv)
         if not spec.takes(len(argv)):
             return wrong_arity(spec.name)
+        if spec.check_arguments is not None and (refusal := spec.check_arguments(argv)):
+            return refusal
         if spec.meant(argv).kind is not Kind.WRITE:
             return self._read(argv)
         verdict = self._machine.is_command(argv)

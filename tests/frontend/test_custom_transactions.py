@@ -18,7 +18,7 @@ from tests.support.journals import JOURNALS, Journal, LowLevelJournal
 
 @pytest.fixture(params=JOURNALS, ids=["Machine", "low-level"])
 def cluster(request, make_cluster):
-    return make_cluster(voters=3, newest=True, machine_class=request.param)
+    return make_cluster(voters=3, machine_class=request.param)
 
 
 def transaction(client, *lines):
@@ -66,7 +66,7 @@ def test_a_blocked_client_is_served_after_the_whole_transaction(cluster):
 
 
 def test_with_full_memory_only_a_transaction_that_needs_more_is_refused(make_cluster):
-    cluster = make_cluster(newest=True, machine_class=JOURNALS[0])
+    cluster = make_cluster(machine_class=JOURNALS[0])
     client = cluster.connect()
     assert client.pipeline("CONFIG SET maxmemory 1mb", "ADD x")[1].text.startswith("OOM")
     assert transaction(client, "GIVE a", "ADD b").text.startswith("EXECABORT Transaction discarded because of: OOM")
@@ -105,7 +105,7 @@ class Mailer(raftkv.Machine):
 
 
 def test_only_the_reply_to_its_own_transaction_waits_for_an_effect(make_cluster):
-    cluster = make_cluster(newest=True, machine_class=f"{__name__}:Mailer")
+    cluster = make_cluster(machine_class=f"{__name__}:Mailer")
     clients = [cluster.connect() for _ in range(3)]
     for client, last in zip(clients, (b"NOTE", b"MAIL", b"NOTE"), strict=True):
         client.post([b"MULTI"], [b"NOTE"], [last], [b"EXEC"])
@@ -119,7 +119,7 @@ def test_only_the_reply_to_its_own_transaction_waits_for_an_effect(make_cluster)
 
 
 def test_a_command_of_a_pending_version_aborts_its_transaction(make_cluster):
-    cluster = make_cluster(voters=3, newest=True, machine_class=f"{__name__}:Mailer")
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:Mailer")
     replica = cluster.replicas[1]
     replica.system_machine.version = 1
     replica.admission.follow_system_state()
@@ -130,7 +130,7 @@ def test_a_command_of_a_pending_version_aborts_its_transaction(make_cluster):
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 def test_exec_aborts_until_the_upgrade_is_finalized(make_cluster, monkeypatch, at):
     monkeypatch.setattr("raftkv.group.parts.machine_config.NEWEST_FORMAT", FORMAT_0_7)
-    cluster = make_cluster(voters=3, newest=True, machine_class=JOURNALS[0])
+    cluster = make_cluster(voters=3, machine_class=JOURNALS[0])
     client, before = cluster.connect(at=at), logged(cluster)
     for line in ("ADD a", "SIZE"):
         *queued, aborted = client.pipeline("MULTI", line, "EXEC")

@@ -146,7 +146,7 @@ class Play:
     "seed", [pytest.param(1, marks=pytest.mark.slow), *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 8))]
 )
 def test_transactions_are_atomic_and_leave_all_members_equal(make_cluster, machine, seed):
-    play = Play(make_cluster(voters=3, newest=True, machine_class=machine), seed)
+    play = Play(make_cluster(voters=3, machine_class=machine), seed)
     for _ in range(15):
         play.round()
     play.check()

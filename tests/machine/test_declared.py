@@ -573,7 +573,7 @@ def test_an_unknown_type_of_an_argument() -> None:
 
         class Bad(raftkv.Machine):
             @raftkv.write
-            def f(self, many: list[int]) -> None: ...
+            def f(self, many: set[int]) -> None: ...
 
 
 def test_a_read_that_returns_nothing() -> None:

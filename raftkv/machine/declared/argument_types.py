@@ -1,8 +1,8 @@
 """How a parameter of each type travels as one argument of a command.
 
 A bytes argument is taken as it is. A str must be UTF-8. An int has 64 bits. An int and a float are spelled as in Redis.
-A bool is 0 or 1. `standard_types.py` has the forms of enums, decimals, dates, times and UUIDs. A class with fields is
-JSON (`json_arguments.py`).
+A bool is 0 or 1. `standard_types.py` has the forms of enums, decimals, dates, times and UUIDs. A list, a tuple, a
+dict or a class with fields is JSON (`json_arguments.py`).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from raftkv.commands.replies import Error
 from raftkv.machine.declared.argument_examples import examples_of
 from raftkv.machine.declared.json_arguments import DECIMAL_TEXT, JsonArgument, check_number
 from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text
-from raftkv.machine.schemas.layouts import ClassType, bare
+from raftkv.machine.schemas.layouts import ClassType, bare, types_in
 
 Convert = Callable[[bytes], Any]
 
@@ -93,14 +93,24 @@ def argument_type(annotation: Any) -> ArgumentType:
         return _flags(info.cls) if issubclass(info.cls, enum.Flag) else _choice(list(info.cls))
     if isinstance(info, inspect.LiteralType):
         return _choice([each for each in info.values if each is not None])
-    if isinstance(info, ClassType):
+    for each in types_in(info):
+        if isinstance(each, inspect.CustomType):
+            raise TypeError(_instead_of(each.cls))
+    if isinstance(info, ClassType | inspect.CollectionType | inspect.TupleType | inspect.DictType):
         form = JsonArgument(annotation)
         examples = tuple(map(msgspec.json.encode, examples_of(info)))
-        return ArgumentType(form.convert, (form.cls,), form.encode, examples=examples)
-    raise TypeError(
-        "possible types are bytes, str, int, float, bool, enums, Literal, Decimal, dates and times, UUID, named tuples,"
-        " dataclasses and Structs, each also with | None"
-    )
+        return ArgumentType(form.convert, form.accepted, form.encode, examples=examples)
+    if isinstance(info, inspect.UnionType):
+        raise TypeError("an argument does not tell its type. Use one type, or a dataclass with a field of this union")
+    raise TypeError("use bytes for any data, or a type such as str, int, list[str], dict[str, int] or a dataclass")
+
+
+def _instead_of(cls: type) -> str:
+    """Say what to write instead of a class that msgspec does not know."""
+    name = getattr(cls, "__name__", str(cls))
+    if hasattr(cls, "model_validate"):
+        return f"Pydantic's validation depends on its version. Make {name} a dataclass, which FastAPI takes, too"
+    return f"{name} has no form as an argument. Make it a dataclass, or take a str and convert it in the command"
 
 
 def _text_type(cls: type, examples: tuple[bytes, ...]) -> ArgumentType:

@@ -1,4 +1,4 @@
-"""An argument whose type is a named tuple, a dataclass or a Struct travels as JSON.
+"""An argument whose type is a list, a tuple, a dict, a dataclass or a Struct travels as JSON.
 
 The log keeps it, so its fields have their stored names (`schemas/declarations.py`). Every member parses it, so the
 result and the errors must not depend on the stack, on a clock, or on the wording of a version of msgspec.
@@ -22,7 +22,7 @@ from raftkv.machine.declared.standard_types import check_offsets, require_encoda
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.declarations import removed_names
 from raftkv.machine.schemas.factories import has_constant_default
-from raftkv.machine.schemas.layouts import ClassLayout, alternatives_of, classes_in, layout_of
+from raftkv.machine.schemas.layouts import ClassLayout, ClassType, alternatives_of, bare, layout_of
 
 JSON_BYTES_MAX: Final = 128 * 1024
 """Every member checks each item in Python."""
@@ -44,7 +44,7 @@ class JsonArgument(Codec):
         self._info = info = inspect.type_info(annotation)
         require_encodable(info)
         super().__init__([info])
-        self.cls = dict if isinstance(info, inspect.TypedDictType) else layout_of(next(classes_in(info))).cls
+        self.accepted = _classes_of(bare(info))
         self._decode = msgspec.json.Decoder(annotation).decode
         self._needed = {
             layout.cls: [name for name, field in layout.fields.items() if not has_constant_default(field)]
@@ -96,6 +96,13 @@ class JsonArgument(Codec):
             if name not in given:
                 raise Refused(Error(f"ERR JSON lacks the field {name}"))
         return super().loaded_fields(data, layout)
+
+
+def _classes_of(info: inspect.Type) -> tuple[type, ...]:
+    """Return the classes of the values that a typed call may pass."""
+    if isinstance(info, inspect.DictType | inspect.TypedDictType):
+        return (dict,)
+    return (layout_of(info).cls,) if isinstance(info, ClassType) else (list, tuple)
 
 
 def _depth(text: bytes) -> int:

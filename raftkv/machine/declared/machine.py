@@ -49,6 +49,7 @@ from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.machine.declared.blocking import Condition, ConditionWaiting
+from raftkv.machine.declared.constraints import warn_of_annotations
 from raftkv.machine.declared.decimals import encode, in_default_context, needs_default_context
 from raftkv.machine.declared.decorators import (
     EFFECT_METHOD,
@@ -157,6 +158,8 @@ class Machine(StateMachine):
         cls._fields, cls._first_values = declared_fields(cls, Machine)
         cls._field_labels = {name: f"{cls.__name__}.{name}" for name in cls._fields}
         declared_migrations(cls)  # reports a mistake at import
+        warn_of_annotations(cls, cls.__name__, cls._fields)
+        warn_of_annotations(vars(cls).get("__init__"), f"{cls.__name__}.__init__")
         cls._handlers, cls._effects, cls.commands = {}, {}, {}
         cls._conditions_by_command = {}
         owners: dict[str, str] = {}
@@ -164,6 +167,7 @@ class Machine(StateMachine):
         can_free = any(isinstance(mark, CommandMark) and mark.memory == "frees" for mark, _ in methods.values())
         for attribute, (mark, function) in methods.items():
             if isinstance(mark, EffectMark):
+                warn_of_annotations(function, f"{cls.__name__}.{attribute}")
                 cls._effects[attribute] = (function, "effect_id" in inspect.signature(function).parameters)
                 if not hasattr(getattr(cls, attribute), EFFECT_METHOD):
                     # This class defines the effect, or a mixin that is not a machine. A plain method would run on every
@@ -591,6 +595,7 @@ def _declared_command(
         summary=text.partition("\n")[0].rstrip("."),
         arguments=signature.arguments,
         version=mark.version,
+        check_arguments=signature.check_arguments,
     )
     return spec, _Handler(signature, function, writes, returns_nothing)
 

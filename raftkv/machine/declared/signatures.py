@@ -9,6 +9,7 @@
 - Keyword-only parameters are options. They follow the other arguments in any order. An option is its name, in upper or
   lower case, and then its value. An option of type bool with the default False is the name alone. A signature cannot
   have both options and ``*rest``, because it would be ambiguous.
+- Bounds and lengths in ``Annotated`` are checked before the command enters the log (`constraints.py`).
 - A parameter with the name ``key`` or ``*keys`` is a key. Redirections and COMMAND GETKEYS use this.
 
 The signature is read once, when the class is created. A call then costs one conversion for each argument.
@@ -24,7 +25,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from raftkv.commands.refusals import SYNTAX, Refused
+from raftkv.commands.replies import Error
 from raftkv.machine.declared.argument_types import ArgumentType, Convert, argument_type
+from raftkv.machine.declared.constraints import Check, argument_check, warn_of_constraints
 from raftkv.machine.declared.declaration_error import DeclarationError as DeclarationError
 
 SIGNATURE: Final = "__raftkv_signature__"
@@ -51,6 +54,7 @@ class Signature:
         self._rest: Convert | None = None
         self._options: dict[bytes, tuple[str, Convert | None]] = {}
         self._required_options: frozenset[str] = frozenset()
+        self._checks: dict[str, Check] = {}
 
     @classmethod
     def of(cls, function: Callable[..., Any], name: str, where: str) -> Signature:
@@ -83,6 +87,7 @@ class Signature:
             arguments.append(signature._take(parameter, kind, position, where))
             resolved.append(parameter.replace(annotation=kind))
         signature._finish(arguments)
+        signature._read_constraints(function, parameters, where)
         signature.parameters = inspect.Signature(resolved)
         setattr(function, SIGNATURE, signature)
         return signature
@@ -145,6 +150,37 @@ class Signature:
         self._least += 2 * len(self._required_options)
         self._most = None if self._rest is not None or self._options else most
         self.arity = self._least if self._most == self._least else -self._least
+
+    def _read_constraints(self, function: Callable[..., Any], parameters: list[inspect.Parameter], where: str) -> None:
+        annotations = typing.get_type_hints(function, include_extras=True)
+        warn_of_constraints(annotations.get("return"), f"the result of {where}", in_fields=False)
+        for each in parameters:
+            kind = annotations[each.name]
+            given = types.GenericAlias(list, (kind,)) if each.kind is each.VAR_POSITIONAL else kind
+            if check := argument_check(given, each.default, f"{where}.{each.name}"):
+                self._checks[each.name] = check
+
+    @property
+    def check_arguments(self) -> Callable[[list[bytes]], Error | None] | None:
+        """See `Command.check_arguments`."""
+        return self._refusal if self._checks else None
+
+    def _refusal(self, argv: list[bytes]) -> Error | None:
+        if not self.fits(len(argv)):
+            return None
+        try:
+            arguments, options = self.convert(argv)
+        except Exception:  # also from a `__post_init__`. The execution fails in the same way, and reports it
+            return None
+        return self.violation(arguments, options)
+
+    def violation(self, arguments: list[Any], options: dict[str, Any]) -> Error | None:
+        """Check the result of `convert` against the constraints."""
+        given = self.parameters.bind(*arguments, **options).arguments if self._checks else {}
+        for name, check in self._checks.items():
+            if name in given and (problem := check(given[name])):
+                return Error(f"ERR {name}{problem}")
+        return None
 
     def fits(self, length: int) -> bool:
         """Whether a command line of `length` arguments, including the name, can be this command."""

@@ -142,5 +142,8 @@ CLEANUP_SCRIPTS_SINCE: Final = 16
 """In a script, DEL earns steps without an account, and a SCAN loop pays for translating its pattern once. The error of
 an aborted script has the whole command that raises the limit."""
 
+CONSTRAINTS_SINCE: Final = 16
+"""An extension's command that a script calls checks the bounds and lengths of its arguments."""
+
 NEWEST: Final = 16
 """Versions 11 to 15 are those of raftkv 0.3.0 to 0.7.0. 16 is unreleased."""

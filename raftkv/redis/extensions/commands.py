@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import OK, Error, Reply, wrong_arity
+from raftkv.commands.slots import SPREAD
 from raftkv.commands.specs import Spec, Specs
 from raftkv.errors import ONE_MEMBER_ALONE, NonDeterministic, SchemaChanged
 from raftkv.machine.declared.decimals import in_default_context, needs_default_context
@@ -20,7 +21,7 @@ from raftkv.machine.schemas.codec import FieldInUse
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import Budget
-from raftkv.redis.engine.versions import RECORD_REPLIES_SINCE, STANDARD_TYPES_SINCE
+from raftkv.redis.engine.versions import CONSTRAINTS_SINCE, RECORD_REPLIES_SINCE, STANDARD_TYPES_SINCE
 from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
 from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
@@ -87,6 +88,7 @@ class DeclaredCommand:
             summary=(inspect.getdoc(self._function) or "").partition("\n")[0].rstrip("."),
             since=f"{self._since}.0.0",
             arguments=tuple(map(self._documented, self._signature.arguments)),
+            check_arguments=self._signature.check_arguments,
             cost=self._cost,
             cost_bound=cost_bound or expected_cost,
             cost_use="upper limit",  # so each call is timed for SLOWLOG
@@ -106,6 +108,7 @@ class DeclaredCommand:
         function, signature, writes = self._function, self._signature, self.writes
         key_places = self._key_places
         answers_ok = signature.returns in (None, type(None))
+        has_constraints = signature.check_arguments is not None
         is_recorded = writes and is_user_module(self.python_module)
         has_time_limit = not writes and is_user_module(self.python_module)
 
@@ -117,6 +120,9 @@ class DeclaredCommand:
                 return wrong_arity(signature.name)
             arguments, options = signature.convert(argv)
             keyspace = db.keyspace
+            is_unchecked = has_constraints and _has_bypassed_admission(keyspace)
+            if is_unchecked and (violation := signature.violation(arguments, options)):
+                return violation
             call = _with_time_limit(keyspace, function) if has_time_limit else function
             outer_budget, in_script = keyspace.budget, keyspace.is_scripting
             outer_budget.spend(_COMMAND_COST.units)
@@ -150,6 +156,13 @@ class DeclaredCommand:
             return execute
         with_context = in_default_context(execute)
         return lambda db, argv: (with_context if db.keyspace.version >= STANDARD_TYPES_SINCE else execute)(db, argv)
+
+
+def _has_bypassed_admission(keyspace: Keyspace) -> bool:
+    """Whether a command has to check its own constraints: a script calls it, or it runs on copies, outside the log."""
+    is_in_script = keyspace.host.runner.caller.database is not None
+    is_on_copies = keyspace.group == SPREAD
+    return keyspace.version >= CONSTRAINTS_SINCE and (is_in_script or is_on_copies)
 
 
 def _reply_types(version: int) -> ReplyTypes:

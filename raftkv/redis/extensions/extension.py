@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, TypeVar, overload
 import msgspec
 
 from raftkv.commands.specs import CATEGORIES, Spec
+from raftkv.machine.declared.constraints import warn_of_constraints
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.extensions import ExtensionVersion
 from raftkv.redis.engine.extension_settings import SettingRange
@@ -303,6 +304,7 @@ class Extension:
         )
 
     def _add_type(self, cls: builtins.type, name: str | None, redis_name: str | None) -> None:
+        warn_of_constraints(cls, cls.__name__)
         where, taken = cls.__name__, [each.name for each in self._types.values()]
         self._check_not_loaded(where)
         if redis_name is None:

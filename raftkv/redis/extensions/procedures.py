@@ -88,6 +88,8 @@ class DeclaredProcedure:
         if not self._signature.fits(len(argv)):
             return wrong_arity(self._signature.name)
         arguments, options = self._signature.convert(argv)
+        if violation := self._signature.violation(arguments, options):
+            return violation
         yield from client.load(*self._imports)
         result = self._function(client, *arguments, **options)
         if isinstance(result, Generator):

@@ -47,7 +47,7 @@ from raftkv.sharding.transactions.entries import (
 def admit_rounds(admission: Admission, requests: list[Request], table: GroupTable | None) -> None:
     """Mark the transactions that may not enter the log, for example because memory is full."""
     own = [request for request in requests if request.system and is_change(request.commands[0], PrepareRound)]
-    if not own or not admission.concerns([]):
+    if not own or not (admission.concerns([]) or admission.arguments.exist):
         return
     checks_effects = table is not None and table.cluster_version >= EFFECTS_CHECK_MEMORY_SINCE
     for request in own:

@@ -1,0 +1,248 @@
+"""Constraints in annotations, such as ``Annotated[int, msgspec.Meta(gt=0)]`` or ``pydantic.PositiveInt``.
+
+Bounds and lengths are enforced on arguments, at every level of a JSON argument. Any other constraint causes a warning.
+msgspec itself enforces `Meta` on the fields of a class, whenever it decodes one.
+
+Pydantic and annotated_types are recognized by the names of their modules, so that a member need not import them.
+See docs/decisions/0089-constraints.md.
+"""
+
+from __future__ import annotations
+
+import logging
+import operator
+import sys
+import types
+import typing
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from raftkv.machine.declared.standard_types import field_names
+
+Check = Callable[[Any], str | None]
+"""Returns what is wrong with a value, such as ".count must be at least 1". None: nothing."""
+
+_LIMITS: Final[Mapping[str, tuple[Callable[[Any, Any], bool], str]]] = {
+    "gt": (operator.gt, "be greater than"),
+    "ge": (operator.ge, "be at least"),
+    "lt": (operator.lt, "be less than"),
+    "le": (operator.le, "be at most"),
+    "min_length": (lambda value, limit: len(value) >= limit, "have a length of at least"),
+    "max_length": (lambda value, limit: len(value) <= limit, "have a length of at most"),
+}
+_OF_META: Final = (*_LIMITS, "multiple_of", "pattern", "tz")
+_NO_CONSTRAINTS: Final = frozenset({"Doc", "DocInfo", "Unit", "Strict", "WithJsonSchema", "Examples"})
+"""These only describe a value. `Strict` asks for what raftkv does anyway."""
+
+_log: Final = logging.getLogger("raftkv.machine")
+
+
+class _Constraint(NamedTuple):
+    """name: a key of `_LIMITS` if it can be enforced. shown: for the warning."""
+
+    name: str
+    limit: Any
+    shown: str
+
+
+def argument_check(annotation: Any, default: Any, where: str) -> Check | None:
+    """Return the check for a parameter, or None if it needs none. Warn of the constraints that it leaves out."""
+    return _Walk(enforces=True).declared(annotation, default, where, is_field=False)
+
+
+def warn_of_constraints(annotation: Any, where: str, *, in_fields: bool = True) -> None:
+    """For a type that is not that of an argument."""
+    with suppress(NameError, TypeError):  # annotations that only type checkers can read
+        _Walk(enforces=False, enters_classes=in_fields).check_of(annotation, where, is_field=False)
+
+
+def warn_of_annotations(owner: Any, where: str, names: Iterable[str] | None = None) -> None:
+    """Like `warn_of_constraints`, for the annotations of a class or a function. `names`: only for these."""
+    with suppress(Exception):  # nothing else may ever evaluate these annotations
+        annotations = typing.get_type_hints(owner, include_extras=True)
+        for name in annotations if names is None else names:
+            warn_of_constraints(annotations[name], f"{where}.{name}")
+
+
+class _Walk:
+    """Visits all levels of one annotation. `where` names a level in warnings. `is_field`: it is inside a class."""
+
+    def __init__(self, *, enforces: bool, enters_classes: bool = True) -> None:
+        self._enforces = enforces
+        self._enters_classes = enters_classes
+        self._classes: dict[Any, Check | None] = {}
+
+    def declared(self, annotation: Any, default: Any, where: str, *, is_field: bool) -> Check | None:
+        if _is_pydantic_field(default):
+            _log.warning("%s: Field() as a default value is not supported. Write Annotated[TYPE, Field(...)]", where)
+            annotation = typing.Annotated[annotation, default]
+        return self.check_of(annotation, where, is_field=is_field)
+
+    def check_of(self, kind: Any, where: str, *, is_field: bool) -> Check | None:
+        origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+        if (inner := _wrapped_in(kind)) is not None and origin is not typing.Annotated:
+            return self.check_of(inner, where, is_field=is_field)
+        if origin is typing.Annotated:
+            own = [each for each in arguments[1:] if not (is_field and isinstance(each, msgspec.Meta))]
+            return _all_of([*self._limits(own, where), self.check_of(inner, where, is_field=is_field)])
+        if origin is typing.Literal:
+            return None
+        if fields := _fields_of(origin or kind):
+            for argument in arguments:  # of a generic class
+                warn_of_constraints(argument, where)
+            return self._class_check(origin or kind, fields, where) if self._enters_classes else None
+        checks = [self.check_of(argument, where, is_field=is_field) for argument in arguments]
+        if not any(checks):
+            return None
+        if origin in (typing.Union, types.UnionType):
+            return _all_of([_only_for(_class_of(each), check) for each, check in zip(arguments, checks, strict=True)])
+        if issubclass(_class_of(kind), Mapping):
+            return _items_check(*checks)
+        return _elements_check(checks, is_uniform=origin is not tuple or arguments[-1] is ...)
+
+    def _limits(self, metadata: list[Any], where: str) -> Iterator[Check]:
+        for constraint in _constraints_in(metadata):
+            if self._enforces and constraint.name in _LIMITS:
+                yield _limit_check(constraint)
+            else:
+                _log.warning(
+                    "%s: %s is not enforced. raftkv checks only the bounds and lengths of arguments, and msgspec.Meta"
+                    " on the fields of a class. Check it in the command, and raise raftkv.Refused",
+                    where,
+                    constraint.shown,
+                )
+
+    def _class_check(self, cls: type, fields: Mapping[str, Any], where: str) -> Check | None:
+        if cls in self._classes:
+            return self._classes[cls]
+        checks: dict[str, Check] = {}
+
+        def check_fields(value: Any) -> str | None:
+            for name, check in checks.items():
+                field = value.get(name) if isinstance(value, dict) else getattr(value, name, None)
+                if field is not None and field is not msgspec.UNSET and (problem := check(field)):
+                    return f".{name}{problem}"
+            return None
+
+        self._classes[cls] = check_fields  # for a class inside itself
+        for name, kind in fields.items():
+            if check := self.declared(kind, _default_of(cls, name), f"{where}.{name}", is_field=True):
+                checks[name] = check
+        self._classes[cls] = check_fields if checks else None
+        return self._classes[cls]
+
+
+# ---- annotations
+
+
+def _constraints_in(metadata: Iterable[Any]) -> Iterator[_Constraint]:
+    for each in metadata:
+        if isinstance(each, msgspec.Meta):
+            given = {name: getattr(each, name) for name in _OF_META if getattr(each, name) is not None}
+            yield from (_Constraint(name, limit, f"{name}={limit!r}") for name, limit in given.items())
+        elif _is_pydantic_field(each):
+            yield from _constraints_in(each.metadata)
+        elif getattr(each, "__is_annotated_types_grouped_metadata__", False) is True:
+            yield from _constraints_in(each)
+        elif _is_constraint(each):
+            name = next((name for name in _LIMITS if hasattr(each, name)), "")
+            yield _Constraint(name, getattr(each, name, None), repr(each))
+
+
+def _is_constraint(metadata: object) -> bool:
+    packages = {base.__module__.partition(".")[0] for base in type(metadata).__mro__}
+    return not packages.isdisjoint({"annotated_types", "pydantic"}) and type(metadata).__name__ not in _NO_CONSTRAINTS
+
+
+def _is_pydantic_field(value: object) -> bool:
+    return isinstance(value, getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ()))
+
+
+def _wrapped_in(kind: Any) -> Any:
+    """Return the type that `kind` is another name for, or None."""
+    if typing.get_origin(kind) in (typing.Annotated, typing.Required, typing.NotRequired, typing.Final):
+        return typing.get_args(kind)[0]
+    if isinstance(kind, typing.NewType):
+        return kind.__supertype__
+    return kind.__value__ if type(kind).__name__ == "TypeAliasType" else None
+
+
+def _class_of(kind: Any) -> type:
+    """Return the class of the values of this type."""
+    if (inner := _wrapped_in(kind)) is not None:
+        return _class_of(inner)
+    cls = typing.get_origin(kind) or kind
+    if not isinstance(cls, type) or cls in (Any, types.UnionType, typing.Union):
+        return object
+    return dict if issubclass(cls, dict) else cls  # a TypedDict has no instances
+
+
+def _fields_of(kind: Any) -> dict[str, Any]:
+    """Empty unless this is a dataclass, a Struct, a named tuple or a typed dict."""
+    if not isinstance(kind, type) or not (field_names(kind) or issubclass(kind, tuple | dict)):
+        return {}
+    annotations = typing.get_type_hints(kind, include_extras=True)
+    return {name: annotations[name] for name in field_names(kind) or annotations}
+
+
+def _default_of(cls: type, name: str) -> Any:
+    if issubclass(cls, msgspec.Struct):
+        return next(each.default for each in msgspec.structs.fields(cls) if each.name == name)
+    field = getattr(cls, "__dataclass_fields__", {}).get(name)
+    return getattr(cls, "_field_defaults", {}).get(name) if field is None else field.default
+
+
+# ---- checks
+
+
+def _limit_check(constraint: _Constraint) -> Check:
+    holds, words = _LIMITS[constraint.name]
+    limit, problem = constraint.limit, f" must {words} {constraint.limit}"
+
+    def check(value: Any) -> str | None:
+        try:
+            return None if value is None or holds(value, limit) else problem
+        except TypeError:  # such as a datetime without the limit's time zone
+            return problem
+
+    return check
+
+
+def _all_of(candidates: list[Check | None]) -> Check | None:
+    checks = [check for check in candidates if check is not None]
+    if len(checks) <= 1:
+        return next(iter(checks), None)
+    return lambda value: next(filter(None, (check(value) for check in checks)), None)
+
+
+def _only_for(cls: type, check: Check | None) -> Check | None:
+    """For one alternative of a union, in which a bool is not an int."""
+    if check is None:
+        return None
+    return lambda value: check(value) if isinstance(value, cls) and (cls, type(value)) != (int, bool) else None
+
+
+def _elements_check(checks: list[Check | None], *, is_uniform: bool) -> Check:
+    def check_elements(elements: Iterable[Any]) -> str | None:
+        for position, element in enumerate(elements):
+            check = checks[0 if is_uniform else position]
+            if check is not None and (problem := check(element)):
+                return f"[{position}]{problem}"
+        return None
+
+    return check_elements
+
+
+def _items_check(check_key: Check | None, check_value: Check | None = None) -> Check:
+    def check_items(items: Mapping[Any, Any]) -> str | None:
+        for key, value in items.items():
+            if check_key is not None and (problem := check_key(key)):
+                return f"'s keys{problem}"
+            if check_value is not None and (problem := check_value(value)):
+                return f"[{str(key)!a:.40}]{problem}"
+        return None
+
+    return check_items
