@@ -11,13 +11,15 @@ The leader writes a line to the file when the command is committed. If the leade
 be written twice. Both lines then begin with the same id, so the reader of the file can ignore the second one.
 """
 
-import msgspec
+from dataclasses import dataclass
+
 import trio
 
 import raftkv
 
 
-class Job(msgspec.Struct, frozen=True):
+@dataclass
+class Job:
     task: str
     worker: str | None = None
 
@@ -46,7 +48,7 @@ class Jobs(raftkv.Machine):
         """Give the oldest job to a worker, waiting up to TIMEOUT_MS for one. Returns [number, task], or null."""
         number = next(iter(self.waiting))
         del self.waiting[number]
-        self.jobs[number] = Job(self.jobs[number].task, worker)
+        self.jobs[number].worker = worker
         return [number, self.jobs[number].task]
 
     @raftkv.write(name="job.done")

@@ -71,9 +71,7 @@ class Locks(raftkv.Machine):
         return next((ends_ms for ends_ms, _ in self.ends), None)
 
     def on_time(self) -> None:
-        for ends_ms, key in list(self.ends):
-            if ends_ms > self.time_ms:
-                break
+        for _, key in list(self.ends.between(stop=(self.time_ms + 1, ""))):
             self._remove(key)
 
     def _store(self, key: str, lock: Lock) -> None:

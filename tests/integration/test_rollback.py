@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 MACHINES = "tests.support.configured_machines"
 WORKLOADS = {
     "redis": ("INCR k", "GET k", b"4"),
+    "tests.support.tallies:Tallies": ("COUNT k", "TALLY k", 4),
     "register": ("SET x", "GET", b"x"),
     f"{MACHINES}:Seats": ("BUY", "SEATS", [4, 5, 5]),
     f"{MACHINES}:RelativeHits": ("HIT k", "GET k", b"4"),

@@ -519,7 +519,7 @@ def marked(function: Any, **options: Any) -> Any:
         (declare(x={}), r"x has no annotation, so it would not be saved"),
         (declare(__annotations__={"x": list[int]}, x=[]), "a list can change without the machine noticing. Use a Map"),
         (declare(__annotations__={"x": dict}), "a dict can change without the machine noticing. Use a Map"),
-        (declare(__annotations__={"x": raftkv.Map[str, dict[str, int]]}), "change without the machine noticing"),
+        (declare(__annotations__={"x": tuple[list[int]]}, x=([],)), "change without the machine noticing"),
         (declare(__annotations__={"x": raftkv.Map}), r"Map\[str, int\]"),
         (declare(__annotations__={"x": int}, x="one"), "Expected `int`"),
     ],

@@ -55,7 +55,7 @@ WRONG: Any = 7
 @pytest.mark.parametrize(
     "result",
     [
-        *(object(), iter([1]), {1, 2}, 2**63, -(2**63) - 1, 2**70, 1j, bytearray(b"x"), "\ud800", int),
+        *(object(), iter([1j]), {1, 2}, 2**63, -(2**63) - 1, 2**70, 1j, bytearray(b"x"), "\ud800", int),
         *([object()], {"a": 2**70}, {(1, 2): 1}, {"\ud800": 1}, {2**70: 1}, {None: object()}, ENDLESS),
         *(
             nested(DEPTH_MAX + 1),

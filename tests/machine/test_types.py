@@ -111,7 +111,7 @@ class WithList(NamedTuple):
     ("key", "value", "reason"),
     [
         (int, make_dataclass("Row", [("a", int)]), "without the machine noticing"),
-        (int, WithList, r"rows\.items"),
+        (int, WithList, "unless they are rows of a Map"),
         (int, enum.Enum("Ratio", {"HALF": 0.5}), "all str or all int"),
         (int, Literal[1, "1"], "differ as text"),
         (int, frozen(("a", Decimal, 0)), r"as it is stored: Decimal\('0'\)"),

@@ -196,4 +196,5 @@ def test_a_sleeping_client_hears_that_its_session_has_ended():
         session = client.ask("RAFT.SESSION OPEN")
         worker = blocked(cluster, f"RAFT.ONCE {session} 1 AWAIT present 1 0")
         assert client.ask(f"RAFT.SESSION CLOSE {session}") == OK
+        cluster.advance(1000)
         assert worker.receive().text.startswith("NOSESSION")

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
+from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import Machine, declared_machine, wake_all
 from raftkv.machine.declared.recording import apply_schema
@@ -81,7 +81,7 @@ class LoadedSchemas:
             apply_schema(machine, _of_machine(record))
         else:
             form.follow(_of_machine(record))
-        form.reply_types = ReplyTypes.ALL if record and record.format >= FORMAT_0_7 else ReplyTypes.PLAIN
+        form.reply_types = _reply_types(record.format if record else 0)
         self._next_of_machine = replace(form.next_schema(self._version), options=self._option_names)
 
     def assume_recorded(self) -> None:
@@ -117,6 +117,12 @@ def active_schemas(record: MachineRecord | None) -> list[str]:
         return []
     in_force = (each for each in record.all_schemas if _is_in_force(each, record))
     return [_name(each, with_defaults=record.format < FORMAT_0_7) for each in in_force]
+
+
+def _reply_types(data_format: int) -> ReplyTypes:
+    if data_format >= FORMAT_0_8:
+        return ReplyTypes.ALL
+    return ReplyTypes.STANDARD if data_format >= FORMAT_0_7 else ReplyTypes.PLAIN
 
 
 def _of_machine(record: MachineRecord | None) -> CodeSchema | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
@@ -95,11 +95,16 @@ class _Row:
             return self._text(value)
         if names := getattr(value, "_fields", ()) if isinstance(value, tuple) else field_names(type(value)):
             return {name: self._shown(getattr(value, name, None)) for name in names}
-        if isinstance(value, tuple):
+        if isinstance(value, tuple | list):
             return list(self._items(value))
+        if isinstance(value, dict):
+            return {str(key): each for key, each in self._pairs(value)}
         return str(value) if isinstance(value, float) and not math.isfinite(value) else value
 
-    def _items(self, items: tuple[Any, ...]) -> Iterator[Any]:
+    def _pairs(self, content: dict[Any, Any]) -> Iterator[tuple[Any, Any]]:
+        return zip(map(self._shown, content), self._items(content.values()), strict=False)
+
+    def _items(self, items: Iterable[Any]) -> Iterator[Any]:
         for each in items:
             if self.units >= UNITS_MAX:
                 self._is_truncated = True

@@ -158,7 +158,7 @@ class _MapProxy(MutableMapping[Any, Any]):
         return iter(self._whole())
 
     def __reversed__(self) -> Iterator[Any]:
-        return reversed(self._whole())
+        return self._whole().between(reverse=True)
 
     def __repr__(self) -> str:
         return repr(self._whole())

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final
 
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Map
-from raftkv.machine.declared.values import checked, require_immutable, require_key
+from raftkv.machine.declared.values import checked, require_immutable, require_key, require_storable
 
 _TAKEN: Final = frozenset({"commands", "context", "time_ms"})
 """Attributes that raftkv sets itself. A field with such a name would not be saved."""
@@ -64,8 +64,8 @@ def _require_map(kind: Any, where: str) -> None:
         raise DeclarationError(f"{where}: name the types of keys and values, such as Map[str, int]")
     key_type, value_type = typing.get_args(kind)
     require_key(key_type, where)
-    for part in (key_type, value_type):
-        require_immutable(part, where)
+    require_immutable(key_type, where)
+    require_storable(value_type, where)
 
 
 def _first_value(cls: type, name: str, kind: Any) -> Any:

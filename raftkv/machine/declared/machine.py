@@ -61,12 +61,14 @@ from raftkv.machine.declared.decorators import (
 )
 from raftkv.machine.declared.dependencies import Dependencies
 from raftkv.machine.declared.fields import declared_fields
+from raftkv.machine.declared.mutable_values import detached
 from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.rows import new_map
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.standard_types import TEXT_TYPES, contains
-from raftkv.machine.declared.state import Map, StateError, UndoLog, new_map
+from raftkv.machine.declared.state import Map, StateError, UndoLog
 from raftkv.machine.declared.stored_form import StoredForm, UnreadableState
-from raftkv.machine.declared.values import checked
+from raftkv.machine.declared.values import checker, is_mutable
 from raftkv.machine.digests import EFFECTS_OF, part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine, as_state_machine
@@ -133,9 +135,11 @@ class Machine(StateMachine):
     _fields: ClassVar[dict[str, Any]] = {}
     """Name of a field -> its type."""
 
-    _field_labels: ClassVar[dict[str, str]] = {}
+    _field_checks: ClassVar[dict[str, Callable[[Any], Any]]] = {}
     _first_values: ClassVar[dict[str, Any]] = {}
     """Name of a plain field -> its first value, as `values.checked` returns it. Maps are not in here."""
+
+    _has_mutable_rows: ClassVar[bool] = False
 
     commands: Mapping[bytes, Command] = {}
     _undo_log: UndoLog
@@ -156,7 +160,9 @@ class Machine(StateMachine):
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", cls.__name__).lower()
         cls._fields, cls._first_values = declared_fields(cls, Machine)
-        cls._field_labels = {name: f"{cls.__name__}.{name}" for name in cls._fields}
+        cls._field_checks = {name: checker(cls._fields[name], f"{cls.__name__}.{name}") for name in cls._first_values}
+        maps = [kind for name, kind in cls._fields.items() if name not in cls._first_values]
+        cls._has_mutable_rows = any(is_mutable(typing.get_args(kind)[1]) for kind in maps)
         declared_migrations(cls)  # reports a mistake at import
         warn_of_annotations(cls, cls.__name__, cls._fields)
         warn_of_annotations(vars(cls).get("__init__"), f"{cls.__name__}.__init__")
@@ -208,8 +214,7 @@ class Machine(StateMachine):
         return machine
 
     def __setattr__(self, name: str, value: Any) -> None:
-        kind = self._fields.get(name)
-        if kind is None:
+        if name not in self._fields:
             # Machines for 0.5.0 and earlier keep the members in a local attribute.
             if name.startswith("_") and (self._in_system_write or not self._undo_log.is_open):
                 object.__setattr__(self, name, value)
@@ -224,7 +229,7 @@ class Machine(StateMachine):
             )
         if name not in self._first_values:
             raise StateError(f"{type(self).__name__}.{name} is a Map: change its items, or empty it with clear()")
-        value = checked(value, kind, self._field_labels[name])
+        value = self._field_checks[name](value)
         put, before = object.__setattr__, getattr(self, name)
         self._undo_log.record((name,), before, value, (put, self, name, before))
         put(self, name, value)
@@ -246,6 +251,7 @@ class Machine(StateMachine):
         self._undo_log.is_open = True
         try:
             self.setup()
+            store_rows(self)
         finally:
             self._undo_log.forget()
             self._undo_log.is_open = False
@@ -307,6 +313,8 @@ class Machine(StateMachine):
             arguments, options = handler.signature.convert(argv)
             result = handler.call(self, *arguments, **options)
             reply = OK if result is None and handler.answers_ok else reply_of(result, 0, self._stored_form.reply_types)
+            if undo_log.holders and type(reply) is not Error:
+                store_rows(self)
         except (MemoryError, RecursionError):
             # These errors depend on the process and not on the log. As a reply they would make the members differ. A
             # recursion limit counted from this frame would not help: with a warm cache, or with values that share
@@ -390,13 +398,13 @@ class Machine(StateMachine):
     def _parts(self) -> Generator[tuple[Any, Any], None, None]:
         """Yield the state as of the first `next`: first (time, plain fields), then pairs (name of a Map, some of its
         items)."""
-        maps, stored = self._maps(), self._stored_form.codec.stored
+        maps, stored = self._maps(), self._stored_form.stored_items
         walks = {name: content.begin_walk() for name, content in maps.items()}
         try:
             yield self.time_ms, self._plain_fields()
             for name, walk in walks.items():
                 for items in walk.slices():
-                    yield name, stored(items)
+                    yield name, stored(name, maps[name].encodable_items(items))
                 maps[name].end_walk(walk)
         finally:
             # This also runs if a snapshot is abandoned. Otherwise the Maps would keep old values for it for ever.
@@ -414,7 +422,10 @@ class Machine(StateMachine):
             put(self, name, self._restored(name, plain[name], self._fields[name]) if name in plain else first)
         put(self, "time_ms", time_ms)
         for part in slices:
-            name, items = msgspec.msgpack.decode(part)
+            name, data = msgspec.msgpack.decode(part, type=tuple[str, msgspec.Raw])
+            if name in maps and form.is_unconverted(name) and maps[name].load_unchanged(data):
+                continue
+            items = msgspec.msgpack.decode(data)
             if not items or name in form.removed:
                 continue
             if name not in maps:
@@ -424,7 +435,14 @@ class Machine(StateMachine):
                 )
             content = maps[name]
             rows = list[tuple[content.key_type, content.value_type]]  # type: ignore[name-defined]
-            content.load(form.loaded_items(name, items, functools.partial(self._restored, name, kind=rows)))
+            loaded = form.loaded_items(name, items, functools.partial(self._restored, name, kind=rows))
+            try:
+                content.load(loaded)
+            except (msgspec.ValidationError, ValueError) as error:
+                raise UnreadableState(
+                    f"other code: {type(self).__name__}.{name} cannot keep one of its rows ({error})",
+                    "undo the edit of the row's defaults or __post_init__",
+                ) from error
 
     def _restored(self, name: str, value: Any, kind: Any) -> Any:
         try:
@@ -449,6 +467,12 @@ def declared_machine(machine: StateMachine) -> Machine | None:
     """Return the `Machine` behind `as_state_machine`, or None for any other kind."""
     declared = getattr(machine, "_declared_machine", machine)
     return declared if isinstance(declared, Machine) else None
+
+
+def store_rows(machine: Machine) -> None:
+    """Store the mutable rows that the present write has changed. Raises TypeError or ValueError."""
+    codec = machine._stored_form.codec
+    machine._undo_log.store_rows(codec.stored if codec.converts_writes else None)
 
 
 def _fix_decimal_context(cls: type[Machine]) -> None:
@@ -512,6 +536,8 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
             raise StateError(f"the effect {name!r} has before_reply, which a blocking command does not support")
         self.context.has_declared_effects = True
         form = self._stored_form
+        if self._has_mutable_rows:  # other machines keep the results of their old entries
+            arguments = detached(arguments)
         if mark.durable:
             arguments = tuple(form.codec.stored(arguments))
         wanted = Effect(

@@ -10,12 +10,12 @@ A `Push` is not allowed, because a RESP3 client does not take it for a reply and
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import Any, Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
 from raftkv.commands.replies import OK, ByProtocol, Error, NullArray, Reply, SetReply, Simple, Verbatim
-from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text, field_names
+from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text, cached_by_class, field_names
 from raftkv.machine.user_code import is_user_module
 
 DEPTH_MAX: Final = 16
@@ -39,7 +39,13 @@ class ReplyTypes(enum.IntEnum):
     PLAIN = 0
     RECORDS = 1
     """A dataclass or a Struct becomes a map of its fields."""
-    ALL = 2
+    STANDARD = 2
+    """Enums and the types of `standard_types.py`."""
+    ALL = 3
+    """A Map becomes a map. Its keys, values and items, and any iterator, become a list."""
+
+
+_WITH_STANDARD: Final = ReplyTypes.STANDARD
 
 
 def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) -> Reply:
@@ -54,15 +60,17 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
     if kind is str:
         result.encode()  # raises for lone surrogates
         return result  # type: ignore[no-any-return]
-    if allowed is ReplyTypes.ALL and isinstance(result, _STANDARD):
-        return reply_of(result.value, depth) if isinstance(result, enum.Enum) else as_text(result)
+    if allowed >= _WITH_STANDARD and issubclass(kind, _STANDARD):
+        return reply_of(result.value, depth) if issubclass(kind, enum.Enum) else as_text(result)
     if depth == DEPTH_MAX:
         raise ValueError(f"a reply must not be nested more than {DEPTH_MAX} deep")
+    if allowed and (fields := _record_fields(kind)):
+        return {key: reply_of(getattr(result, name), depth + 1, allowed) for key, name in fields}
     if isinstance(result, tuple | list):
         return [reply_of(item, depth + 1, allowed) for item in result]
     if isinstance(result, dict):
         return {_key(key, allowed): reply_of(value, depth + 1, allowed) for key, value in result.items()}
-    inner = allowed if allowed is ReplyTypes.ALL else ReplyTypes.PLAIN
+    inner = allowed if allowed >= _WITH_STANDARD else ReplyTypes.PLAIN
     if kind is ByProtocol:
         return ByProtocol(reply_of(result.resp2, depth + 1, inner), reply_of(result.resp3, depth + 1, inner))
     if kind is SetReply:
@@ -75,9 +83,17 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
     for plain, convert in _PLAIN.items():
         if isinstance(result, plain):
             return reply_of(convert(result), depth)
-    if allowed >= ReplyTypes.RECORDS and is_user_module(kind.__module__) and (names := field_names(kind)):
-        return reply_of({name: getattr(result, name) for name in names}, depth, allowed)
+    if allowed is ReplyTypes.ALL and isinstance(result, Mapping | KeysView | ValuesView | ItemsView | Iterator):
+        return reply_of(dict(result.items()) if isinstance(result, Mapping) else list(result), depth)
     raise TypeError(f"a {kind.__name__} cannot be a reply: return a list, a dict, or a single value")
+
+
+@cached_by_class
+def _record_fields(kind: type) -> list[tuple[bytes, str]]:
+    """Return (key in the reply, attribute) for each field of a user's dataclass or Struct."""
+    if not is_user_module(kind.__module__) or issubclass(kind, (tuple, list, dict, *_PLAIN)):
+        return []
+    return [(name.encode(), name) for name in field_names(kind)]
 
 
 def _key(key: Any, allowed: ReplyTypes) -> Any:

@@ -9,16 +9,18 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Iterator, Sequence
-from datetime import date, datetime, time, timedelta
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 import msgspec
 from msgspec import inspect
 
 from raftkv.machine.schemas.layouts import types_in
+
+R = TypeVar("R")
 
 TEXT_TYPES: Final[dict[type[inspect.Type], type]] = {
     inspect.DecimalType: Decimal,
@@ -33,6 +35,11 @@ STANDARD_TYPES: Final = (*TEXT_TYPES, inspect.EnumType, inspect.NamedTupleType, 
 _MINUTE: Final = timedelta(minutes=1)
 
 
+def cached_by_class(function: Callable[[type], R]) -> Callable[[type], R]:
+    """mypy does not know that a class is hashable."""
+    return functools.cache(function)
+
+
 @functools.cache
 def contains(annotation: Any, *kinds: type[inspect.Type]) -> bool:
     return any(isinstance(each, kinds) for each in types_in(inspect.type_info(annotation)))
@@ -42,7 +49,8 @@ def as_text(value: Any) -> str:
     """For an instance of `TEXT_TYPES`. Raises ValueError."""
     if isinstance(value, Decimal):
         return str(value).replace("e", "E")  # the decimal context chooses the letter
-    check_offsets(value, is_text=True)
+    if getattr(value, "tzinfo", None) not in (None, UTC):
+        check_offsets(value, is_text=True)
     return str(msgspec.to_builtins(value))
 
 
@@ -66,10 +74,11 @@ def check_sortable(key: Any, what: str) -> None:
             raise ValueError(f"{what} must be a time without a time zone")
 
 
+@cached_by_class
 def field_names(cls: type) -> Sequence[str]:
     """Empty unless this is a dataclass or a Struct."""
     if dataclasses.is_dataclass(cls):
-        return [field.name for field in dataclasses.fields(cls)]
+        return tuple(field.name for field in dataclasses.fields(cls))
     return getattr(cls, "__struct_fields__", ())
 
 

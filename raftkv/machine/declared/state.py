@@ -11,23 +11,24 @@ Every change goes through `UndoLog.record`. This makes three things possible:
 - A change outside of a write handler raises an error at once. Otherwise the members' states would differ.
 - A snapshot is taken in slices while writes go on. A Map keeps the old value of an item that changes before its slice.
 
-All this works only if no value can change without its Map. So values are immutable (`values.py`).
-To change a value, store a new one in its place. A Map iterates in the order of its keys, not in
-the order of insertion. So the order does not depend on what was deleted, undone or restored before.
+All this works only if no value can change without its Map. So plain fields and keys are immutable (`values.py`), and a
+command gets only a copy of a mutable row (`rows.py`).
+
+A Map iterates in the order of its keys, not in the order of insertion. So the order does not depend on what was
+deleted, undone or restored before.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, MutableMapping
-from itertools import islice
-from typing import Any, Final, Generic, TypeVar, overload
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MutableMapping, ValuesView
+from itertools import islice, tee
+from typing import Any, Final, Generic, Protocol, TypeVar, overload
 
 import msgspec
-from msgspec.inspect import DateTimeType, DecimalType, TimeType
 from sortedcontainers import SortedDict, SortedList
 
-from raftkv.machine.declared.standard_types import check_sortable, contains
-from raftkv.machine.declared.values import checked
+from raftkv.machine.declared.prefixes import EndOfPrefix
+from raftkv.machine.declared.values import checker
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -37,18 +38,33 @@ Item = tuple[Any, ...]
 """(field, key) in a Map, and (field,) for a whole field."""
 Undo = tuple[Any, ...]
 """A function that undoes a change, and its arguments."""
+Stored = Callable[[Any], Any]
+"""Translates a value to the recorded schema (`Codec.stored`)."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_COMPARABLE: Final = frozenset({bytes, int, str})
+_COMPARABLE: Final = frozenset({bytes, int, str, bool, msgspec.Raw})
 
 MISSING: Final[object] = msgspec.msgpack.Ext(0, b"")
 """Stands for the value of a key that is not in the Map. No value has the same encoding."""
 SLICE_ITEMS: Final = 1000
 """How many keys a snapshot looks at for one slice: about a millisecond of work."""
+_OUTSIDE_OF_A_WRITE: Final = (
+    "the state was changed outside of a write: only @write handlers, setup, on_time, handle_system_write and migrations"
+    " may change it"
+)
 
 
 class StateError(Exception):
     """The machine uses its state in a way that could make members diverge."""
+
+
+class Holder(Protocol):
+    """A Map that has given rows to the present write, which may change them."""
+
+    def store_held(self, stored: Stored | None) -> None:
+        """Raises TypeError or ValueError. `stored`: None if the classes have the recorded schema."""
+
+    def release_held(self) -> None: ...
 
 
 class UndoLog:
@@ -57,6 +73,7 @@ class UndoLog:
     is_open: whether the state may change now.
     net_changes: item -> its new value, if that differs from its value before the command. It does not depend on the
         steps that the command took, so a refactoring keeps its change digest.
+    holders: by the names of the Maps.
     """
 
     def __init__(self) -> None:
@@ -65,14 +82,18 @@ class UndoLog:
         self._originals: dict[Item, Any] = {}
         self._undo: list[Undo] = []
         self._has_cleared = False
+        self.holders: dict[str, Holder] = {}
+
+    def add_undo(self, undo: Undo) -> None:
+        """Like `record`, for a step that is no net change yet."""
+        if not self.is_open:
+            raise StateError(_OUTSIDE_OF_A_WRITE)
+        self._undo.append(undo)
 
     def record(self, item: Item, before: Any, after: Any, undo: Undo) -> None:
         """Call this before a change. Raises StateError if the state must not change now."""
         if not self.is_open:
-            raise StateError(
-                "the state was changed outside of a write: only @write handlers, setup, on_time, handle_system_write"
-                " and migrations may change it"
-            )
+            raise StateError(_OUTSIDE_OF_A_WRITE)
         self._undo.append(undo)
         original = self._originals.setdefault(item, before)
         if original is MISSING or after is MISSING:
@@ -96,8 +117,20 @@ class UndoLog:
         """The items that were assigned or deleted, even if they have their first values again."""
         return self._originals
 
+    def store_rows(self, stored: Stored | None) -> None:
+        """The write has succeeded. Raises TypeError or ValueError if it has left an invalid row."""
+        for holder in self.holders.values():
+            holder.store_held(stored)
+        self._release_rows()
+
+    def _release_rows(self) -> None:
+        while self.holders:
+            self.holders.popitem()[1].release_held()
+
     def forget(self) -> None:
-        """Accept all changes. They cannot be undone any more."""
+        """Accept all recorded changes. They cannot be undone any more."""
+        if self.holders:
+            self._release_rows()
         if self._undo:
             self._undo.clear()
             self._originals.clear()
@@ -138,27 +171,34 @@ class MapWalk:
     def slices(self) -> Iterator[list[tuple[Any, Any]]]:
         """Yield all items in slices. A slice is empty if it met only new keys."""
         while ahead := self._ahead():
-            yield [(key, value) for key, value in map(self._pass, ahead) if value is not MISSING]
+            self._passed = ahead[-1]
+            if self._kept:
+                yield [(key, value) for key in ahead if (value := self._take(key)) is not MISSING]
+            else:
+                yield [(key, self._values[key]) for key in ahead]
 
     def _ahead(self) -> list[Any]:
         """Return the next keys of both sequences together, each key once."""
         first = None if self._passed is MISSING else self._passed
         present = islice(self._keys.irange(first, None, (self._passed is MISSING, True)), SLICE_ITEMS)
-        # Of two equal keys, such as the decimals 1.0 and 1.00, the set takes the first.
-        return sorted({*islice(self._kept, SLICE_ITEMS), *present})[:SLICE_ITEMS]
+        if not self._kept:
+            return list(present)
+        # Of two equal keys, such as the decimals 1.0 and 1.00, the dict takes the first.
+        return sorted(dict.fromkeys([*islice(self._kept, SLICE_ITEMS), *present]))[:SLICE_ITEMS]
 
-    def _pass(self, key: Any) -> tuple[Any, Any]:
-        self._passed = key
-        return key, self._kept.pop(key) if key in self._kept else self._values[key]
+    def _take(self, key: Any) -> Any:
+        return self._kept.pop(key) if key in self._kept else self._values[key]
 
 
 class Map(MutableMapping[K, V], Generic[K, V]):
     """A mapping that is part of a machine's state. The machine creates it from its annotation ``Map[key type, value
     type]``.
 
-    All keys have one type that can be sorted (`values.require_key`). Iteration follows the order of the keys. A look-up
-    costs as much as in a dict. A new or deleted key costs O(log n). Raises TypeError for a key or value of the wrong
-    type.
+    All keys have one type that can be sorted (`values.require_key`). Iteration follows the order of the keys. A new or
+    deleted key costs O(log n), and so does the start of a range. Raises TypeError for a key or value of the wrong type.
+
+    A write may change a dataclass, a Struct, a list or a dict in place: ``self.carts[user].items.append(item)``. Such a
+    row is checked and stored when the write ends.
     """
 
     def __init__(self, undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> None:
@@ -167,6 +207,8 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self._undo_log = undo_log
         self._name = name
         self._key_label, self._value_label = f"a key of {name}", f"a value of {name}"
+        self._check_key = checker(key_type, self._key_label)
+        self._check_value = checker(value_type, self._value_label)
         self._values: dict[K, V] = {}
         self._keys: Any = SortedList()
         self._changes = 0
@@ -195,14 +237,34 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     def __iter__(self) -> Iterator[K]:
         return self.between()
 
-    def between(self, first: K | None = None, stop: K | None = None) -> Iterator[K]:
-        """Iterate over the keys from `first` (inclusive) to `stop` (exclusive). Raises StateError if keys are added or
-        removed meanwhile; copy them to a list first in that case."""
+    def __reversed__(self) -> Iterator[K]:
+        return self.between(reverse=True)
+
+    def between(self, first: K | None = None, stop: K | None = None, *, reverse: bool = False) -> Iterator[K]:
+        """Iterate over the keys from `first` (inclusive) to `stop` (exclusive). With `reverse`, the same keys come in
+        descending order. Raises StateError if keys are added or removed meanwhile; copy them to a list first in that
+        case."""
         changes = self._changes
-        for key in self._keys.irange(first, stop, (True, False)):
+        for key in self._keys.irange(first, stop, (True, False), reverse):
             yield key
             if self._changes != changes:
                 raise StateError(f"{self._name} was changed during iteration: iterate over list({self._name}) instead")
+
+    def with_prefix(self, prefix: str | bytes | tuple[Any, ...], *, reverse: bool = False) -> Iterator[K]:
+        """Like `between`, for the keys that begin with `prefix`. For tuples, it has their first items: ``(poll,)``."""
+        return self.between(prefix, EndOfPrefix(prefix, self.key_type, self._name), reverse=reverse)  # type: ignore[arg-type]
+
+    def keys(self) -> _Keys[K]:
+        return _Keys(self)
+
+    def values(self) -> _Values[V]:
+        return _Values(self)
+
+    def items(self) -> _Items[K, V]:
+        return _Items(self)
+
+    def _rows(self, keys: Iterator[K]) -> Iterator[V]:
+        return (self._values[key] for key in keys)
 
     def stored_key(self, key: K) -> K:
         """Return a key that is equal to the one under which `key` is or would be stored."""
@@ -214,7 +276,7 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     # ---- changing
 
     def __setitem__(self, key: K, value: V) -> None:
-        value = checked(value, self.value_type, self._value_label)
+        value = self._check_value(value)
         if type(key) is not self.key_type or (before := self._values.get(key, MISSING)) is MISSING:
             key = self._checked_key(key)
             before = self._values.get(key, MISSING)
@@ -228,7 +290,7 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         if type(key) is not self.key_type and key in self._values:
             key = self._checked_key(key)
         before = self._values[key]
-        self._undo_log.record((self._name, key), before, MISSING, (self._put, key, before))
+        self._undo_log.record((self._name, key), self._encodable(before), MISSING, (self._put, key, before))
         self._put(key, MISSING)
 
     def clear(self) -> None:
@@ -239,7 +301,11 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     def _checked_key(self, key: K) -> K:
         """Return the key as an instance of exactly the declared type. A bool in place of an equal int, or a subclass
         with its own order, would destroy the order of the keys."""
-        return checked(key, self.key_type, self._key_label)  # type: ignore[no-any-return]
+        return self._check_key(key)  # type: ignore[no-any-return]
+
+    def _encodable(self, kept: Any) -> Any:
+        """Return what to encode for a value of `_values`."""
+        return kept
 
     def _put(self, key: K, value: Any) -> None:
         """Set or remove one item. MISSING as the value removes it. All changes of single keys happen here.
@@ -279,8 +345,29 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         if walk in self._walks:
             self._walks.remove(walk)
 
+    def encodable_items(self, items: list[tuple[K, Any]]) -> list[tuple[K, Any]]:
+        """Like `_encodable`, for a slice of a walk."""
+        return items
+
+    def load_unchanged(self, data: msgspec.Raw) -> bool:
+        """Add the encoded items of a snapshot, if this Map would encode them alike. Otherwise return False."""
+        try:
+            items = msgspec.msgpack.decode(data, type=list[tuple[self.key_type, self.value_type]])  # type: ignore[name-defined]
+        except msgspec.ValidationError:
+            return False
+        if msgspec.Raw(_encode(items)) != data:
+            return False
+        self._add(self._kept_items(items, data))
+        return True
+
+    def _kept_items(self, items: list[tuple[K, V]], _encoded: msgspec.Raw) -> list[tuple[K, Any]]:
+        return items
+
     def load(self, items: list[tuple[K, V]]) -> None:
-        """Add items from a snapshot."""
+        """Add items from a snapshot. Raises ValueError."""
+        self._add(items)
+
+    def _add(self, items: list[tuple[K, Any]]) -> None:
         self._values.update(items)
         self._keys.update(key for key, _ in items)
 
@@ -289,34 +376,32 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self._hold({}, SortedList(), [])
 
 
-class _NormalizingMap(Map[K, V]):
-    """A Map whose keys have several forms. The decimals 1.0 and 1.00 are equal, but are encoded differently. A local
-    time in the hour that repeats in autumn is not equal to the same time in UTC, which is its stored form."""
+class _Keys(KeysView[K]):
+    _mapping: Map[K, Any]
 
-    def __getitem__(self, key: K) -> V:
-        return self._values[self._checked_key(key)]
-
-    def get(self, key: K, default: Any = None) -> Any:
-        return self._values.get(self._checked_key(key), default)
-
-    def __contains__(self, key: Any) -> bool:
-        return self._checked_key(key) in self._values
-
-    def __setitem__(self, key: K, value: V) -> None:
-        super().__setitem__(self._checked_key(key), value)
-
-    def __delitem__(self, key: K) -> None:
-        super().__delitem__(self._checked_key(key))
-
-    def stored_key(self, key: K) -> K:
-        return self._checked_key(key)
-
-    def _checked_key(self, key: K) -> K:
-        key = super()._checked_key(key)
-        check_sortable(key, self._key_label)
-        return next(self.between(key)) if key in self._values else key
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._mapping)
 
 
-def new_map(undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> Map[Any, Any]:
-    cls = _NormalizingMap if contains(key_type, DecimalType, DateTimeType, TimeType) else Map
-    return cls(undo_log, name, key_type, value_type)
+class _Values(ValuesView[V]):
+    _mapping: Map[Any, V]
+
+    def __iter__(self) -> Iterator[V]:
+        return self._mapping._rows(iter(self._mapping))
+
+    def __reversed__(self) -> Iterator[V]:
+        return self._mapping._rows(reversed(self._mapping))
+
+
+class _Items(ItemsView[K, V]):
+    _mapping: Map[K, V]
+
+    def __iter__(self) -> Iterator[tuple[K, V]]:
+        return self._of(iter(self._mapping))
+
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._of(reversed(self._mapping))
+
+    def _of(self, keys: Iterator[K]) -> Iterator[tuple[K, V]]:
+        keys, same_keys = tee(keys)
+        return zip(keys, self._mapping._rows(same_keys), strict=True)

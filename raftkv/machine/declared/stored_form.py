@@ -9,9 +9,10 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
+from msgspec import Raw
 from msgspec.inspect import AnyType, EnumType, ListType, TupleType, Type, type_info
 from msgspec.inspect import Field as FieldInfo
-from msgspec.msgpack import decode
+from msgspec.msgpack import Decoder, decode
 
 from raftkv.errors import SchemaChanged
 from raftkv.machine.construction import signature_of
@@ -51,12 +52,14 @@ class StoredForm:
         self._types: dict[str, Type] = {}
         """Those of Maps and of the arguments of effects."""
 
+        self._row_decoders: dict[str, Callable[[Raw], Any]] = {}
         for name, kind in fields.items():
             if name in first_values:
                 field = FieldInfo(name, name, type_info(kind), required=False, default=first_values[name])
                 self._plain.fields[self.names[name]] = field
             else:
                 self._types[self.names[name]] = type_info(dict[typing.get_args(kind)])  # type: ignore[misc]
+                self._row_decoders[self.names[name]] = Decoder(typing.get_args(kind)[1]).decode
         self._maps = set(self._types)
         for name, method in effects.items():
             self._types |= {_argument(self.names[name], at): info for at, info in _class_arguments(method)}
@@ -151,7 +154,22 @@ class StoredForm:
             ) from self.retyped[min(written)]
         ordered = [*changes.items()]
         ordered.sort()
-        return self.codec.stored(ordered) if self.codec.converts_writes else ordered
+        if not self.codec.converts_writes:
+            return ordered
+        return self.codec.stored([(item, self._decoded(item[0], value)) for item, value in ordered])
+
+    def stored_items(self, name: str, items: list[tuple[Any, Any]]) -> Any:
+        """`name`: the stored name of a Map. `items`: see `Map.encodable_items`."""
+        if not self.codec.converts_writes:
+            return items
+        return self.codec.stored([(key, self._decoded(name, value)) for key, value in items])
+
+    def _decoded(self, name: str, value: Any) -> Any:
+        return self._row_decoders[name](value) if type(value) is Raw else value
+
+    def is_unconverted(self, name: str) -> bool:
+        """Whether this Map has the recorded schema."""
+        return not (self.codec.converts_reads or self.codec.converts_writes or name in self.retyped)
 
     def loaded_plain(self, stored: dict[str, Any]) -> dict[str, Any]:
         """Return attribute -> its data."""
@@ -162,7 +180,7 @@ class StoredForm:
         """`name`: the stored name of a Map. `convert`: gives data the Map's types. Raises SchemaChanged."""
         if name in self.retyped:
             raise self.retyped[name]
-        if not self.codec.converts_reads and not self.codec.converts_writes:
+        if self.is_unconverted(name):
             converted = convert(items)
             if encode(converted) == encode(items):  # so no field was dropped
                 return converted

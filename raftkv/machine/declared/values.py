@@ -1,6 +1,6 @@
 """Check which types and values may be in the state of a declared machine.
 
-Types are checked once, when the class is created (`require_immutable`, `require_key`). Values are checked each time a
+Types are checked once, when the class is created (`require_storable`, `require_key`). Values are checked each time a
 handler stores one (`checked`): the value is encoded with MessagePack and decoded again. So the stored value has the
 declared type at every level, shares nothing with objects of the handler, and fits into a snapshot. Simple values of
 exactly the right type skip this step.
@@ -12,7 +12,7 @@ import dataclasses
 import enum
 import functools
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping, Set  # noqa: PYI025
 from typing import Any, Final
 
 import msgspec
@@ -30,12 +30,20 @@ from raftkv.machine.declared.standard_types import (
     scalars_in,
 )
 from raftkv.machine.schemas.factories import has_constant_default
-from raftkv.machine.schemas.layouts import classes_in, default_of
+from raftkv.machine.schemas.layouts import classes_in, default_of, types_in
 
 PLAIN_TYPES: Final = frozenset({bytes, str, int, float, bool, type(None)})
 _KEY_TYPES: Final = frozenset({bytes, str, int, bool, *TEXT_TYPES.values()})
 _ALWAYS_STORABLE: Final = frozenset({bytes, float, bool})
 _ORDERED: Final = ("__lt__", "__le__", "__gt__", "__ge__", "__eq__", "__hash__")
+_EXAMPLES: Final = {list: "list[str]", tuple: "tuple[str, ...]", dict: "dict[str, int]"}
+_INSTEAD: Final[dict[type, str]] = {
+    Set: "The order of a set differs between members. Use a list, or the keys of a dict[str, bool]",
+    bytearray: "Use bytes",
+    str: "Use str",
+    Mapping: "Use a dict[str, int], or a Map with keys such as tuple[str, str]",
+    Collection: "Use a list, such as list[str]",
+}
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -45,19 +53,37 @@ def checked(value: Any, wanted: Any, what: str) -> Any:
     Raises TypeError if the type does not fit. Raises ValueError if a snapshot could not store the value: an integer of
     more than 64 bits, or text with lone surrogates. `what` names the value in these errors.
     """
-    if type(value) is wanted:
-        if wanted in _ALWAYS_STORABLE:
+    return checker(wanted, what)(value)
+
+
+def checker(wanted: Any, what: str) -> Callable[[Any], Any]:
+    """Return `checked` for many values of one type."""
+    copy = _copier(wanted)
+
+    def check(value: Any) -> Any:
+        try:
+            return copy(value)
+        except (msgspec.ValidationError, OverflowError, ValueError) as error:
+            raise storing_error(what, error) from error
+
+    def check_int(value: Any) -> Any:
+        if type(value) is not int:
+            return check(value)
+        if INT64_MIN <= value <= INT64_MAX:
             return value
-        if wanted is int:
-            if INT64_MIN <= value <= INT64_MAX:
-                return value
-            raise ValueError(f"{what}: {value} has more than 64 bits")
-    try:
-        return _copier(wanted)(value)
-    except msgspec.ValidationError as error:
-        raise TypeError(f"{what}: {error}") from error
-    except (OverflowError, ValueError) as error:
-        raise ValueError(f"{what} cannot be stored: {error}") from error
+        raise ValueError(f"{what}: {value} has more than 64 bits")
+
+    if wanted is str:
+        return lambda value: value if type(value) is str and value.isascii() else check(value)
+    if wanted in _ALWAYS_STORABLE:
+        return lambda value: value if type(value) is wanted else check(value)
+    return check_int if wanted is int else check
+
+
+def storing_error(what: str, error: Exception) -> Exception:
+    if isinstance(error, msgspec.ValidationError | TypeError):
+        return TypeError(f"{what}: {error}")
+    return ValueError(f"{what} cannot be stored: {error}")
 
 
 @functools.cache
@@ -81,15 +107,53 @@ def _copier(wanted: Any) -> Callable[[Any], Any]:
     return in_default_context(copy) if contains(wanted, inspect.DecimalType) else copy
 
 
+def is_mutable(kind: Any) -> bool:
+    """Whether a value of this storable type has a part that can change."""
+    return any(map(_can_change, types_in(inspect.type_info(kind))))
+
+
+def _can_change(info: inspect.Type) -> bool:
+    if isinstance(info, inspect.StructType | inspect.DataclassType):
+        return not _class_options(info.cls).frozen
+    return isinstance(info, inspect.ListType | inspect.DictType)
+
+
 def require_immutable(kind: Any, where: str) -> None:
-    """Raise DeclarationError if values of type `kind` could change without the machine noticing, or could not be
-    stored."""
-    _require_immutable(kind, where, ())
+    """Like `require_storable`, for a plain field or a key."""
+    require_storable(kind, where)
+    if is_mutable(kind):
+        raise DeclarationError(
+            f"{where}: values of type {kind} can change without the machine noticing, unless they are rows of a"
+            " Map. Use a Map, or tuples and classes with frozen=True"
+        )
+
+
+def require_storable(kind: Any, where: str) -> None:
+    """Raise DeclarationError unless `kind` can be the value type of a Map."""
+    _require_storable(kind, where, ())
     try:
         _copier(kind)
         _require_stored_defaults(kind)
+        _require_own_defaults(kind)
     except (TypeError, ValueError) as error:
         raise DeclarationError(f"{where}: {error}") from error
+
+
+def _require_own_defaults(kind: Any) -> None:
+    """A write that changes a shared default would change other rows, until the next restart."""
+    for info in classes_in(inspect.type_info(kind)):
+        for field in info.fields:
+            if any(map(_can_change, types_in(field.type))) and _has_mutable_part(field.default):
+                raise TypeError(
+                    f"all rows would share the default of {info.cls.__name__}.{field.name}: use a default_factory in a"
+                    " dataclass"
+                )
+
+
+def _has_mutable_part(value: Any) -> bool:
+    if (options := _class_options(type(value))) is not None:
+        return not options.frozen or any(_has_mutable_part(getattr(value, name)) for name in field_names(type(value)))
+    return any(map(_has_mutable_part, value)) if isinstance(value, tuple) else isinstance(value, list | dict)
 
 
 def _require_stored_defaults(kind: Any) -> None:
@@ -104,32 +168,49 @@ def _require_stored_defaults(kind: Any) -> None:
                     raise TypeError(f"write {what} as it is stored: {stored!r}")
 
 
-def _require_immutable(kind: Any, where: str, outer: tuple[Any, ...]) -> None:
+def _require_storable(kind: Any, where: str, outer: tuple[Any, ...]) -> None:
     """`outer`: the classes that contain this type."""
     kind = _underlying(kind)
-    if kind in PLAIN_TYPES or kind is None or kind in TEXT_TYPES.values():
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if _is_scalar(kind):
         return
-    if isinstance(kind, enum.EnumType) or typing.get_origin(kind) is typing.Literal:
-        return
-    if typing.get_origin(kind) is tuple or is_union(kind):
-        for argument in typing.get_args(kind):
+    if origin is dict and arguments and (arguments[0] is float or not _is_scalar(_underlying(arguments[0]))):
+        raise DeclarationError(f"{where}: the keys of a dict cannot be {arguments[0]}. Use str, int or an enum")
+    if origin is tuple or is_union(kind) or (origin in (list, dict) and arguments):
+        for argument in arguments:
             if argument is not ...:
-                _require_immutable(argument, where, outer)
+                _require_storable(argument, where, outer)
         return
-    if _is_named_tuple(kind) or getattr(_class_options(kind), "frozen", False):
+    if _is_named_tuple(kind) or _class_options(kind):
         if kind in outer:
             raise DeclarationError(
                 f"{where}: a {kind.__name__} inside a {kind.__name__} could be nested without end. Put them into a Map"
                 ", and refer to them by their keys"
             )
         for name, field in _fields(kind, where).items():
-            _require_immutable(field, f"{where}.{name}", (*outer, kind))
+            _require_storable(field, f"{where}.{name}", (*outer, kind))
         return
-    raise DeclarationError(
-        f"{where}: values of type {kind} cannot be stored, or can change without the machine noticing; use bytes, str,"
-        " int, float, bool, enums, Literal, Decimal, dates and times, UUID, or tuples, named tuples, frozen dataclasses"
-        " and frozen Structs of these"
-    )
+    raise DeclarationError(f"{where}: values of type {kind} cannot be stored. {_instead_of(origin or kind)}")
+
+
+def _is_scalar(kind: Any) -> bool:
+    if kind in PLAIN_TYPES or kind is None or kind in TEXT_TYPES.values():
+        return True
+    return isinstance(kind, enum.EnumType) or typing.get_origin(kind) is typing.Literal
+
+
+def _instead_of(kind: Any) -> str:
+    if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__fields__"):
+        return "The validation of a Pydantic model depends on its version. Use a dataclass, which FastAPI takes, too"
+    if kind is Any or kind is object:
+        return "Name the type, or store the value as JSON in a str"
+    if kind in (list, tuple, dict):
+        return f"Name the types of its items, such as {_EXAMPLES[kind]}"
+    if isinstance(kind, type) and not typing.is_typeddict(kind):
+        for abstract, instead in _INSTEAD.items():
+            if issubclass(kind, abstract):
+                return instead
+    return "Use a dataclass without type parameters, whose fields are numbers, strings, enums, dates, lists or dicts"
 
 
 def require_key(kind: Any, where: str) -> None:

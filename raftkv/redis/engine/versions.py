@@ -145,5 +145,8 @@ an aborted script has the whole command that raises the limit."""
 CONSTRAINTS_SINCE: Final = 16
 """An extension's command that a script calls checks the bounds and lengths of its arguments."""
 
+ITERATOR_REPLIES_SINCE: Final = 16
+"""A command of an extension can return an iterator, or the keys, values or items of a dict."""
+
 NEWEST: Final = 16
 """Versions 11 to 15 are those of raftkv 0.3.0 to 0.7.0. 16 is unreleased."""

@@ -21,7 +21,12 @@ from raftkv.machine.schemas.codec import FieldInUse
 from raftkv.machine.user_code import is_user_module
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.limits import Budget
-from raftkv.redis.engine.versions import CONSTRAINTS_SINCE, RECORD_REPLIES_SINCE, STANDARD_TYPES_SINCE
+from raftkv.redis.engine.versions import (
+    CONSTRAINTS_SINCE,
+    ITERATOR_REPLIES_SINCE,
+    RECORD_REPLIES_SINCE,
+    STANDARD_TYPES_SINCE,
+)
 from raftkv.redis.extensions.changes import Change, record_changes
 from raftkv.redis.extensions.database import DatabaseHandle, expected_cost
 from raftkv.redis.extensions.value_types import ExtensionFailed, ValueType
@@ -167,7 +172,7 @@ def _has_bypassed_admission(keyspace: Keyspace) -> bool:
 
 def _reply_types(version: int) -> ReplyTypes:
     if version >= STANDARD_TYPES_SINCE:
-        return ReplyTypes.ALL
+        return ReplyTypes.ALL if version >= ITERATOR_REPLIES_SINCE else ReplyTypes.STANDARD
     return ReplyTypes.RECORDS if version >= RECORD_REPLIES_SINCE else ReplyTypes.PLAIN
 
 
