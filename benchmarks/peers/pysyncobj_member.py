@@ -9,19 +9,25 @@ it has the fastest of its documented settings: a batch every millisecond, and no
 the member for hundreds of milliseconds every 5,000 entries.
 
 Commands: SET (replicated); GET (replicated too: the library has no read index, so a read through the log is its only
-linearizable read); DIRTYGET (from the local dictionary); PING; LEADER (the leader's client port, or nil).
+linearizable read); DIRTYGET (from the local dictionary); PING; LEADER (the leader's client port, or nil); TRANSFER
+(replicated: the method of `ledger_machine.py`, on dictionaries).
 """
 
 from __future__ import annotations
 
 import argparse
 import socket
+import time
 from collections import deque
+from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
 
 import hiredis
 from pysyncobj import SyncObj, SyncObjConf, replicated
 from pysyncobj.poller import POLL_EVENT_TYPE
+
+from benchmarks.ledger_machine import Ledger
 
 TUNED_SETTINGS: dict[str, Any] = {
     "appendEntriesPeriod": 0.001,
@@ -44,6 +50,12 @@ class Store(SyncObj):  # type: ignore[misc]
         conf = SyncObjConf(autoTick=False, connectionRetryTime=0.5, commandsWaitLeader=False, **settings)
         super().__init__(own, others, conf)
         self.values: dict[bytes, bytes] = {}
+        self.ledger: Any = SimpleNamespace(accounts={}, transfers={}, by_account={}, count=0, context=SimpleNamespace())
+
+    @replicated  # type: ignore[untyped-decorator]
+    def transfer(self, source: bytes, target: bytes, amount: bytes, date_ms: int) -> bytes:
+        self.ledger.context.date_ms = date_ms
+        return b":%d\r\n" % Ledger.transfer(self.ledger, source.decode(), target.decode(), Decimal(amount.decode()))
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, key: bytes, value: bytes) -> bytes:
@@ -133,7 +145,7 @@ class ClientPort:
 
     def on_request(self, client: Client, request: list[bytes]) -> None:
         name = request[0].upper()
-        if name in (b"SET", b"GET"):
+        if name in (b"SET", b"GET", b"TRANSFER"):
             self.replicate(client, name, request)
         elif name == b"DIRTYGET":
             client.place(bulk(self.store.values.get(request[1])))
@@ -157,6 +169,8 @@ class ClientPort:
 
         if name == b"SET":
             self.store.put(request[1], request[2], callback=on_result)
+        elif name == b"TRANSFER":
+            self.store.transfer(*request[1:], time.time_ns() // 1_000_000, callback=on_result)
         else:
             self.store.read(request[1], callback=on_result)
 

@@ -37,6 +37,7 @@ class Raftkv(Peer):
     with_failover = True
     with_follower = True
     with_jobs = True
+    with_scripts = True
     member_count = MEMBERS
     flags: Sequence[str] = ()
     """More flags for each member."""
@@ -63,7 +64,8 @@ class Raftkv(Peer):
                 argv += ["--peer-trust-network", "yes"]
             self.add_process(f"member{at + 1}", argv)
         self.wait_whole()
-        load_scripts(self.ports[0])
+        if self.with_scripts:
+            load_scripts(self.ports[0])
 
     def add_shard(self, shard: int) -> None:
         """Start the members of a further shard, and return when they all vote."""
