@@ -26,9 +26,9 @@ def helm(*argv, chart=CHART, **values):
     return subprocess.run(argv, input=given, capture_output=True, text=True, check=False)
 
 
-def objects(release="db", **values):
+def objects(release="db", flags=(), **values):
     """(Kind, name) -> object."""
-    done = helm("template", release, **values)
+    done = helm("template", *flags, release, **values)
     assert done.returncode == 0, done.stderr
     return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
 
@@ -129,8 +129,23 @@ def test_the_groups_share_the_network_and_keep_only_their_own_pods_apart(groups_
 @pytest.mark.parametrize(
     ("limit", "half"), [("1Gi", 1 << 29), ("1.5Gi", 3 << 28), ("500M", 250_000_000), (64_000_000_000, 32_000_000_000)]
 )
-def test_maxmemory_is_half_of_the_limit(limit, half):
-    assert settings_of(container(resources={"limits": {"memory": limit}})).redis.memory_bytes_max == half
+def test_a_cache_has_maxmemory_at_half_of_the_limit(limit, half):
+    cache = container(resources={"limits": {"memory": limit}}, settings={"redis.eviction_policy": "allkeys-lru"})
+    assert settings_of(cache).redis.memory_bytes_max == half
+
+
+@pytest.mark.parametrize(
+    ("flags", "settings", "limits"),
+    [
+        ((), {}, (0, 50)),
+        (("--is-upgrade",), {}, (1 << 29, -1)),
+        (("--is-upgrade",), {"redis.memory_bytes_max": 0, "redis.memory_percent_max": 50}, (0, 50)),
+    ],
+    ids=["new", "existing", "switched"],
+)
+def test_only_a_new_installation_gets_the_automatic_limit(flags, settings, limits):
+    redis = settings_of(container(flags=flags, settings=settings)).redis
+    assert (redis.memory_bytes_max, redis.memory_percent_max) == limits
 
 
 def test_settings_and_the_archive_are_passed_on():

@@ -166,7 +166,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
-          description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
+          description: "Delete keys, raise the limit as raftkv status says, or move slots to another shard. raftkv top-keys lists big keys."
 
       - alert: RaftkvCommitsStalled
         expr: max by (job, group) (raftkv_problem{kind="commits_stalled"})

@@ -19,7 +19,8 @@ image:
 # True: a new image can be undone with `helm rollback`, until you run `raftkv upgrade finalize`.
 holdUpgrade: false
 
-# maxmemory is half of the memory limit, by the sizing rule in docs/operations/memory.md.
+# Members use half of the memory limit, by the sizing rule in docs/operations/memory.md. That is the automatic limit, or
+# maxmemory if `settings` has an eviction policy or the installation already has maxmemory.
 resources:
   requests: {cpu: 100m, memory: 1Gi}
   limits: {memory: 1Gi}

@@ -303,7 +303,7 @@ tests:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 is out of memory: writes get -OOM"
-              description: "Delete keys, raise maxmemory, or move slots to another shard. raftkv top-keys lists big keys."
+              description: "Delete keys, raise the limit as raftkv status says, or move slots to another shard. raftkv top-keys lists big keys."
       - {eval_time: 8m, alertname: RaftkvOutOfMemory}
       - eval_time: 4m
         alertname: RaftkvArchiveMissing

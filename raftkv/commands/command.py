@@ -114,6 +114,10 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Returns an error if the arguments violate a constraint. raftkv calls it before a command enters the log or a read
     is executed, and never in a replay. It must not raise, or depend on the state."""
 
+    only_moves: bool = False
+    """Whether this command takes elements from one key, and adds only those to another. It runs at the automatic memory
+    limit despite "denyoom", so that a full queue can drain."""
+
     takes_many_words: bool = False
     """Whether this connection command may exceed ARGS_MAX arguments."""
 

@@ -27,8 +27,8 @@ from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.formats import FORMAT_0_8, needs_finalization
 from raftkv.group.system.versions import Check, Versions
-from raftkv.machine.envelope import transaction_in, transaction_positions
-from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands
+from raftkv.machine.envelope import is_put_back, transaction_in, transaction_positions
+from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands, only_moves
 from raftkv.machine.transactions import commands_inside
 
 NO_TRANSACTIONS_YET: Final = Error(f"ERR {needs_finalization('a transaction on this state machine')}")
@@ -56,7 +56,7 @@ class Admission:
         """Whether to refuse commands that may take more memory (Redis's flag "denyoom")."""
 
         self.has_automatic_limit = False
-        """Whether -OOM has to explain that the limit is not `maxmemory`."""
+        """Whether the limit is not `maxmemory`. -OOM then says so, and commands that only move elements run."""
 
         self.disks_are_full = False
         """Whether to refuse commands that may add data. Commands that free room are let in."""
@@ -212,7 +212,7 @@ class Admission:
         other groups have committed, so it is refused if it might. A pipeline is then sent command by command."""
         machine = self._system_machine.machine
         refusal = self.arguments.refusal(argv) or self._machine_refusal(kind, argv)
-        if refusal is None and self.memory_is_full and any(map(machine.may_grow, machine.commands_in(argv))):
+        if refusal is None and self.memory_is_full and any(map(self._may_grow, machine.commands_in(argv))):
             return MEMORY_FULL
         return refusal
 
@@ -226,7 +226,11 @@ class Admission:
         machine = self._system_machine.machine
         if self.machine_checks_memory and machine.checks_memory(argv):
             return False
-        return machine.may_grow(argv)
+        return self._may_grow(argv)
+
+    def _may_grow(self, argv: list[bytes]) -> bool:
+        machine = self._system_machine.machine
+        return machine.may_grow(argv) and not (self.has_automatic_limit and only_moves(machine, argv))
 
     def _machine_refusal(
         self, kind: Kind, argv: list[bytes], *, by_state: bool = True, by_version: bool = True
@@ -235,11 +239,17 @@ class Admission:
         is refused."""
         if self._lacks_transactions and transaction_in(argv) is not None:
             return NO_TRANSACTIONS_YET
+        needs_room = not is_put_back(argv)  # that returns what was there a moment ago, and a refusal would lose a job
         parts = commands_inside(self._system_machine.machine, argv)
-        refusals = (self._part_refusal(kind, part, by_state=by_state, by_version=by_version) for part in parts)
+        refusals = (
+            self._part_refusal(kind, part, by_state=by_state, by_version=by_version, needs_room=needs_room)
+            for part in parts
+        )
         return next((refusal for refusal in refusals if refusal is not None), None)
 
-    def _part_refusal(self, kind: Kind, argv: list[bytes], *, by_state: bool, by_version: bool) -> Error | None:
+    def _part_refusal(
+        self, kind: Kind, argv: list[bytes], *, by_state: bool, by_version: bool, needs_room: bool
+    ) -> Error | None:
         if by_version and self.version_check is not None:
             refusal = self.version_check(kind, argv)
             if refusal is not None:
@@ -248,9 +258,9 @@ class Admission:
             return None
         if self.outbox_is_full:
             return OUTBOX_FULL
-        if self.memory_is_full and self._needs_memory(argv):
+        if needs_room and self.memory_is_full and self._needs_memory(argv):
             return MEMORY_FULL
-        if self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
+        if needs_room and self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
             return DISKS_FULL
         for check in self.checks:
             refusal = check(kind, argv)

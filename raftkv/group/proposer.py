@@ -36,6 +36,7 @@ from raftkv.group.request import LONG_WEIGHT, Request, apart, join
 from raftkv.group.speculation import SpeculativeReads
 from raftkv.group.state import Share
 from raftkv.group.system.commands import close_command
+from raftkv.group.system.formats import FORMAT_0_8
 from raftkv.machine.interface import Batch, Origin, Waiter
 from raftkv.machine.transactions import commands_inside
 from raftkv.raft.node import Node
@@ -298,7 +299,10 @@ class Proposer(Part):
             return 0
         if self.group.named_group:
             batch.moment_us = self.group.moments.stamp(date_ms)
-        batch.memory_is_full = self._admission.memory_is_full and self._admission.machine_checks_memory
+        if self._admission.memory_is_full and self._admission.machine_checks_memory:
+            batch.memory_is_full = True
+            has_format = self._state.system_machine.format >= FORMAT_0_8
+            batch.has_automatic_limit = has_format and self._admission.has_automatic_limit
         batch.base_version = self._state.system_machine.base_version_for_batch
         batch.guard = self._guards.take()
         index = self._node.propose(_encode_batch(_stored_fields(batch, fields)))
@@ -311,8 +315,10 @@ class Proposer(Part):
 
 def _stored_fields(batch: Batch, required: tuple[object, ...]) -> object:
     """Leave out trailing fields that are not needed, so that an entry looks like one of an older release."""
-    if batch.guard is not None:
+    if batch.has_automatic_limit:
         return batch
+    if batch.guard is not None:
+        return *required, batch.moment_us, batch.memory_is_full, batch.base_version, batch.guard
     if batch.moment_us or batch.memory_is_full or batch.base_version:
         return *required, batch.moment_us, batch.memory_is_full, batch.base_version
     return required

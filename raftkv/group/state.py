@@ -137,6 +137,7 @@ class ReplicatedState:
             date_ms=batch.date_ms,
             waiters=batch.waiters,
             memory_is_full=batch.memory_is_full,
+            has_automatic_limit=batch.has_automatic_limit,
         )
         if self.system_machine.lineage.subclass or self.system_machine.version_offset:
             self._use_subclass_versions(entry, batch, context)

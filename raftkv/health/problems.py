@@ -301,10 +301,21 @@ def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
     if leading is not None and leading.memory_is_full:
         usage = f"{as_size(leading.memory_bytes)} of {as_size(leading.memory_limit_bytes)}"
         full = _members_with(group, lambda each: each.memory_is_full)
-        yield _problem("memory_full", group, f"is out of memory ({usage}), so its writes get -OOM", full)
+        problem = _problem("memory_full", group, f"is out of memory ({usage}), so its writes get -OOM", full)
+        yield _for_limit_of(leading, problem)
         return
     low = _members_with(group, _is_low_on_memory)
-    yield from _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of its memory limit at {{}}", low)
+    for problem in _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of its memory limit at {{}}", low):
+        yield _for_limit_of(leading, problem)
+
+
+def _for_limit_of(leading: Resources | None, problem: Problem) -> Problem:
+    """At the automatic limit, maxmemory is 0, and setting it would stop the workers that drain a queue."""
+    if leading is None or not leading.has_automatic_limit or not leading.available_bytes:
+        return problem
+    percent = min(100, 100 * max(leading.memory_bytes, leading.memory_limit_bytes) // leading.available_bytes + 10)
+    remedy = f"add memory, raise the limit with `CONFIG SET redis-memory-percent-max {percent}`"
+    return msgspec.structs.replace(problem, next_step=problem.next_step.replace("raise maxmemory", remedy))
 
 
 def _is_low_on_memory(resources: Resources) -> bool:

@@ -57,6 +57,7 @@ class Resources(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     memory_limit_bytes: int = 0
     memory_is_full: bool = False
+    has_automatic_limit: bool = False
     resident_bytes: int = 0
     available_bytes: int = 0
     evicts: bool = False
@@ -205,6 +206,7 @@ def _resources(info: Info) -> Resources:
         resident_bytes=_number(info, "used_memory_rss") or 0,
         available_bytes=_number(info, "total_system_memory") or 0,
         memory_is_full=memory_is_full,
+        has_automatic_limit=info.get("maxmemory") == "0" and bool(_number(info, "maxmemory_effective")),
         evicts=evicts,
         disk_free_bytes=_number(info, "disk_free_bytes") or 0,
         disk_reserve_bytes=_number(info, "disk_reserve_bytes") or 0,

@@ -221,6 +221,11 @@ def transaction_positions(commands: list[list[bytes]]) -> list[int]:
     return [position for position, argv in enumerate(commands) if len(argv) == 2 and argv[0] == EXEC]
 
 
+def is_put_back(command: list[bytes]) -> bool:
+    """Whether this requeues what was popped for a client that is gone. Such a write has no other wrapper."""
+    return command[:1] == [PUT_BACK]
+
+
 # ---- RAFT.ONCE alone, for the layers that serve any state machine, and for commands that are not checked yet
 
 

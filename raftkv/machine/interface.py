@@ -123,7 +123,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     date_lag_ms: how far `date_ms` may be behind the leader's own date. Small errors are not corrected, and must not
         count as time that has passed while all members were down (`group/log_time.py`).
     moment_us: orders the entries of several groups (`group/moments.py`). 0 with one group, and then not stored.
-    memory_is_full: see `Context`.
+    memory_is_full, has_automatic_limit: see `Context`.
     """
 
     time_ms: int
@@ -141,6 +141,7 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     """Only while a subclass of the Redis machine is being upgraded: see `SystemState.follow_writer`."""
 
     guard: Guard | None = None
+    has_automatic_limit: bool = False
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -177,6 +178,8 @@ class Context:
         command. The others stay blocked.
     memory_is_full: whether the leader was above `maxmemory` when it proposed the entry. Always False before the version
         `StateMachine.checks_memory_since`.
+    has_automatic_limit: with `memory_is_full`, whether that limit is the automatic one instead of `maxmemory`. Always
+        False before an upgrade to 0.8.0 is finalized.
     wants_replies: False if no client waits for the replies on this member. This is the usual case on followers. The
         machine may then skip commands that only read, and its list of replies is ignored. This field differs between
         members, so it must not influence the state.
@@ -193,6 +196,7 @@ class Context:
         "digests",
         "effects",
         "exceptions",
+        "has_automatic_limit",
         "has_declared_effects",
         "index",
         "members",
@@ -228,6 +232,7 @@ class Context:
         waiters: Sequence[Waiter] = (),
         scopes: Mapping[int, int] = IN_DATABASE_0,
         memory_is_full: bool = False,
+        has_automatic_limit: bool = False,
     ) -> None:
         """A `date_ms` of 0 means that the date is `time_ms`. `scopes` is the old name of `databases`."""
         self.index = index
@@ -240,6 +245,7 @@ class Context:
         self.version = version
         self.waiters = waiters
         self.memory_is_full = memory_is_full
+        self.has_automatic_limit = has_automatic_limit
         self.wants_replies = wants_replies
         self.effects: list[tuple[int, Effect]] = []
         """(position of the command in the entry, the effect that it asked for), in the order of the calls of
@@ -352,6 +358,7 @@ class Context:
             date_ms=self.date_ms,
             waiters=self.still_waiting() if self.waiters else (),
             memory_is_full=self.memory_is_full,
+            has_automatic_limit=self.has_automatic_limit,
         )
         part._whole = self
         part.base_version = self.base_version
@@ -629,6 +636,12 @@ def obeys_maxmemory(machine: StateMachine) -> bool:
     """Whether a memory limit has any effect on the machine: it names commands that use memory, or it evicts data."""
     overrides_may_grow = getattr(machine.may_grow, "__func__", None) is not StateMachine.may_grow
     return overrides_may_grow or has_denyoom_commands(machine) or machine.evictor is not None
+
+
+def only_moves(machine: StateMachine, argv: list[bytes]) -> bool:
+    """See `Command.only_moves`."""
+    spec = machine.commands.get(argv[0].lower()) if argv else None
+    return spec is not None and spec.only_moves
 
 
 def has_denyoom_commands(machine: StateMachine) -> bool:

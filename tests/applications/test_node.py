@@ -19,9 +19,10 @@ from typing import Any
 import pytest
 
 from tests.applications.failover import CROSS_SLOT, Members
-from tests.integration.cluster import Member
+from tests.integration.cluster import Cluster, Member
 from tests.integration.groups import GroupedCluster
 from tests.support.certificates import CertificateAuthority, certificate_of
+from tests.support.containers import in_containers
 from tests.support.node import install
 from tests.support.redis_server import start_redis_server
 from tests.support.verdicts import verify
@@ -183,3 +184,11 @@ def test_tls(scripts: Path, tmp_path: Path, sizes: tuple[int, ...], layout: str)
     assert account["clients"] == 12
     assert account["disconnected"] == []
     assert account["wrong"] == []
+
+
+@pytest.mark.own_cluster
+def test_bullmq_drains_a_queue_that_has_reached_the_automatic_limit(scripts, tmp_path):
+    with in_containers(Cluster(tmp_path, 3), 256) as cluster:
+        account = execute(scripts, "bullmq_full.mjs", cluster.wait_leader().port)
+    assert account["finished"] == account["added"] > 100
+    assert not account["errors"]

@@ -15,25 +15,13 @@ import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
 from tests.integration.test_maxmemory import MB, peak_bytes
+from tests.support.containers import in_containers
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]
 
 PATIENCE_S = 300
 SHARE = "redis-memory-percent-max"
-IN_CONTAINER = """
-import runpy
-from raftkv.portable import resources
-files, read = {"/proc/self/cgroup": b"0::/", "/sys/fs/cgroup/memory.max": b"%d"}, resources._told_by_system
-resources._told_by_system = lambda path: files.get(path) or read(path)
-runpy.run_module("raftkv", run_name="__main__")
-"""
-
-
-def in_containers(cluster: Cluster, size_mb: int) -> Cluster:
-    for member in cluster:
-        member._argv[1:3] = ["-c", IN_CONTAINER % (size_mb * MB)]
-    return cluster
 
 
 def info(member: Member, name: str) -> int:
@@ -97,7 +85,9 @@ def test_a_full_cluster_fits_into_its_containers(tmp_path, kind) -> None:
         written = write(client, islice(FILLS[kind](), 1000))
         assert info(leader, "used_memory") > 230 * MB
         assert_peaks(cluster, "filled", 512)
-        assert "Delete keys" in run_raftkv("status", "--at", f":{leader.port}")[1]
+        advice = run_raftkv("status", "--at", f":{leader.port}")[1]
+        assert "Delete keys" in advice
+        assert f"`CONFIG SET {SHARE} " in advice
 
         with restarted.client(PATIENCE_S) as other:  # the leader does not know what this snapshot holds
             other("BGSAVE")

@@ -106,12 +106,16 @@ def all_pods_deleted(db, writer):
 
 
 def full_memory(db, writer):
-    assert wait("it answers", lambda: _config(db, None, "maxmemory")) == str(128 << 20)
+    """The lab ignores the limits of containers, so the automatic limit is far away."""
+    assert wait("it answers", lambda: _config(db, None, "maxmemory")) == "0"
+    assert _config(db, None, "redis-memory-percent-max") == "50"
     with db.client() as client:
+        client.config_set("maxmemory", 128 << 20)
         with pytest.raises(redis.OutOfMemoryError):  # noqa: PT012
             for number in range(400):
                 client.set(f"large:{number}", bytes(500_000))
         client.delete(*(f"large:{number}" for number in range(400)))
+        client.config_set("maxmemory", 0)
 
 
 def second_group(db, writer):

@@ -186,13 +186,15 @@ def test_entries_have_the_form_of_old_logs() -> None:
     without_moment = b"\x99" + without_date_lag[1:] + b"\x00"
     with_moment = b"\x9a" + without_moment[1:] + b"\x00"
     without_guard = b"\x9c" + with_moment[1:] + b"\xc2\x00"
-    encoded = b"\x9d" + without_guard[1:] + b"\xc0"
+    with_guard = b"\x9d" + without_guard[1:] + b"\xc0"
+    encoded = b"\x9e" + with_guard[1:] + b"\xc2"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
     for form in (
         encoded,
+        with_guard,
         without_guard,
         with_moment,
         without_moment,

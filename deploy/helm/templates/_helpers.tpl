@@ -156,8 +156,20 @@ raft.stall_ms_max: 30000
 backup.directory: {{ .Values.backup.url | quote }}
 backup.encrypt_to: {{ .Values.backup.encryptTo | quote }}
 {{- with dig "limits" "memory" "" .Values.resources }}
+{{- if include "raftkv.needsMaxmemory" $ }}
 redis.memory_bytes_max: {{ div (include "raftkv.bytes" .) 2 | quote }}
+{{- else }}
+redis.memory_percent_max: 50
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Only maxmemory evicts. An installation that has it keeps it, because CONFIG SET may have given it a policy. */}}
+{{- define "raftkv.needsMaxmemory" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftkv.release" .) }}
+{{- $hasIt := ternary (contains "RAFTKV_REDIS_MEMORY_BYTES_MAX" (toJson $live.spec)) .Release.IsUpgrade (not (empty $live)) }}
+{{- $evicts := ne (get (.Values.settings | default dict) "redis.eviction_policy" | default "noeviction") "noeviction" }}
+{{- if or $hasIt $evicts }}yes{{ end }}
 {{- end }}
 
 {{/* What the members' pods share with the pod of the rollback hook. */}}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import unwrap
-from raftkv.machine.interface import Context
+from raftkv.machine.interface import Context, only_moves
 from raftkv.machine.internal_commands import KeyNeed
 from raftkv.redis import partial_writes
 from raftkv.redis.copies.copying import Copier, KeyCopy
@@ -203,13 +203,17 @@ class Scratch:
             effects[first_group].script = self._keyspace.scripts.find(sha_of(argv[1]))
         return reply, effects
 
-    def check_memory(self, argv: list[bytes], effects: Mapping[int, GroupEffects], full_groups: Container[int]) -> None:
-        """Raise Refused if the effects of `argv` add data to a full group. Call this after each `write`."""
+    def check_memory(
+        self, argv: list[bytes], effects: Mapping[int, GroupEffects], full_groups: Mapping[int, bool]
+    ) -> None:
+        """Raise Refused if the effects of `argv` add data to a full group. Call this after each `write`.
+        `full_groups`: group -> whether it admits commands that only move elements."""
         for group, own in effects.items():
             if group not in full_groups:
                 continue
             grows = sum(map(self._note_growth, own.writes)) > 0 or any(map(self._machine.may_grow, own.commands))
-            if grows and self._obeys_maxmemory(argv, crosses_groups=len(effects) > 1):
+            is_admitted = full_groups[group] and only_moves(self._machine, argv)
+            if grows and not is_admitted and self._obeys_maxmemory(argv, crosses_groups=len(effects) > 1):
                 raise Refused(MEMORY_FULL.in_group(group))
 
     def _note_growth(self, write: KeyWrite) -> int:

@@ -73,6 +73,7 @@ from raftkv.redis.engine.versions import (
     CAPPED_THRESHOLDS_SINCE,
     CROSS_SLOT_SINCE,
     DEFER_SINCE,
+    MOVES_AT_LIMIT_SINCE,
     NEWEST,
     OPTIONS_0_3_SINCE,
     ROUNDS_SINCE,
@@ -272,6 +273,11 @@ class Keyspace:
     def has_0_3_options(self) -> bool:
         """Whether the present entry knows the options that raftkv 0.3.0 added. If not, they are syntax errors."""
         return not self.is_before(OPTIONS_0_3_SINCE)
+
+    @property
+    def admits_moves(self) -> bool:
+        """Whether this entry lets commands run that only move elements, although memory is full."""
+        return self.entry is not None and self.entry.has_automatic_limit and not self.is_before(MOVES_AT_LIMIT_SINCE)
 
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and

@@ -148,5 +148,8 @@ CONSTRAINTS_SINCE: Final = 16
 ITERATOR_REPLIES_SINCE: Final = 16
 """A command of an extension can return an iterator, or the keys, values or items of a dict."""
 
+MOVES_AT_LIMIT_SINCE: Final = 16
+"""An entry says whether its memory limit is the automatic one. A script may then begin with a command such as LMOVE."""
+
 NEWEST: Final = 16
 """Versions 11 to 15 are those of raftkv 0.3.0 to 0.7.0. 16 is unreleased."""

@@ -351,7 +351,7 @@ def _blmpop(argv: list[bytes]) -> Wait:
     return _Elements(names, read_timeout(argv[1]), left=left, count=count)
 
 
-@_blocking("blmove", 6, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
+@_blocking("blmove", 6, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2", only_moves=True)
 def _blmove(argv: list[bytes]) -> Wait:
     from_left, to_left = lists.read_side(argv[3]), lists.read_side(argv[4])
     return _Move(argv[1], argv[2], read_timeout(argv[5]), from_left=from_left, to_left=to_left)
@@ -363,7 +363,7 @@ def _blmovem(argv: list[bytes]) -> Wait:
     return _MoveBatch(argv[1], argv[2], read_timeout(argv[5]), lists.read_batch(from_left, to_left, argv[6:]))
 
 
-@_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2")
+@_blocking("brpoplpush", 4, "write denyoom noscript blocking", keys="RW access delete; RW insert at 2", only_moves=True)
 def _brpoplpush(argv: list[bytes]) -> Wait:
     return _Move(argv[1], argv[2], read_timeout(argv[3]), from_left=False, to_left=True)
 

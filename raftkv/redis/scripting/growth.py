@@ -2,7 +2,8 @@
 
 A function, or a script with a first line such as ``#!lua flags=no-writes``, declares whether it needs memory, and the
 leader refuses it before the log. Any other script enters the log, in an entry that says that memory is full. As in
-Redis, it fails if its first write needs memory, and is not stopped once it has written (`Caller.permitted`).
+Redis, it fails if its first write needs memory, and is not stopped once it has written (`Caller.permitted`). At the
+automatic limit, that write may also be one that only moves elements (`Command.only_moves`).
 
 In three cases the leader must decide before such a script runs: while disks are full, in a cross-shard transaction, and
 until all members have SCRIPTS_CHECK_MEMORY_SINCE. The script is then admitted only if its text shows that it calls no

@@ -200,8 +200,10 @@ class Caller:
     def _check_growth(self, argv: list[bytes]) -> None:
         """Raise LuaError if the command needs memory. After any other write, the script must be able to finish."""
         spec = self.specs.get(argv[0].lower())
-        flags = () if spec is None else spec.meant(argv).flags
-        if "denyoom" in flags:
+        if spec is None:
+            return
+        flags = spec.meant(argv).flags
+        if "denyoom" in flags and not (spec.only_moves and self.database.keyspace.admits_moves):
             raise _refused(OUT_OF_MEMORY)
         if "write" in flags:
             self.refuses_growth = False

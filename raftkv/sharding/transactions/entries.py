@@ -185,11 +185,13 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
 
 
 class VoteCopies(msgspec.Struct, array_like=True, frozen=True):
-    """refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here."""
+    """refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here.
+    admits_moves: except that of a command that only moves elements."""
 
     copies: list[KeyCopy]
     refusals: Refusals
     memory_is_full: bool = False
+    admits_moves: bool = False
 
 
 class StoreEffects(msgspec.Struct, array_like=True, frozen=True, tag="effects"):

@@ -6,7 +6,7 @@ The transactions of a round are executed in its order on the same copies, so eac
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain
@@ -91,9 +91,9 @@ class Executor:
         transactions: Mapping[int, _Transaction],
         database: int,
         copies: list[KeyCopy],
-        full_groups: Container[int],
+        full_groups: Mapping[int, bool],
     ) -> ExecutedCopies:
-        """`transactions`: by id, in the order of their round. `full_groups`: those above `maxmemory`."""
+        """`transactions`: by id, in the order of their round. `full_groups`: see `Scratch.check_memory`."""
         result = ExecutedCopies(refusals=dict.fromkeys(transactions, AGAIN))
         keyspace = keyspace_of(self._group.state.system_machine)
         outdated = _Outdated(keyspace.registry.keys)
@@ -127,7 +127,7 @@ class Executor:
         scratch: Scratch,
         commands: Mapping[int, list[Envelope]],
         copiers: Mapping[int, Copier],
-        full_groups: Container[int],
+        full_groups: Mapping[int, bool],
     ) -> None:
         """Execute each ONCOPIES of a transaction, and put its EFFECTS in its place. Raises Refused."""
         for marked in _marked_in(commands):

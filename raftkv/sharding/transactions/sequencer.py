@@ -84,7 +84,7 @@ class _Round(msgspec.Struct, eq=False, kw_only=True):
 
     Only with `has_copies`:
 
-    copies, full_groups: the keys that the votes have brought, and the groups that are above `maxmemory`.
+    copies, full_groups: the keys that the votes have brought, and each full group with its `admits_moves`.
     executed: the transactions that were executed on the copies.
     unstored: the groups that have not confirmed their effects. has_store_failed: whether one has replied an error.
     """
@@ -102,7 +102,7 @@ class _Round(msgspec.Struct, eq=False, kw_only=True):
     due_ms: int = 0
     has_copies: bool
     copies: list[KeyCopy] = []
-    full_groups: set[int] = set()
+    full_groups: dict[int, bool] = {}
     executed: set[int] = set()
     unstored: set[int] = set()
     has_store_failed: bool = False
@@ -163,7 +163,13 @@ class Sequencer(Part):
         return None
 
     @property
+    def has_round(self) -> bool:
+        return self._round is not None
+
+    @property
     def _may_begin(self) -> bool:
+        if self.group.is_winding_down:
+            return False
         if self._round is None:
             return True
         return self._round.phase is _Phase.COMMITTING and self.group.node.now_ms > self._round.due_ms
@@ -254,7 +260,7 @@ class Sequencer(Part):
                 round_.copies += copied.copies
                 round_.refuse(copied.refusals)
                 if copied.memory_is_full:
-                    round_.full_groups.add(number)
+                    round_.full_groups[number] = copied.admits_moves
             refusals = decode_refusals(vote)
             round_.refuse(refusals)
             if _has_accepted(round_.work[number], refusals):

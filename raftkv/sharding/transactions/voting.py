@@ -240,10 +240,10 @@ def copies_for(keyspace: Keyspace, prepare: PrepareRound) -> VoteCopies:
     branches = list(prepare.work.branches())
     is_full = keyspace.entry is not None and keyspace.entry.memory_is_full
     with suppress(Refused):
-        return VoteCopies(_copies(keyspace, prepare, branches), {}, is_full)
+        return VoteCopies(_copies(keyspace, prepare, branches), {}, is_full, keyspace.admits_moves)
     postponed = {branch.id: AGAIN for branch in branches[1:]}
     try:
-        return VoteCopies(_copies(keyspace, prepare, branches[:1]), postponed, is_full)
+        return VoteCopies(_copies(keyspace, prepare, branches[:1]), postponed, is_full, keyspace.admits_moves)
     except Refused as refused:
         return VoteCopies([], {branches[0].id: refused.reply.text, **postponed})
 

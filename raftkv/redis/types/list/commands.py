@@ -141,12 +141,12 @@ def read_side(arg: bytes) -> bool:
     return side == b"LEFT"
 
 
-@command("lmove", 5, "write denyoom", keys="RW access delete; RW insert at 2")
+@command("lmove", 5, "write denyoom", keys="RW access delete; RW insert at 2", only_moves=True)
 def lmove(db: Database, argv: list[bytes]) -> Reply:
     return move(db, argv[1], argv[2], from_left=read_side(argv[3]), to_left=read_side(argv[4]))
 
 
-@command("rpoplpush", 3, "write denyoom", keys="RW access delete; RW insert at 2")
+@command("rpoplpush", 3, "write denyoom", keys="RW access delete; RW insert at 2", only_moves=True)
 def rpoplpush(db: Database, argv: list[bytes]) -> Reply:
     return move(db, argv[1], argv[2], from_left=False, to_left=True)
 
@@ -189,6 +189,7 @@ def read_batch(from_left: bool, to_left: bool, args: list[bytes]) -> MoveOptions
 
 
 MOVING_BATCH: Final[dict[str, Any]] = {
+    "only_moves": True,
     "keys": "RW access delete; RW insert at 2",
     "cost": costs.moved_elements,
     "cost_use": "upper limit",
