@@ -77,10 +77,10 @@ DRIVING = (
 LINKING = "on_link_up on_link_down on_message on_synced"
 REPLICA_NAMES = {
     "frontend": "router keys machine_view status commands applied leads leader_id memory_is_full snapshots"
-    " trigger_election groups moment_snapshots on_script_messages",
+    " trigger_election groups moment_snapshots on_script_messages lagging",
     "web": "status snapshots groups",
     "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
-    " applier effects recorder trigger_election groups",
+    " applier effects recorder trigger_election groups wind_down",
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups"
     " machine_config housekeeping status consistency write_pace recorder awake_parts",

@@ -242,6 +242,12 @@ ACCESS_UNCONFIRMED: Final = _define(
     " permissions. It gets the change when it has a leader that reaches group 1: see `raftkv status`",
     Certainty.UNKNOWN,
 )
+NOT_APPLIED_HERE: Final = _define(
+    Reason.GROUP_FAILED,
+    "UNKNOWN The change is stored, but this member is behind, and uses the old values until it has caught up: see"
+    " `raftkv status`",
+    Certainty.UNKNOWN,
+)
 USERS_OUTDATED: Final = _define(
     Reason.NO_LEADER,
     "CLUSTERDOWN The newest ACL change has not reached this member of group {group:d}; the command was not carried"

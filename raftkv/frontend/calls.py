@@ -96,10 +96,11 @@ class WaitingCall(EmbeddedCall):
     may_wait = True
     ending = False
 
-    __slots__ = ("db", "waiting")
+    __slots__ = ("_frontend", "db", "waiting")
 
-    def __init__(self) -> None:
+    def __init__(self, frontend: Frontend) -> None:
         super().__init__(Kind.WRITE, 1)
+        self._frontend = frontend
         self.waiting: WaitingClient | None = None
         self.db = 0
 
@@ -111,6 +112,12 @@ class WaitingCall(EmbeddedCall):
 
     def end_wait(self, reply: Reply) -> None:
         self.answer(reply, self.resp3)
+
+    def disconnect(self) -> None:
+        if self._frontend.is_stopping:
+            self.close("stopping")
+        else:
+            self.fail(NotDone("the disk of this member is full or stalled; the call has taken nothing"))
 
     def close(self, reason: str) -> None:
         self.fail(ServerStopped(f"the member is {reason}; the call has taken nothing"))
@@ -158,7 +165,7 @@ class Calls:
                 return outcome
         else:
             frontend.waiting.write_side_effects(argv, 0)
-        call = WaitingCall()
+        call = WaitingCall(frontend)
         frontend.waiting.begin(call, argv, timeout_ms)
         return await self._outcome_of(call, on_end=lambda: frontend.waiting.on_closed(call))
 
@@ -180,6 +187,8 @@ class Calls:
             yield part
 
     async def _execute(self, kind: Kind, commands: list[list[bytes]]) -> Outcome:
+        if self._frontend.is_stopping:
+            return [ServerStopped("the member is stopping")] * len(commands)
         call = EmbeddedCall(kind, len(commands))
         size_bytes = sum(map(len, map(b"".join, commands)))
         self._frontend.stats.commands += len(commands)

@@ -151,8 +151,9 @@ class ClientPort:
         return self._frontend.complain("tls_handshake_failed", newcomer.address, reason=why_failed(error))
 
     def close(self) -> None:
-        """End the TLS handshakes. Their sockets do not belong to the event loop yet."""
+        """Close the sockets that do not belong to the event loop: those in a TLS handshake, and those that linger."""
         self._handshakes.close()
+        self._frontend.stopping.lingering.close()
 
     # ---- from one incarnation of the member to the next
 

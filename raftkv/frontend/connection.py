@@ -35,7 +35,7 @@ from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import HIDDEN, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
-from raftkv.frontend.shedding import SheddableConnection
+from raftkv.frontend.lingering import LingeringConnection
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
 from raftkv.group.request import Request
@@ -51,7 +51,7 @@ TURNS_AT_ONCE_MAX: Final = 4
 """The most groups that `_commands_max` counts. Other clients wait while this member splits a pipeline."""
 
 
-class ClientConnection(SheddableConnection):
+class ClientConnection(LingeringConnection):
     remote = False
 
     __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread")
@@ -188,6 +188,8 @@ class ClientConnection(SheddableConnection):
             self.on_readable()
 
     def _take_pipeline(self) -> None:
+        if self.frontend.is_stopping:
+            return None
         if self.queued:
             commands, self.queued = self.queued, []
         else:
@@ -362,8 +364,8 @@ class ClientConnection(SheddableConnection):
     def _on_failure(self, errors: list[Error]) -> None:
         """The machine has replied to nothing. `errors` are the client's replies, and need no translation."""
         self.frontend.meter.count_error(errors[0], len(errors))
-        if self.disconnects_at(errors[0]):
-            return None
+        if self.frontend.disconnects_at(errors[0]):
+            return self.disconnect()
         if self._slots is not None:
             for position, translate in self._slots.translations.items():
                 translate(errors[position])  # it may write to the audit log, or release watches

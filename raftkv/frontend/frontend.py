@@ -43,6 +43,7 @@ from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriptions
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.frontend.parts.statistics import Stats
+from raftkv.frontend.parts.stopping import Stopping
 from raftkv.frontend.parts.top_keys import TopKeys
 from raftkv.frontend.parts.tracking import Tracking, TrackingTable
 from raftkv.frontend.parts.usage import Usage
@@ -153,6 +154,7 @@ class Frontend(Member):
         self.copies = RdbCopies(self)
         self.procedures = Procedures(self)
         self.polling = Polling(self)
+        self.stopping = Stopping(self, self.clients)
         self.limits = Limits(self, self.clients, self.stats)
         self.parts: tuple[FrontendPart[ClientState], ...] = (
             self.stats,
@@ -173,6 +175,7 @@ class Frontend(Member):
             self.copies,
             self.procedures,
             self.polling,  # late: the replies depend on what the others have done in this tick
+            self.stopping,  # closes the clients that the others have answered
             self.limits,  # last: counts the memory of all that the others have sent
         )
         self.shared.hooks = [part.on_settings for part in self.parts]
@@ -209,6 +212,32 @@ class Frontend(Member):
             self.awake.discard(part)
             if part.on_tick(now_ms):
                 self.awake.add(part)
+
+    def disconnects_at(self, error: Error) -> bool:
+        """Whether `client.failover_reply` says to end a connection instead of sending `error`."""
+        return self.settings.client.failover_reply == "disconnect" and unavailability_in(error) is not None
+
+    def begin_stopping(self) -> None:
+        """See `parts/stopping.py`."""
+        self.stopping.begin()
+        self.pause.end()  # the commands of paused clients were not submitted
+
+    @property
+    def has_work_in_flight(self) -> bool:
+        """Whether commands, put-backs or messages of clients are unfinished, or procedures for other members."""
+        return bool(
+            self.stopping.unanswered
+            or self.waiting.unsettled
+            or self.publishing.broadcast.unsent
+            or self.procedures.peers.serving
+        )
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether a member that stops has replies that are known, and still on their way."""
+        return bool(self.stopping.lingering) or any(
+            client.has_unsent or client.has_more or not client.busy for client in self.clients.values()
+        )
 
     def report_failure(self, error: Exception, client: HasAddress, command: str) -> None:
         """Log an unexpected exception that was raised for one client. `command`: its name, if one command is to blame.
@@ -397,7 +426,9 @@ class ClientState(Transport, ABC):
             meter = self.frontend.meter
             self.pipeline, self.uncounted = [self.uncounted], None  # SLOWLOG finds the client by its pipeline
             meter.end(meter.begin(), self.pipeline, [reply])
-        if not (isinstance(reply, Error) and self.disconnects_at(reply)):
+        if isinstance(reply, Error) and self.frontend.disconnects_at(reply):
+            self.disconnect()
+        else:
             self.answer(reply, self.resp3)
 
     def refuse_waiting(self) -> None:
@@ -405,15 +436,13 @@ class ClientState(Transport, ABC):
         if self.waiting is not None and (refusal := self.account.refusal(self.waiting.argv, self.db)) is not None:
             self.frontend.waiting.deny(self.waiting, refusal)
 
-    def disconnects_at(self, error: Error) -> bool:
-        """If `client.failover_reply` says so, end the connection instead of sending `error`, and return True. Earlier
-        replies are still sent. Later commands are not executed."""
-        if self.frontend.settings.client.failover_reply != "disconnect" or unavailability_in(error) is None:
-            return False
-        self.queued = []
-        self.close_when_sent = True
+    def disconnect(self) -> None:
+        """End the connection instead of answering, when the earlier replies are sent. Later commands are not executed.
+        A member that stops chooses the moment itself (`parts/stopping.py`)."""
+        if not self.frontend.is_stopping:
+            self.queued = []
+            self.close_when_sent = True
         self.finish(b"")
-        return True
 
     def answer_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> NoReply:
         """Like `answer`, for a reply that is encoded piece by piece. Each piece is the work of a few milliseconds. The

@@ -48,7 +48,8 @@ def serve(frontend: Frontend, peer: int, call: PeerCall) -> None:
     account = frontend.users.get(call.user)
     caller = _RemoteCaller(frontend, peer, call, account or frontend.users.default)
     answer = partial(_answer, caller)
-    if account is None or not all(_accepts(frontend, call, argv) for argv in call.commands):
+    frontend.procedures.peers.serving.add((peer, call.request_id))
+    if frontend.is_stopping or account is None or not all(_accepts(frontend, call, argv) for argv in call.commands):
         answer(DECLINED, 0)
     elif call.purpose == "transaction":
         transaction = TransactionRun(caller, call.commands)
@@ -92,3 +93,4 @@ def _send(caller: _RemoteCaller, reply: Reply) -> Steps[None]:
             yield
         yield
     links.send_all([(peer, PeerCallReply(caller.id, b""))])
+    caller.frontend.procedures.peers.serving.discard((peer, caller.id))

@@ -42,6 +42,9 @@ class PeerCalls:
         self.link_numbers: dict[int, int] = {}
         """Member that takes calls -> a number that tells its present link from earlier ones."""
 
+        self.serving: set[tuple[int, int]] = set()
+        """(member, request) of the calls that this member has not answered yet."""
+
         self._member = member
         self._numbers = count(1)
         self._pending: dict[tuple[int, int], _Pending] = {}  # by member and request
@@ -82,6 +85,7 @@ class PeerCalls:
 
     def on_link_down(self, peer_id: int) -> None:
         self.link_numbers.pop(peer_id, None)
+        self.serving -= {each for each in self.serving if each[0] == peer_id}
         self.give_up_unreachable()
 
     def on_message(self, peer_id: int, message: PeerCall | PeerCallReply) -> None:

@@ -54,6 +54,9 @@ class HealthExchange(Part):
         self.blank: set[int] = set()
         """Members that have said that they have not caught up since they began with an empty log."""
 
+        self.is_lagging = False
+        """Whether the leader has said that this member does not keep up with the log."""
+
         self.matches: dict[int, int] = {}
         """How far the members were when a leader last told this one."""
 
@@ -93,8 +96,11 @@ class HealthExchange(Part):
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
         (self.blank.add if health.is_blank else self.blank.discard)(sender)
         self.matches = health.matches or self.matches
+        if sender == node.leader_id:
+            self.is_lagging = node.id in health.lagging
 
     def on_role(self, entered: Sequence[Role]) -> None:
+        self.is_lagging = False
         if self._node.leader_id is not None:
             self.tell_all()
 
@@ -118,7 +124,8 @@ class HealthExchange(Part):
         progress = self._node.progress if self._node.leads_and_is_ready else {}
         matches = {member: each.match for member, each in progress.items()}
         term, sampled_ms, time_ms = self._time.tell()
-        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms, self._node.is_blank)
+        is_blank, lagging = self._node.is_blank, sorted(self.group.lagging)
+        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms, is_blank, lagging)
 
     # ---- wrong clocks
 

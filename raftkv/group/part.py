@@ -46,9 +46,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     events: the events since the last `Replica.take_events`.
     awake: the parts that are awake, as keys.
     barrier_index: this leader proposes nothing until this entry is applied, because it decides what may follow.
+    is_winding_down: this member begins no further cross-shard commit (`ShardedReplica.wind_down`).
     is_stopping: this member proposes nothing more (`Snapshots.stop_proposing`).
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
+    lagging: at the leader, the members that do not keep up with the log (`parts/lagging.py`).
     is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
     doubts_state, is_outvoted: whether this member's state may be wrong, so that the leader answers its clients; and
         whether it differs from that of a majority (`changes/comparison.py`).
@@ -77,8 +79,10 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
     barrier_index: int = 0
+    is_winding_down: bool = False
     is_stopping: bool = False
     gets_entries: bool = True
+    lagging: frozenset[int] = frozenset()
     is_catching_up: bool = False
     doubts_state: bool = False
     is_outvoted: bool = False
@@ -108,6 +112,18 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     def is_current(self) -> bool:
         """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
         return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether this member's state may be seconds old."""
+        return self.is_catching_up or not self.gets_entries
+
+    def keeps_up(self, member: int) -> bool:
+        """Whether this leader can count on a member of its group to get the next entry at once, and to apply it. A
+        member that is being removed may not."""
+        node = self.node
+        stays = member in node.membership.voters or member in node.membership.learners
+        return stays and member not in self.lagging and not node.has_full_window(member)
 
     def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
         """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""

@@ -68,6 +68,7 @@ from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.group.parts.effects import Effects
 from raftkv.group.parts.eviction import Eviction
 from raftkv.group.parts.finalization import Finalization, is_finalize
+from raftkv.group.parts.lagging import Lagging
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.members import Members
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
@@ -216,7 +217,7 @@ class Replica:
         proposer = Proposer(group, self.eviction, self._queue)
         self._proposer: Proposer = proposer
         self._reader = ReadExecutor(group)
-        self.keys, self.machine_view = KeyView(state, self._reader), MachineView(state, versions.activation)
+        self.keys, self.machine_view = KeyView(group, self._reader), MachineView(state, versions.activation)
         self.reads = LeaderReads(group, proposer, self._reader)
         self.follower_reads = FollowerReads(group, self._reader)
         self._timeouts = Timeouts(group, self.reads, self.follower_reads)
@@ -229,7 +230,8 @@ class Replica:
         self.snapshots: Snapshots = Snapshots(group, snapshots, self.health, cluster_id)
         self.moment_snapshots = MomentSnapshots(group, proposer, self.snapshots)
         self.disk_room = DiskRoom(group, self.health, self.snapshots)
-        self._stalls = Stalls(group)
+        self._stalls = Stalls(group, lambda: self.disk_room.is_enough)
+        self.lagging = Lagging(group, self.health, self._stalls)
         self.backups = Backups(group, self.snapshots)
         self.effects = Effects(group, on_done=lambda: self.housekeeping.wake())
         self.recorder = ChangeRecorder(group, digests or DigestLog(), self.snapshots)
@@ -247,6 +249,7 @@ class Replica:
             self.health,  # a new leader sets the time before anything is proposed
             self.disk_room,
             self._stalls,
+            self.lagging,  # after `disk_room`, which decides who rests
             self.backups,  # before `snapshots`, which cuts the log
             self.snapshots,
             self.moment_snapshots,

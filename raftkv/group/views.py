@@ -14,6 +14,7 @@ from functools import partial
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.hooks import OwnerCheck
+from raftkv.group.part import ReplicaContext
 from raftkv.group.reads import ReadExecutor
 from raftkv.group.state import ReplicatedState
 from raftkv.group.system.activation import Activation
@@ -27,7 +28,8 @@ from raftkv.machine.transactions import commands_inside
 class KeyView:
     """Answers from this member's present state, which may be behind the leader's."""
 
-    def __init__(self, state: ReplicatedState, reader: ReadExecutor) -> None:
+    def __init__(self, group: ReplicaContext, reader: ReadExecutor) -> None:
+        self._group, state = group, group.state
         self._machine = state.machine
         self._time = state.time
         self._reader = reader
@@ -47,6 +49,11 @@ class KeyView:
 
         self.cost_of = cost_of
 
+    @property
+    def are_outdated(self) -> bool:
+        """Whether this member's keys may be seconds old."""
+        return self._group.is_behind
+
     def are_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this member has the keys of a command now. Later answers may still be None."""
         return self._check is None or self._check.is_here(argv, database)
@@ -64,8 +71,11 @@ class KeyView:
         return self._reader.read(commands, databases)
 
     def can_answer(self, argv: list[bytes], database: int) -> bool | None:
-        """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here."""
-        return waiting_of(self._machine).can_answer(argv, database) if self.are_here(argv, database) else None
+        """Whether a command such as BLPOP need not wait (`Waiting.can_answer`). None: not here, or only the leader can
+        tell, because this member is behind."""
+        if self.are_outdated or not self.are_here(argv, database):
+            return None
+        return waiting_of(self._machine).can_answer(argv, database)
 
     def side_effects(self, argv: list[bytes], database: int) -> list[list[bytes]]:
         """See `Waiting.side_effects`. Keys of other groups look missing to the machine."""

@@ -7,6 +7,8 @@ import errno
 import os
 import socket
 import stat
+from collections.abc import Callable
+from functools import cache
 from typing import Final, Protocol
 
 from raftkv.portable import IS_LINUX, IS_MACOS
@@ -20,6 +22,9 @@ CAN_BIND_TWICE: Final = IS_LINUX
 _KEEPALIVE_IDLE: Final[int | None] = getattr(socket, "TCP_KEEPALIVE" if IS_MACOS else "TCP_KEEPIDLE", None)
 _KEEPALIVE_PROBES: Final = 3
 _ADDRESS_BYTES_MAX: Final = 128
+_SIOCOUTQ: Final = 0x5411
+_SO_NWRITE: Final = 0x1024
+"""As in Linux, and as in macOS."""
 
 
 class _Socket(Protocol):
@@ -53,6 +58,23 @@ def set_user_timeout(sock: _Socket, timeout_ms: int) -> None:
     """End the connection if sent bytes stay unacknowledged for so long. The fallback keeps the system's timeout."""
     if IS_LINUX:
         sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, timeout_ms)
+
+
+def unacknowledged_bytes(sock: socket.socket) -> int:
+    """Return how many sent bytes the other end has not acknowledged yet. 0 if the system does not tell."""
+    if IS_LINUX:
+        count = ctypes.c_int()
+        _ioctl()(sock.fileno(), ctypes.c_ulong(_SIOCOUTQ), ctypes.byref(count))
+        return count.value
+    try:
+        return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
+    except OSError:
+        return 0
+
+
+@cache
+def _ioctl() -> Callable[..., int]:
+    return ctypes.CDLL(None).ioctl
 
 
 def identity_of(fd: int) -> object | None:

@@ -80,10 +80,6 @@ class EarlySnapshots:
         size_bytes = 0 if newest is None else newest.size_bytes
         return size_bytes < self._settings.idle_bytes_max and not self._snapshots.is_taking
 
-    def on_stopping(self) -> None:
-        if self._settings.stop_timeout_ms and self._replica.node.peers:
-            self._snapshots.stop_proposing()
-
     async def take_last(self, close_clients: Callable[[], None], close_links: Callable[[], None]) -> None:
         """Take the snapshot of a member that stops."""
         if not self._settings.stop_timeout_ms:

@@ -8,7 +8,7 @@
 
 A supervisor such as systemd should start the process again, except after 0 and 2.
 
-On SIGTERM, the member accepts no new clients, answers the commands that are in flight if possible, finishes its work
+On SIGTERM, the member takes no new commands, answers those that are in flight (`clean_stop.py`), finishes its work
 with the disk, and ends. On SIGHUP it reads its settings again (`settings_reloading.py`). An embedded member starts and
 stops in the same way (`embed.py`). This file contains only what concerns the whole process, such as ending one that
 user code blocks (`forced_stop.py`).

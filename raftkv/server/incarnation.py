@@ -23,7 +23,7 @@ from raftkv.datadir import data_directory, hold, origin
 from raftkv.datadir.auto_id import Stored
 from raftkv.datadir.skip_entry import describe_entry_at
 from raftkv.datadir.skipped_entries import SkippedEntries, how_to_skip
-from raftkv.errors import NotVoter, Removed, StateDiffers
+from raftkv.errors import Removed, StateDiffers
 from raftkv.frontend.calls import Calls
 from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
@@ -58,7 +58,7 @@ from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import Joiner, SetupRequest, UnassignedMember
 from raftkv.runtime.counter_log import CounterLog
 from raftkv.runtime.disk_thread import DiskThread
-from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, TICK_INTERVAL_MS, Driver
+from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
 from raftkv.runtime.early_snapshots import EarlySnapshots
 from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.runtime.extensions_log import ExtensionsLog
@@ -73,6 +73,7 @@ from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.watchdog import Watchdog
+from raftkv.server.clean_stop import drain
 from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
@@ -88,14 +89,8 @@ from raftkv.web.console import Console
 from raftkv.web.http_port import HttpPort
 from raftkv.web.loading import health_checks
 
-HAND_OVER_MS = 1000
-"""How long a leader that stops waits for another member to take over."""
-
 DEATHS_MIN = 3
 """After this many incarnations in a row that ended at the same log entry, the entry is probably the cause."""
-
-STOP_GRACE_MS = 3000
-"""How long a stopping member waits for the replies to commands that are in flight."""
 
 
 class Held(Exception):
@@ -475,45 +470,20 @@ class Incarnation:
 
     async def stop(self) -> None:
         """Do what a clean stop needs before the incarnation is cancelled."""
-        if self._early_snapshots is None:
-            await self.drain()
-            return
-        self._early_snapshots.on_stopping()
         with self._stopping:
-            await self.drain()
-            await self._early_snapshots.take_last(self._close_clients, self._close_links)
+            await self._drain()
+            if self._early_snapshots is not None:
+                await self._early_snapshots.take_last(self._close_clients, self._close_links)
 
     def _close_links(self) -> None:
         self._linking.cancel()
         self._links.close()
 
-    async def drain(self) -> None:
-        """Accept no new clients, hand over the leadership, and wait up to STOP_GRACE_MS for the replies that are in
-        flight."""
-        self.frontend.is_stopping = True
+    async def _drain(self) -> None:
         self._accepting.cancel()
-        await self._hand_over()
-        with trio.move_on_after(STOP_GRACE_MS / 1000):
-            while self._is_busy:  # noqa: ASYNC110 (bounded)
-                await trio.sleep(TICK_INTERVAL_MS / 1000)
+        await drain(self.frontend, self.calls)
         if self._backups is not None:
             await self._backups.finish()
-
-    async def _hand_over(self) -> None:
-        """Let another voter take over, so that nobody has to wait for an election timeout. Gives up after a while."""
-        node = self.replica.node
-        if not node.leads_and_is_ready:
-            return
-        with contextlib.suppress(NotVoter):
-            node.transfer_leadership()
-            self.calls.wake()
-            with trio.move_on_after(HAND_OVER_MS / 1000):
-                while self.replica.leads:  # noqa: ASYNC110 (bounded)
-                    await trio.sleep(TICK_INTERVAL_MS / 1000)
-
-    @property
-    def _is_busy(self) -> bool:
-        return self.calls.waiting > 0 or any(client.busy for client in self.frontend.clients.values())
 
     def _differs(self, difference: StateDifference) -> str:
         return (
@@ -672,5 +642,5 @@ class Incarnation:
             raise self._quarantine(self._differs(self._difference))
         if self.replica.node.unelected_leader is not None:
             raise self._quarantine(self._is_old_copy(self.replica.node.unelected_leader))
-        await self.drain()  # a client that asked this very member for its removal should hear that it is done
+        await self._drain()
         raise Removed(self._plan.identity.member_id, self._plan.identity.cluster_id)

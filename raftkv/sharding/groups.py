@@ -233,6 +233,14 @@ class Groups(Part):
             return LockStatus(requests_waiting=waiting)
         return LockStatus(len(prepared), state.time.now_ms - oldest.time_ms, oldest.prepare.decider, waiting)
 
+    @property
+    def has_open_commit(self) -> bool:
+        """Whether this member coordinates a cross-shard commit, or leads a group that has prepared one."""
+        if self.routing is None:
+            return False
+        prepared = shard_state(self.group.state.system_machine).transactions.prepared
+        return self._sequencer.has_round or (self._replica.leads and bool(prepared))
+
     def change(self, change: Change, responder: Responder) -> None:
         """Submit a change to group 1. It is answered when all members have it."""
         (self.fence.router or self.routing or self._replica).submit(system_request(groups_command(change), responder))
@@ -290,7 +298,7 @@ class Groups(Part):
         self._outcomes = Outcomes(group, self._sync_sender)
         self._sharing = Sharing(group, self._proposer, routing)
         self._moves = moves = Moves(group, self._proposer, routing)
-        sequencer = Sequencer(routing, self._proposer, self._sync_sender)
+        self._sequencer = sequencer = Sequencer(routing, self._proposer, self._sync_sender)
         routing.ownership.take_batches = sequencer.take_batches
         self._slow_commands = SlowCommands(group, routing.remote)
         self._catalogs = CatalogCopies(routing)

@@ -43,6 +43,15 @@ class ShardedReplica(Replica):
         self.keys.limit_to(routing.ownership)
         routing.scripts.publish = lambda messages: self.on_script_messages(messages)
 
+    def wind_down(self) -> bool:
+        """The member is about to end. Propose only what open cross-shard commits need, and return whether all that this
+        member has begun is finished. Call this repeatedly.
+
+        A leader without a successor must not end between a commit and its outcome for another shard."""
+        self.group.is_winding_down = True
+        self.group.is_stopping = not self.groups.has_open_commit
+        return self.group.is_stopping and not self._proposer.proposals.waiting
+
     def on_link_down(self, peer: int) -> None:
         if peer in self.groups.foreign:
             self.groups.on_link_down(peer)

@@ -329,6 +329,8 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     matches: member -> the last entry that is certainly on its disk. Only a leader fills it.
     term, sampled_ms: those of the lower bound. Members before version 0.4.0 do not send them.
     is_blank: whether the sender has not caught up since it began with an empty log. Then it may not vote.
+    lagging: the members that do not keep up with the log (`group/parts/lagging.py`). Only a leader fills it, from
+        version 0.8.0 on.
     """
 
     date_ms: _Milliseconds
@@ -338,6 +340,7 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     term: Number = 0
     sampled_ms: _Milliseconds = 0
     is_blank: bool = False
+    lagging: list[int] = []
 
 
 class HealthReport(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=60):

@@ -14,8 +14,8 @@ import pytest
 from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
+from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.group.events import ClientServed, WaitLost
-from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
 
 NULL = NullArray()
@@ -246,8 +246,8 @@ def test_clients_go_on_waiting_when_the_leader_changes(make_cluster: Make) -> No
 def test_a_member_that_stops_closes_waiting_clients(cluster: Cluster) -> None:
     client = cluster.connect()
     begin(client, "BLPOP q 0")
-    cluster.frontend.is_stopping = True
-    cluster.advance(IDLE_TICK_INTERVAL_MS)
+    cluster.frontend.begin_stopping()
+    cluster.advance(HOLD_MS + 100)
     assert client.is_closed
 
 

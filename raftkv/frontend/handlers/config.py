@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv import config
-from raftkv.commands.failures import ACCESS_UNCONFIRMED
+from raftkv.commands.failures import ACCESS_UNCONFIRMED, NOT_APPLIED_HERE
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple, printable
@@ -261,11 +261,15 @@ class Configuring(InternalRequest):
         index = int(replies[0][1:])  # an integer reply: the entry that has the new values
         shared_index = client.frontend.replica.groups.shared_index
         due_ms = client.frontend.now_ms() + FOLLOW_MS_MAX
+        applied_due_ms = client.frontend.now_ms() + client.frontend.settings.raft.request_timeout_ms
 
         def when_followed() -> Reply | NoReply:
             replica = client.frontend.replica
             if replica.groups.number == FIRST_GROUP and replica.applied < index:  # other groups have copied it
-                return NO_REPLY
+                if client.frontend.now_ms() < applied_due_ms:
+                    return NO_REPLY
+                self._change.make_here(client.frontend)
+                return NOT_APPLIED_HERE
             behind = replica.groups.behind_on_shared(shared_index) if PASSWORD in self._change.shared else []
             if behind and client.frontend.now_ms() < due_ms:
                 return NO_REPLY

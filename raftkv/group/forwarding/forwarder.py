@@ -21,8 +21,8 @@ and are sent again (`leader_sync.py`). So the clients of a member that lives not
 
 **Replies of the leader.** The leader answers questions for the read index, and commands of operators. It also answers
 other commands if this member is behind, or its disk is full or stalled; and writes if the machine has effects, because
-a reply may wait for them. Unasked, it answers a write whose entry it cannot send, because too many earlier ones wait
-for this member's disk.
+a reply may wait for them. Unasked, it answers a write whose entry this member may not get in time
+(`parts/lagging.py`).
 
 The outcome of a write is unknown in three cases: no majority answers in time; a snapshot has taken the place of the
 entry; or the leader had version 0.2.0, whose entries name nobody.

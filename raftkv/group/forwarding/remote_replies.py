@@ -42,7 +42,7 @@ class RemoteResponder:
 
     def name(self, start: int, stop: int, refusals: Mapping[int, Error]) -> Origin:
         """Name these writes for an entry that has them from position `start` to before `stop`."""
-        self.needs_replies = self.forward.wants_replies or self._group.node.has_full_window(self.member)
+        self.needs_replies = self.forward.wants_replies or not (self.is_foreign or self._group.keeps_up(self.member))
         positions: dict[str, list[int]] = {}
         for position, error in refusals.items():
             positions.setdefault(error.text, []).append(position)

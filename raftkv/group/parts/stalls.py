@@ -1,6 +1,7 @@
-"""Measures for how long this member's disk has finished no sync, and for how long waiting entries were not committed.
+"""Measures for how long this member's disk has finished no sync or has been full, and for how long waiting entries were
+not committed.
 
-Members whose disks hang still answer heartbeats, so neither causes an election. The health rules report both
+Members whose disks hang still answer heartbeats, so no stall causes an election. The health rules report them
 (`health/problems.py`).
 """
 
@@ -37,15 +38,20 @@ class _Stall:
 
 
 class Stalls(Part):
-    def __init__(self, group: ReplicaContext) -> None:
+    def __init__(self, group: ReplicaContext, has_room: Callable[[], bool]) -> None:
         super().__init__(group)
         node = group.node
         self._disk = _Stall(lambda: node.awaited_write)
+        self._full = _Stall(lambda: None if has_room() else 0)
         self._commits = _Stall(lambda: node.log.commit + 1 if node.log.commit < node.log.last_index else None)
 
     @property
     def disk_ms(self) -> int:
         return self._disk.duration_ms
+
+    @property
+    def full_ms(self) -> int:
+        return self._full.duration_ms
 
     @property
     def commits_ms(self) -> int:
@@ -56,4 +62,5 @@ class Stalls(Part):
 
     def on_tick(self, tick: Tick) -> None:
         self._disk.on_tick(tick.now_ms)
+        self._full.on_tick(tick.now_ms)
         self._commits.on_tick(tick.now_ms)

@@ -12,6 +12,10 @@ WaitEnded, which comes when this is certain.
 **A client that is gone.** An entry may serve a client that has closed its connection. The element is then put back at
 the end that it came from, by a later write (`redis/put_back.py`). This is only done if the client certainly never got
 the reply. If the queue was purged meanwhile or the write fails, the element is lost, as it would be in Redis.
+
+**A member that cannot serve them** withdraws its blocked clients in the same way, and then disconnects them. Libraries
+then connect to another member, and wait there. That applies to a member that stops, and to one whose disk is so full or
+stalled that the others commit without it (`group/parts/lagging.py`).
 """
 
 from __future__ import annotations
@@ -31,6 +35,7 @@ from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
+from raftkv.health.problems import STALLED_MS
 from raftkv.machine.envelope import Envelope, inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
@@ -76,6 +81,8 @@ class BlockedClient(Protocol):
     def answer(self, reply: Reply, resp3: bool) -> None: ...
 
     def end_wait(self, reply: Reply) -> None: ...
+
+    def disconnect(self) -> None: ...
 
     def close(self, reason: str) -> None: ...
 
@@ -130,11 +137,24 @@ class BlockedClients(FrontendPart[BlockedClient]):
         self.deadlines: list[tuple[int, int]] = []
         """Heap of (time, ticket). It may have entries of clients that no longer wait."""
 
+        self._put_backs = 0
+        """How many are in flight."""
+
         self._returns = RateLimit()
+        self._disconnections = RateLimit()
 
     def __len__(self) -> int:
         """How many connected clients wait."""
         return len(self._connected)
+
+    @property
+    def unsettled(self) -> int:
+        """How many elements may have been taken for clients that are gone, and are not put back yet."""
+        return len(self._clients) - len(self._connected) + self._put_backs
+
+    @property
+    def _cannot_serve(self) -> bool:
+        return self.member.is_stopping or self.member.replica.lagging.left_behind_ms >= STALLED_MS
 
     def clients(self) -> list[WaitingClient]:
         """Return the connected clients that wait."""
@@ -167,6 +187,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
         # As in Redis, a client that has closed its sending side does not wait.
         if client.ending and client.waiting is waiting:
             client.close("closed by client")
+        elif client.waiting is waiting and self._cannot_serve:
+            self.stop(waiting)
         return no_reply
 
     def write_side_effects(self, argv: list[bytes], database: int) -> None:
@@ -249,12 +271,19 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if client is not None:
             self._connected.discard(waiting)
             client.waiting = None
-            if self.member.is_stopping and not was_served:
-                client.close("stopping")  # client libraries then connect to another member, and wait there
+            if not was_served and self._cannot_serve:
+                self._disconnect(client)
             else:
                 client.end_wait(reply)
         if asker is not None:
             asker.answer(int(not was_served), asker.resp3)
+
+    def _disconnect(self, client: BlockedClient) -> None:
+        member = self.member
+        client.disconnect()
+        if not member.is_stopping and (count := self._disconnections.count(member.now_ms())):
+            reason = "the disk of this member is full or stalled, and the others commit without it"
+            member.log.warning("blocked_clients_disconnected", reason=reason, clients=count)
 
     def unblock(self, waiting: WaitingClient, reply: Reply, asker: BlockedClient) -> Reply | NoReply:
         """Have a client stop waiting, and answer it with `reply`. Answer the asker 1, or 0 if the client has been
@@ -271,8 +300,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
     # ---- time
 
     def on_tick(self, now_ms: int) -> bool:
-        """End the waiting of clients whose time limit has passed, or of all if this member stops."""
-        if self.member.is_stopping:
+        """End the waiting of clients whose time limit has passed, or of all if this member cannot serve them."""
+        if self._cannot_serve:
             for waiting in list(self._clients.values()):
                 self.stop(waiting)
         for _ in range(ENDED_AT_ONCE):
@@ -294,10 +323,12 @@ class BlockedClients(FrontendPart[BlockedClient]):
         is_built_in = replica.machine_view.can_have_groups and wait_of(waiting.argv) is not None
         if is_built_in and replica.groups.cluster_version >= PUT_BACK_SINCE:
             command = Envelope(command, put_back_ticket=waiting.ticket).encode()
+        self._put_backs += 1
         self._write(command, waiting.database, self._report_return)
 
     def _report_return(self, error: Error | None) -> None:
         """Log that an element was put back, or is lost."""
+        self._put_backs -= 1
         if count := self._returns.count(self.member.now_ms()):
             log = self.member.log
             if error is None:

@@ -31,6 +31,7 @@ from raftkv.group.events import KeysChanged
 from raftkv.group.request import INTERNAL, OwnResponder, Request, refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import LATER_READS, decode_later_reads
+from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import NULLS, encode
 
@@ -117,11 +118,17 @@ class RepeatedReads:
             self._report_changes(self._awaited)
         read = self._reads[ticket] = _Read(ticket, database, command, {}, size_bytes, resp3)
         self._size_bytes += size_bytes
-        commands = self._member.replica.keys.later_reads(command, database)
+        commands = None if self._must_ask_leader else self._member.replica.keys.later_reads(command, database)
         if commands is None:
             return self._ask(read, [[LATER_READS, *each] for each in self._by_key(read)], self._on_later_reads)
         self._await(read, commands)
         return self._read_again(read, command)  # something may have come since the first read
+
+    @property
+    def _must_ask_leader(self) -> bool:
+        """A member that is behind would take an old entry of a stream for the `$` of XREAD."""
+        replica, machine = self._member.replica, self._member.replica.machine_view
+        return replica.keys.are_outdated and machine.can_have_groups and machine.version >= GROUPS_SINCE
 
     def _await(self, read: _Read, commands: dict[bytes, list[bytes]]) -> None:
         read.commands = commands

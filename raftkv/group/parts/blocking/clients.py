@@ -17,8 +17,8 @@ The queue is lost with its leader, and entries of a lost leader may still be com
 `forwarding/leader_sync.py`. Otherwise an element could be lost, or a client served twice.
 
 There is one more rule. When a client stops waiting, an entry on its way may still serve it. So the leader forgets the
-client, and answers with the index of its newest entry. Once the member has applied this entry, it is certain whether
-the client was served.
+client, and answers with the index of the newest entry that names a client of this member. Once the member has applied
+this entry, it is certain whether the client was served. So even a member that gets no entries can end a wait.
 """
 
 from __future__ import annotations
@@ -265,6 +265,9 @@ class WaitingClients(Part):
         self._lose(
             [each for each, since_ms in self._leaving.items() if since_ms < tick.timed_out_ms], TIMED_OUT_UNKNOWN
         )
-        if self._leader_seen_ms < tick.leaderless_ms or self._node.is_removed:
+        if self._node.is_removed and self._leader is self._node:
+            if self.group.state.applied >= self._node.membership_index:  # no later entry names this member's clients
+                self._end(list(self._clients), REMOVED)
+        elif self._leader_seen_ms < tick.leaderless_ms or self._node.is_removed:
             self._lose([ticket for ticket, each in self._clients.items() if each.is_reported], OUTCOME_UNKNOWN)
             self._end(list(self._clients), REMOVED if self._node.is_removed else self.group.named(NO_LEADER))

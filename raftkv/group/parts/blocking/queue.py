@@ -16,7 +16,7 @@ meanwhile, so that the first one in the queue stays the first one to be served. 
 blocking command (`could_be_overtaken`).
 
 **Silent members.** An element that is served to a client of a dead member is lost to everybody. So an entry names only
-clients of members that the leader has heard from lately.
+clients of members that the leader has heard from lately, and that keep up with the log (`parts/lagging.py`).
 """
 
 from __future__ import annotations
@@ -108,11 +108,13 @@ class _Reporter(msgspec.Struct):
     leader_sync: term and number of the one that its reports follow.
     since_ms: when its last reported client began to wait. A later report never gets an earlier time. So messages that
         take different times cannot change the order of one member's clients.
+    named_index: the newest entry that names one of its clients.
     """
 
     leader_sync: tuple[int, int]
     since_ms: int = 0
     size_bytes: int = 0
+    named_index: int = 0
 
 
 class _FollowUp(msgspec.Struct):
@@ -238,7 +240,8 @@ class WaitingQueue(Part):
             client = self.clients.get(ticket)
             if client is not None and client.member == member:
                 self._forget(client)
-        message = WaitsForgotten(*self._reporters[member].leader_sync, self._node.log.last_index, tickets)
+        reporter = self._reporters[member]
+        message = WaitsForgotten(*reporter.leader_sync, reporter.named_index, tickets)
         self._sync_sender.when_known(member, partial(self.group.send, member, message))
 
     def send_back(self, check: OwnerCheck) -> None:
@@ -350,6 +353,7 @@ class WaitingQueue(Part):
         if chosen or concerned or written.is_all:
             for client in chosen:
                 client.is_carried = True
+                self._reporters[client.member].named_index = index
             self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=written.is_all))
         if self._follow_ups or self._is_keyless:
             self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
@@ -409,16 +413,11 @@ class WaitingQueue(Part):
     def _is_heard(self, member: int) -> bool:
         """Whether a member has been heard from lately, and will get the entry."""
         node = self._node
-        if member == node.id:
-            return True
         if member in self.group.links.heard_ms:  # of another group. Its liveness heartbeats are noticed late
             return node.now_ms - self.group.links.heard_ms[member] < node.settings.election_timeout_ms_max
-        progress = node.progress.get(member)
-        return (
-            progress is not None
-            and member in node.members
-            and node.now_ms - progress.heard_ms < node.settings.election_timeout_ms_min
-        )
+        if not self.group.keeps_up(member):
+            return False
+        return member == node.id or node.now_ms - node.progress[member].heard_ms < node.settings.election_timeout_ms_min
 
     def _look(self, chosen: dict[_Client, None]) -> None:
         """Look at queues that may be able to go on, and choose clients that can be served now."""

@@ -1,0 +1,15 @@
+"""The connection's side of a clean stop (`parts/stopping.py`): however it is closed, its replies must arrive."""
+
+from __future__ import annotations
+
+from raftkv.frontend.shedding import SheddableConnection
+
+
+class LingeringConnection(SheddableConnection):
+    __slots__ = ()
+
+    def close(self, reason: str) -> None:
+        if self.frontend.is_stopping and not self.closed:
+            has_input = bool(self.queued) or not self.parser.is_fresh
+            self.frontend.stopping.lingering.add(self.sock.fileno(), has_input=has_input)
+        super().close(reason)

@@ -1,0 +1,66 @@
+"""The steps with which an incarnation ends as planned: at SIGTERM, `EmbeddedServer.stop` or the member's removal.
+
+1. It submits no further command, withdraws blocked clients, and waits for the outcome of all that is in flight.
+2. If it leads, it hands over. This comes second, because some libraries close their connections as soon as they hear of
+   a new leader, even with commands in flight.
+3. It finishes the entries and cross-shard commits that it has begun for other members.
+4. It waits until the replies have arrived, and logs how many it gave up.
+
+A step without work takes no time. See docs/decisions/0094-clean-stops.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from raftkv.errors import NotVoter
+from raftkv.frontend.calls import Calls
+from raftkv.frontend.frontend import Frontend
+from raftkv.runtime.driver import TICK_INTERVAL_MS
+
+IN_FLIGHT_MS: Final = 3000
+HAND_OVER_MS: Final = 1000
+WIND_DOWN_MS: Final = 1000
+"""The time limits of the first three steps."""
+
+DRAIN_MS_MAX: Final = IN_FLIGHT_MS + HAND_OVER_MS + WIND_DOWN_MS
+"""The last step gets the time that the others have left."""
+
+
+async def drain(frontend: Frontend, calls: Calls) -> None:
+    replica, stopping, began_ms = frontend.replica, frontend.stopping, frontend.now_ms()
+    frontend.begin_stopping()
+    calls.wake()
+    await _until(lambda: not (calls.waiting or frontend.has_work_in_flight), IN_FLIGHT_MS)
+    await _hand_over(frontend, calls)
+    replica.effects.release_all()
+    stopping.release()
+    await _until(replica.wind_down, WIND_DOWN_MS)
+    await _until(lambda: not frontend.is_sending, began_ms + DRAIN_MS_MAX - frontend.now_ms())
+    given_up = calls.waiting + stopping.unanswered + stopping.undelivered + frontend.waiting.unsettled
+    took_ms = frontend.now_ms() - began_ms
+    if given_up:
+        reason = "the commands of these replies may have been executed"
+        frontend.log.warning("drained", replies_given_up=given_up, took_ms=took_ms, reason=reason)
+    else:
+        frontend.log.info("drained", replies_given_up=0, took_ms=took_ms)
+
+
+async def _hand_over(frontend: Frontend, calls: Calls) -> None:
+    """Let another voter take over, so that nobody has to wait for an election timeout."""
+    replica = frontend.replica
+    if replica.node.leads_and_is_ready:
+        with suppress(NotVoter):
+            replica.node.transfer_leadership()
+            calls.wake()
+            await _until(lambda: not replica.leads, HAND_OVER_MS)
+
+
+async def _until(is_done: Callable[[], bool], limit_ms: int) -> None:
+    with trio.move_on_after(max(0, limit_ms) / 1000):
+        while not is_done():  # noqa: ASYNC110 (bounded)
+            await trio.sleep(TICK_INTERVAL_MS / 1000)
