@@ -1,10 +1,16 @@
-"""The connection of a workload's client. It survives faults, and says what is certain about each command."""
+"""The connection of a workload's client. It survives faults, and says what is certain about each command.
+
+It calls an outcome unknown only where the guarantees do. A command without a reply was not executed if its member has
+stopped and given up no reply, or has disconnected a blocked client because of its disk.
+"""
 
 from __future__ import annotations
 
 import enum
 import time
 from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tests.integration.cluster import Client, Member, ReplyError
@@ -16,6 +22,7 @@ if TYPE_CHECKING:
 Command = tuple[Any, ...]
 
 BACKOFF_S = 0.03
+BLOCKING = {"BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
 
 
 class Failure(enum.Enum):
@@ -96,7 +103,7 @@ class Connection:
         return taken
 
     def _connect(self) -> bool:
-        self._stops_at_connect = self._bed.stops[self.member]
+        self._stops_at_connect = len(self._bed.stops[self.member])
         if self.member in self._bed.down:
             return False
         try:
@@ -107,17 +114,32 @@ class Connection:
         return not self.database or self._exchange([("SELECT", self.database)]) == [b"OK"]
 
     def _exchange(self, pipeline: Sequence[Command]) -> list[Any]:
-        replies = [Failure.UNKNOWN] * len(pipeline)
+        replies = []
         began_s = time.monotonic()
         try:
-            self._client.send_all(pipeline)
-            for position in range(len(pipeline)):
-                replies[position] = self._receive()
+            with suppress(ConnectionError):  # the replies to what was sent may still be there
+                self._client.send_all(pipeline)
+            while len(replies) < len(pipeline):
+                replies.append(self._receive())
             self._latencies_s.append(time.monotonic() - began_s)
         except ConnectionError as error:
             self._record(error)
+            replies += [self._outcome_without_reply(pipeline[len(replies)])] * (len(pipeline) - len(replies))
             self.hang_up()
+        if Failure.UNKNOWN in replies:
+            self._bed.count(f"unknown outcomes, excused by {self._bed.fault}")
         return replies
+
+    def _outcome_without_reply(self, command: Command) -> Failure:
+        if stops := self._stops_since_connect:
+            is_certain = stops[0].result()
+        else:
+            is_certain = self.member in self._bed.bad_disks and command[0] in BLOCKING
+        return Failure.NOT_DONE if is_certain else Failure.UNKNOWN
+
+    @property
+    def _stops_since_connect(self) -> list[Future[bool]]:
+        return self._bed.stops[self.member][self._stops_at_connect :]
 
     def _receive(self) -> Any:
         try:
@@ -131,6 +153,5 @@ class Connection:
             return FAILURES[code]
 
     def _record(self, error: Exception) -> None:
-        was_stopped = self._bed.stops[self.member] > self._stops_at_connect
-        if not was_stopped:
+        if not self._stops_since_connect:
             self.errors.append(f"member {self.member.id}: {error!r}")

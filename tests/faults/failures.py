@@ -7,9 +7,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from tests.faults.hung_syncs import switch_of
 from tests.faults.testbed import Testbed
 from tests.integration.cluster import Cluster, Member, ReplyError
 from tests.support.archives import persistence
+
+BAD_DISK_S = 30
 
 
 def kill(bed: Testbed) -> None:
@@ -100,6 +103,46 @@ def partition(bed: Testbed) -> None:
     shard.partitions.split([victim.id], [member.id for member in shard if member is not victim])
     time.sleep(bed.random.uniform(1, 2))
     shard.partitions.heal()
+
+
+def full_disk(bed: Testbed, seconds: float = BAD_DISK_S) -> None:
+    """In each shard, fill the disk of a follower for 30 seconds, and then restart it."""
+    for follower in map(_a_follower, bed.shards):
+        _set_quota(follower, 1000)
+        _outlast_bad_disk(bed, follower, seconds)
+        bed.start(follower)
+        _set_quota(follower, 0)
+        bed.wait_recovered()
+
+
+def hung_disk(bed: Testbed, seconds: float = BAD_DISK_S) -> None:
+    """In each shard, let the syncs of a follower hang for 30 seconds, and then restart it."""
+    for follower in map(_a_follower, bed.shards):
+        switch_of(follower).touch()
+        _outlast_bad_disk(bed, follower, seconds)
+        switch_of(follower).unlink()
+        bed.start(follower)
+        bed.wait_recovered()
+
+
+def _a_follower(shard: Cluster) -> Member:
+    leader = shard.wait_leader()
+    return next(member for member in shard if member is not leader)
+
+
+def _set_quota(member: Member, quota_bytes: int) -> None:
+    with member.client() as client:
+        client("CONFIG", "SET", "storage-quota-bytes", quota_bytes)
+
+
+def _outlast_bad_disk(bed: Testbed, member: Member, seconds: float) -> None:
+    """Clients stop reconnecting a second before the kill, so that it excuses no lost job."""
+    bed.bad_disks[member] = time.monotonic()
+    time.sleep(seconds - 1)
+    bed.down.add(member)
+    time.sleep(1)
+    bed.kill(member)
+    del bed.bad_disks[member]
 
 
 def s3_outage(bed: Testbed, seconds: float = 3) -> None:

@@ -25,6 +25,12 @@ def restart(bed: Testbed) -> None:
         bed.log(f"member {member.id} has restarted")
 
 
+def restart_leader(bed: Testbed) -> None:
+    """Stop and start the leader of each shard."""
+    for shard in bed.shards:
+        _restart(bed, shard.wait_leader())
+
+
 def upgrade(bed: Testbed) -> bool:
     """Restart one member of --release with this checkout's code. The run lasts until all are upgraded."""
     if outdated := _outdated(bed):

@@ -38,7 +38,8 @@ def run(
     flags = [flag for workload in workloads for flag in workload.flags(seconds)]
     with Testbed(directory, topology, seed, requests) as bed:
         bed.extensions = [name for workload in workloads for name in workload.extensions]
-        bed.launch(flags, has_proxies="partition" in faults)
+        bed.launch(flags, has_proxies="partition" in faults, may_hang="hung-disk" in faults)
+        bed.is_upgrade = not {"upgrade", "rollback"}.isdisjoint(faults)
         for workload in workloads:
             workload.bed = bed
             workload.prepare()
@@ -84,6 +85,8 @@ def _inject_faults(bed: Testbed, workloads: Sequence[Workload], faults: Sequence
     unfinished = set(faults)
 
     def inject(name: str) -> None:
+        if not FAULTS[name].is_concurrent or not in_turns:
+            bed.fault = name
         has_more_steps = FAULTS[name].inject(bed)
         if not has_more_steps:
             unfinished.discard(name)

@@ -119,3 +119,19 @@ def test_a_failover_is_noticed(tmp_path, check, finding):
     timeouts = ("--raft-no-leader-wait-ms", "0", "--raft-request-timeout-ms", "100")
     with pytest.raises(AssertionError, match=finding):
         run(tmp_path, [check(), Lists()], Topology(flags=timeouts), ["failover", "kill-all"])
+
+
+@pytest.mark.parametrize(
+    ("workload", "finding"),
+    [("queues:command=BRPOP,consumers_each=8,work_ms=100", "but lost"), ("lists:writers=30", "refused, but executed")],
+)
+def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workload, finding):
+    with pytest.raises(AssertionError, match=finding):
+        run(tmp_path, [parse_workload(workload)], Topology(release="1b0beb6d"), ["restart", "restart-leader"] * 2)
+
+
+@pytest.mark.parametrize("fault", ["full-disk", "hung-disk"])
+def test_the_jobs_that_0_7_0_loses_on_a_bad_disk_are_found(tmp_path, fault):
+    queues = parse_workload("queues:command=BRPOP,producers=1,consumers_each=6,pause_ms=20,roams=false")
+    with pytest.raises(AssertionError, match="lost during a lasting fault"):
+        run(tmp_path, [queues], Topology(release="1b0beb6d"), [fault], requests=1)

@@ -52,6 +52,22 @@ def test_nothing_is_lost_when_the_leader_dies(tmp_path, workload, counted):
     assert run(tmp_path, [workload()], Topology(), ["kill-leader"])[counted]
 
 
+@pytest.mark.long
+def test_a_clean_stop_answers_all_that_it_executes(tmp_path):
+    workloads = [Queues("BRPOP", consumers_each=4, work_ms=50), Lists()]
+    assert run(tmp_path, workloads, Topology(flags=PATIENT), ["restart"])["leaders stopped"]
+
+
+@deep
+@pytest.mark.parametrize("fault", ["full-disk", "hung-disk"])
+@pytest.mark.parametrize(("shards", "pause_ms"), [(1, 20), (1, 500), (2, 20)])
+def test_a_bad_disk_loses_no_job(tmp_path, fault, shards, pause_ms):
+    queues = Queues("BRPOP", jobs=50, producers=1, consumers_each=6 * shards, pause_ms=pause_ms, roams=False)
+    counts = run(tmp_path, [queues], Topology(shards=shards), [fault], requests=1)
+    print(counts)
+    assert counts["jobs delivered"] >= 50
+
+
 @deep
 @pytest.mark.parametrize("command", QUEUES)
 def test_each_blocking_command_delivers_each_job_once(tmp_path, command):

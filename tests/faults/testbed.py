@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from random import Random
 
 from raftkv.commands.keys import SLOTS
 from tests.faults.connection import Connection
+from tests.faults.hung_syncs import make_hangable
 from tests.faults.topology import Topology, check_out
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, divide, named
@@ -43,8 +46,17 @@ class Testbed(ExitStack):
         """The shard of the fault add-shard."""
 
         self.down: set[Member] = set()
-        self.stops = Counter[Member]()
-        """How often a fault has ended each member's process."""
+        self.stops: defaultdict[Member, list[Future[bool]]] = defaultdict(list)
+        """For each time that a fault has ended a member's process: whether it has answered all that it executed."""
+
+        self.is_upgrade = False
+        """Whether members of --release are only the start. Up to 0.7.0, they stop without such a promise."""
+
+        self.fault = "no fault"
+        """The name of the newest one."""
+
+        self.bad_disks: dict[Member, float] = {}
+        """Member -> since when its disk is full or hung."""
 
         self._requests = requests
         self._failures: list[Exception] = []
@@ -53,7 +65,7 @@ class Testbed(ExitStack):
 
     # ---- the cluster
 
-    def launch(self, workload_flags: Sequence[str], has_proxies: bool) -> None:
+    def launch(self, workload_flags: Sequence[str], has_proxies: bool, may_hang: bool = False) -> None:
         topology = self.topology
         checkout = check_out(topology.release, self.directory / "release") if topology.release else None
         flags = [*self._open_archive(), *self.extension_flags, *workload_flags, *topology.flags]
@@ -61,6 +73,8 @@ class Testbed(ExitStack):
         self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)
         for member in self.cluster:
             member.checkout = checkout
+            if may_hang:
+                make_hangable(member)
         self.give_http_ports(self.cluster)
         self.enter_context(self.cluster)
         if topology.shards > 1 and topology.is_split:
@@ -102,19 +116,28 @@ class Testbed(ExitStack):
 
     def kill(self, *members: Member) -> None:
         for member in members:
-            self._expect_exit(member)
+            self._expect_exit(member).set_result(False)
             member.kill()
 
     def stop(self, member: Member) -> None:
         if member.status()["role"] == "leader":
             self.count("leaders stopped")
-        self._expect_exit(member)
-        member.process.terminate()
-        assert member.wait_exit(SLOW_S) == 0
+        has_answered_all, log_length = self._expect_exit(member), len(member.log_text())
+        try:
+            member.process.terminate()
+            assert member.wait_exit(SLOW_S) == 0
+        finally:
+            logged = re.search(r"replies_given_up=(\d+)", member.log_text()[log_length:])
+            has_answered_all.set_result(logged[1] == "0" if logged else not self.is_upgrade)
+        self.count("clean stops" if has_answered_all.result() else "stops that gave up replies")
 
-    def _expect_exit(self, member: Member) -> None:
+    def _expect_exit(self, member: Member) -> Future[bool]:
         self.down.add(member)
-        self.stops[member] += 1
+        self.stops[member].append(Future())
+        return self.stops[member][-1]
+
+    def has_bad_disk_for(self, seconds: float) -> bool:
+        return any(time.monotonic() - since_s > seconds for since_s in list(self.bad_disks.values()))
 
     def start(self, *members: Member) -> None:
         """Clients return to a member as soon as it answers, even if it has not caught up."""

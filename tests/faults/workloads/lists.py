@@ -15,8 +15,13 @@ WRITES_PER_CONNECTION = 50
 class Lists(Workload):
     """RPUSH in databases 0 and 1. Each acknowledged write is there once, where its reply says."""
 
+    writers: int = 6
+    """In database 0. Database 1 has three."""
+
+    pause_ms: int = round(1000 * PAUSE_S)
+
     def clients(self):
-        connections = self.bed.connect(6, roams=True) + self.bed.connect(3, roams=True, database=1)
+        connections = self.bed.connect(self.writers, roams=True) + self.bed.connect(3, roams=True, database=1)
         self._replies = {connection: {} for connection in connections}
         return map(self._append, connections)
 
@@ -25,7 +30,7 @@ class Lists(Workload):
             self._replies[connection][number] = connection.ask("RPUSH", f"numbers:{connection.number}", number)
             if number % WRITES_PER_CONNECTION == 0:
                 connection.hang_up()
-            yield PAUSE_S
+            yield self.pause_ms / 1000
 
     def check(self):
         with self.bed.admin() as client:

@@ -1,7 +1,8 @@
 """Producers push numbered jobs at all members, and consumers block for them at all members.
 
-An acknowledged job may be missing only if a consumer has lost a reply. With BLMOVE and BRPOPLPUSH none may be missing,
-because a job is in the second list before the consumer gets it.
+An acknowledged job may be missing only if a consumer got an unknown outcome (`connection.py`), and never if it was
+pushed more than two seconds into the fault of a disk. With BLMOVE and BRPOPLPUSH none may be missing, because a
+job is in the second list before the consumer gets it.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
+from random import Random
 from typing import Any, NamedTuple
 
 from tests.faults.connection import Command, Failure, failed
@@ -17,6 +19,7 @@ from tests.faults.topology import InvalidRun
 from tests.faults.workloads.base import PAUSE_S, Workload
 
 JOBS, DONE = "{queue}jobs", "{queue}done"
+BAD_DISK_EXCUSES_S = 2
 
 
 class Queue(NamedTuple):
@@ -45,9 +48,12 @@ class PushedJobs:
     def __init__(self):
         self.acknowledged = set()
         self._uncertain = set()
+        self._inexcusable = set()
 
-    def push(self, connection, command, number):
+    def push(self, connection, command, number, may_be_lost=True):
         job = b"%d:%d" % (connection.number, number)
+        if not may_be_lost:
+            self._inexcusable.add(job)
         reply = connection.ask(*command, job)
         if reply is Failure.UNKNOWN:
             self._uncertain.add(job)
@@ -61,6 +67,8 @@ class PushedJobs:
         assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
         lost = self.acknowledged - set(delivered)
         assert len(lost) <= missing_max, f"acknowledged, but lost: {sorted(lost)[:5]}"
+        assert not lost & self._inexcusable, f"lost during a lasting fault: {sorted(lost & self._inexcusable)[:5]}"
+        return len(lost)
 
 
 def check_order(jobs):
@@ -78,7 +86,17 @@ class Queues(Workload):
     command: str = "BLMOVE"
     jobs: int = 600
     producers: int = 3
-    """There are twice as many consumers."""
+    consumers_each: int = 2
+    """For each producer."""
+
+    pause_ms: int = round(1000 * PAUSE_S)
+    """Between two jobs of a producer."""
+
+    work_ms: int = 0
+    """The longest pause of a consumer after a job. If consumers are slower than producers, a backlog grows."""
+
+    roams: bool = True
+    """Whether consumers reconnect to the next member."""
 
     def validate(self, topology, faults):
         if self.command not in QUEUES:
@@ -87,27 +105,29 @@ class Queues(Workload):
     def prepare(self):
         self._queue = QUEUES[self.command]
         self._pushed = PushedJobs()
-        self._received = [[] for _ in range(2 * self.producers)]
+        self._received = [[] for _ in range(self.consumers_each * self.producers)]
 
     def clients(self):
         return map(self._produce, self.bed.connect(self.producers, roams=True))
 
     def consumers(self):
-        return map(self._consume, self.bed.connect(len(self._received), roams=True))
+        return map(self._consume, self.bed.connect(len(self._received), roams=self.roams))
 
     def _produce(self, connection):
         for number in count():
-            self._pushed.push(connection, self._queue.push(number), number)
-            yield PAUSE_S
+            may_be_lost = not self.bed.has_bad_disk_for(BAD_DISK_EXCUSES_S)
+            self._pushed.push(connection, self._queue.push(number), number, may_be_lost)
+            yield self.pause_ms / 1000
 
     def _consume(self, connection):
+        random = Random(connection.number)
         while True:
             reply = connection.ask(self.command, *self._queue.arguments)
             if reply is Failure.UNKNOWN:
                 self.bed.count("replies lost by consumers")
             elif reply and not failed(reply):
                 self._received[connection.number].append(self._queue.job_in(reply))
-            yield 0
+            yield random.uniform(0, self.work_ms / 1000)
 
     def has_done_enough(self):
         return len(self._pushed.acknowledged) >= self.jobs
@@ -118,7 +138,8 @@ class Queues(Workload):
 
     def check(self):
         received = [job for jobs in self._received for job in jobs]
-        self._pushed.check_delivery(received, missing_max=self.bed.counts["replies lost by consumers"])
+        lost = self._pushed.check_delivery(received, missing_max=self.bed.counts["replies lost by consumers"])
+        self.bed.count("jobs lost, but excused", lost)
         if DONE in self._queue.arguments:
             with self.bed.admin() as client:
                 self._pushed.check_delivery(client("LRANGE", DONE, 0, -1), missing_max=0)

@@ -1,0 +1,25 @@
+# Sidekiq by Sentinel. `sidekiq -r` runs the worker, and `ruby sidekiq_jobs.rb COUNT` pushes jobs.
+require "sidekiq"
+
+REDIS = {
+  url: "redis://mymaster/0",
+  role: :master,
+  sentinels: ENV.fetch("PORTS").split(",").map { |port| {host: "127.0.0.1", port: port.to_i} }
+}
+Sidekiq.configure_server { |config| config.redis = REDIS }
+Sidekiq.configure_client { |config| config.redis = REDIS }
+
+class Job
+  include Sidekiq::Worker
+
+  def perform(number)
+    sleep(rand * ENV.fetch("WORK_S").to_f) if File.exist?(ENV.fetch("SLOW"))
+    File.write(ENV.fetch("DONE"), "#{number}\n", mode: "a")
+  end
+end
+
+if __FILE__ == $PROGRAM_NAME
+  ARGV[0].to_i.times.each_slice(1000) do |numbers|
+    Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
+  end
+end

@@ -1,0 +1,29 @@
+"""Members whose syncs hang while a file exists. It also works with the code of a release."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.integration.cluster import Member
+
+_PROGRAM = """
+import os, runpy, threading
+
+def hanging(call):
+    def wait_and_call(*arguments):
+        if os.path.exists(%r):
+            threading.Event().wait()
+        return call(*arguments)
+    return wait_and_call
+
+os.pwritev, os.fdatasync = hanging(os.pwritev), hanging(os.fdatasync)
+runpy.run_module("raftkv", run_name="__main__")
+"""
+
+
+def switch_of(member: Member) -> Path:
+    return member.directory / "syncs-hang"
+
+
+def make_hangable(member: Member) -> None:
+    member._argv[1:3] = ["-c", _PROGRAM % str(switch_of(member))]
