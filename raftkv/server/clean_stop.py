@@ -53,11 +53,16 @@ async def drain(frontend: Frontend, calls: Calls) -> None:
 async def _hand_over(frontend: Frontend, calls: Calls) -> None:
     """Let another voter take over, so that nobody has to wait for an election timeout."""
     replica = frontend.replica
+
+    def is_done() -> bool:
+        """Clients must find the successor when they reconnect."""
+        return not replica.leads and (replica.leader_id is not None or not frontend.clients)
+
     if replica.node.leads_and_is_ready:
         with suppress(NotVoter):
             replica.node.transfer_leadership()
             calls.wake()
-            await _until(lambda: not replica.leads, HAND_OVER_MS)
+            await _until(is_done, HAND_OVER_MS)
 
 
 async def _until(is_done: Callable[[], bool], limit_ms: int) -> None:

@@ -1,6 +1,10 @@
 # Sidekiq by Sentinel. `sidekiq -r` runs the worker, and `ruby sidekiq_jobs.rb COUNT` pushes jobs.
 require "sidekiq"
 
+Redis.silence_deprecations = true
+Redis.sadd_returns_boolean = false
+Sidekiq.logger.level = Logger::WARN
+
 REDIS = {
   url: "redis://mymaster/0",
   role: :master,

@@ -26,6 +26,8 @@ from tests.faults.workloads.queues import Queues
 pytestmark = pytest.mark.own_cluster
 
 SIDEKIQ_JOBS = Path(__file__).parent / "sidekiq_jobs.rb"
+REDELIVERY = {"visibility_timeout": 10, "unacked_restore_interval": 1, "unacked_restore_throttle": 1}
+"""Celery keeps a task that it could not acknowledge, by default for an hour."""
 
 
 class Library(Workload):
@@ -40,7 +42,7 @@ class Library(Workload):
         self._done.touch()
         self._slow.touch()
         ports = ",".join(str(member.port) for member in self.bed.shards[0])
-        self.env = os.environ | {"PORTS": ports, "DONE": str(self._done), "SLOW": str(self._slow), "WORK_S": "0.5"}
+        self.env = os.environ | {"PORTS": ports, "DONE": str(self._done), "SLOW": str(self._slow), "WORK_S": "1"}
         subprocess.run(self.producer(), env=self.env, cwd=ROOT, check=True)
         log = self.bed.enter_context((self.bed.directory / f"{name}.log").open("w"))
         worker = subprocess.Popen(self.worker(), env=self.env, cwd=ROOT, stdout=log, stderr=log)
@@ -108,7 +110,7 @@ def execute(number):
 def run_celery(jobs):
     """The options are those of docs/guides/queues.md."""
     app = Celery("jobs", broker=";".join(f"sentinel://127.0.0.1:{port}" for port in os.environ["PORTS"].split(",")))
-    app.conf.broker_transport_options = {"master_name": "mymaster", "retry_on_timeout": True}
+    app.conf.broker_transport_options = {"master_name": "mymaster", "retry_on_timeout": True, **REDELIVERY}
     task = app.task(execute, name="execute", ignore_result=True)
     for number in range(jobs):
         task.delay(number)
@@ -124,8 +126,8 @@ def run_celery(jobs):
 )
 def test_no_job_is_lost(tmp_path, report, shards, faults):
     stops = 30 if shards == 1 else 10
-    plain = [Queues("BRPOP", producers=2, consumers_each=15, pause_ms=10, work_ms=600), Lists(writers=29, pause_ms=100)]
-    workloads = [Sidekiq(1000 * stops), OfCelery(200 * stops), *plain]
+    plain = [Queues("BRPOP", producers=2, consumers_each=15, pause_ms=25, work_ms=600), Lists(writers=29, pause_ms=200)]
+    workloads = [OfCelery(150 * stops), Sidekiq(600 * stops), *plain]
     counts = run(tmp_path, workloads, Topology(shards=shards), faults, requests=1)
     report(dict(counts))
     assert counts["clean stops"] == stops

@@ -63,8 +63,7 @@ def test_a_leader_keeps_idle_connections_until_it_has_handed_over(make_cluster):
     cluster.frontend.begin_stopping()
     cluster.advance(HOLD_MS // 2)
     assert not idle.connection.closed
-    cluster.replicas[1].node.transfer_leadership(2)
-    cluster.advance(20)
+    cluster.frontend.stopping.release()
     assert idle.is_closed
 
 

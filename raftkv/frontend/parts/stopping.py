@@ -16,7 +16,7 @@ from raftkv.net.lingering import LingeringSockets
 from raftkv.runtime.member import Member
 
 HOLD_MS: Final = 500
-"""A leader keeps idle connections until it has handed over, or for this long. Clients that look for the leader would
+"""A leader keeps idle connections until its successor leads, or for this long. Clients that look for the leader would
 otherwise be sent back to it."""
 
 
@@ -35,7 +35,7 @@ class Stopping(FrontendPart[StoppingClient]):
     def begin(self) -> None:
         if not self.member.is_stopping:
             self.member.is_stopping = True
-            self._held_until_ms = self.member.now_ms() + HOLD_MS
+            self._held_until_ms = self.member.now_ms() + HOLD_MS if self.member.replica.leads else 0
             self.watch(True)  # the fast path would submit commands
             self.wake()
 
@@ -47,7 +47,7 @@ class Stopping(FrontendPart[StoppingClient]):
     def on_tick(self, now_ms: int) -> bool:
         if not self.member.is_stopping:
             return False
-        if now_ms >= self._held_until_ms or not self.member.replica.leads:
+        if now_ms >= self._held_until_ms:
             for client in [each for each in self._clients.values() if not (each.busy or each.has_unsent)]:
                 client.close("stopping")
         self.lingering.poll(now_ms)
