@@ -18,5 +18,4 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade tests run released commits
       - uses: ./.github/actions/setup
-      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends ruby-sidekiq
       - run: make test-deep

@@ -1,4 +1,4 @@
-# Sidekiq by Sentinel. `sidekiq -r` runs the worker, and `ruby sidekiq_jobs.rb COUNT` pushes jobs.
+# Sidekiq by Sentinel. `sidekiq --require` pushes the jobs, and then works on them.
 require "sidekiq"
 
 Redis.silence_deprecations = true
@@ -11,7 +11,6 @@ REDIS = {
   sentinels: ENV.fetch("PORTS").split(",").map { |port| {host: "127.0.0.1", port: port.to_i} }
 }
 Sidekiq.configure_server { |config| config.redis = REDIS }
-Sidekiq.configure_client { |config| config.redis = REDIS }
 
 class Job
   include Sidekiq::Worker
@@ -22,8 +21,6 @@ class Job
   end
 end
 
-if __FILE__ == $PROGRAM_NAME
-  ARGV[0].to_i.times.each_slice(1000) do |numbers|
-    Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
-  end
+ENV.fetch("JOBS").to_i.times.each_slice(1000) do |numbers|
+  Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
 end

@@ -1,13 +1,13 @@
 """Sidekiq, Celery and 64 plain clients work on backlogs, while members are stopped and started. No job is lost.
 
-Each worker writes the numbers of its jobs into a file. It works slowly during the stops, so that its backlog lasts.
+Each worker pushes its jobs first, and writes the numbers of the finished ones into a file.
+It works slowly during the stops, so that its backlog lasts.
 """
 
 from __future__ import annotations
 
 import os
 import random
-import shutil
 import subprocess
 import sys
 import time
@@ -22,6 +22,7 @@ from tests.faults.topology import ROOT, Topology
 from tests.faults.workloads.base import Workload
 from tests.faults.workloads.lists import Lists
 from tests.faults.workloads.queues import Queues
+from tests.support.programs import provide
 
 pytestmark = pytest.mark.own_cluster
 
@@ -42,10 +43,16 @@ class Library(Workload):
         self._done.touch()
         self._slow.touch()
         ports = ",".join(str(member.port) for member in self.bed.shards[0])
-        self.env = os.environ | {"PORTS": ports, "DONE": str(self._done), "SLOW": str(self._slow), "WORK_S": "1"}
-        subprocess.run(self.producer(), env=self.env, cwd=ROOT, check=True)
+        command = self.worker()
+        env = os.environ | {
+            "JOBS": str(self.jobs),
+            "PORTS": ports,
+            "DONE": str(self._done),
+            "SLOW": str(self._slow),
+            "WORK_S": "1",
+        }
         log = self.bed.enter_context((self.bed.directory / f"{name}.log").open("w"))
-        worker = subprocess.Popen(self.worker(), env=self.env, cwd=ROOT, stdout=log, stderr=log)
+        worker = subprocess.Popen(command, env=env, cwd=ROOT, stdout=log, stderr=log)
         self.bed.callback(worker.wait)
         self.bed.callback(worker.kill)
 
@@ -82,22 +89,16 @@ class Sidekiq(Library):
 
     queue = "queue:default"
 
-    def producer(self):
-        assert shutil.which("sidekiq"), "Sidekiq is missing. On Debian or Ubuntu: apt-get install ruby-sidekiq"
-        return ["ruby", SIDEKIQ_JOBS, str(self.jobs)]
-
     def worker(self):
+        provide("sidekiq")
         return ["sidekiq", "--require", SIDEKIQ_JOBS, "--concurrency", "20", "--environment", "production"]
 
 
 class OfCelery(Library):
     queue = "celery"
 
-    def producer(self):
-        return [sys.executable, "-m", __name__, str(self.jobs)]
-
     def worker(self):
-        return [sys.executable, "-m", __name__]
+        return [sys.executable, "-c", f"import {__name__} as it; it.run_celery()"]
 
 
 def execute(number):
@@ -107,16 +108,15 @@ def execute(number):
         file.write(f"{number}\n")
 
 
-def run_celery(jobs):
+def run_celery():
     """The options are those of docs/guides/queues.md."""
     app = Celery("jobs", broker=";".join(f"sentinel://127.0.0.1:{port}" for port in os.environ["PORTS"].split(",")))
     app.conf.broker_transport_options = {"master_name": "mymaster", "retry_on_timeout": True, **REDELIVERY}
     task = app.task(execute, name="execute", ignore_result=True)
-    for number in range(jobs):
+    for number in range(int(os.environ["JOBS"])):
         task.delay(number)
-    if not jobs:
-        alone = ["--without-gossip", "--without-mingle", "--without-heartbeat"]
-        app.worker_main(["worker", "--pool=threads", "--concurrency=8", "--loglevel=WARNING", *alone])
+    alone = ["--without-gossip", "--without-mingle", "--without-heartbeat"]
+    app.worker_main(["worker", "--pool=threads", "--concurrency=8", "--loglevel=WARNING", *alone])
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,3 @@ def test_no_job_is_lost(tmp_path, report, shards, faults):
     report(dict(counts))
     assert counts["clean stops"] == stops
     assert not counts["jobs lost, but excused"]
-
-
-if __name__ == "__main__":
-    run_celery(int(sys.argv[1]) if sys.argv[1:] else 0)

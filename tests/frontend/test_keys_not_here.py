@@ -19,6 +19,8 @@ from tests.support.cluster import Cluster
 class Elsewhere:
     """Replaces a `KeyView`."""
 
+    are_outdated = False
+
     def are_here(self, *_: object) -> bool:
         return False
 

@@ -39,6 +39,15 @@ PYTHON_NAME = f"python{sysconfig.get_python_version()}"
 HEADERS = sysconfig.get_path("include")
 HEADERS_PACKAGE = "" if Path(HEADERS, "Python.h").exists() else f"lib{PYTHON_NAME}-dev"
 
+RUBY_PATHS = (
+    'PATH="$root/usr/bin:$PATH"'
+    ' RUBYLIB="$(find "$root"/usr/lib/ruby "$root"/usr/lib/*/ruby -maxdepth 2 -type d'
+    " -regex '.*/ruby/\\(vendor_ruby\\|\\(vendor_ruby/\\)?[0-9.]+\\)' -printf %p: 2>/dev/null)\""
+    ' GEM_PATH="$(printf %s: "$root"/usr/share/rubygems-integration/* "$root"/usr/lib/*/rubygems-integration/*'
+    ' "$root"/usr/lib/ruby/gems/*)"'
+)
+"""Lets Debian's Ruby run outside of /usr."""
+
 REQUIREMENTS = {
     "pip": Requirement(
         "pip or Python's venv module (python3-venv)",
@@ -69,6 +78,13 @@ REQUIREMENTS = {
     "etcd": Requirement("etcd", "etcd", "etcd --version", apt="etcd-server", conda="etcd"),
     "helm": Requirement("helm", "helm", "helm version", conda="kubernetes-helm=4"),
     "minio": Requirement("minio", "minio", "minio --version", conda="minio-server"),
+    "sidekiq": Requirement(
+        "Sidekiq (ruby-sidekiq)",
+        programs="sidekiq",
+        check="sidekiq --version",
+        apt="ruby-sidekiq",
+        apt_launcher=f'{RUBY_PATHS} exec ruby "$root/usr/bin/sidekiq"',
+    ),
     "actionlint": Requirement("actionlint", "actionlint", "actionlint --version", conda="actionlint"),
     "haproxy": Requirement(
         "HAProxy", "haproxy", "haproxy -v", apt="haproxy", apt_launcher='exec "$root/usr/sbin/haproxy"'
