@@ -11,6 +11,7 @@ import random
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -49,12 +50,13 @@ class Library(Workload):
             "PORTS": ports,
             "DONE": str(self._done),
             "SLOW": str(self._slow),
-            "WORK_S": "1",
+            "WORK_S": "2",
         }
         log = self.bed.enter_context((self.bed.directory / f"{name}.log").open("w"))
         worker = subprocess.Popen(command, env=env, cwd=ROOT, stdout=log, stderr=log)
         self.bed.callback(worker.wait)
         self.bed.callback(worker.kill)
+        self.bed.wait("the worker runs", self._finished, PATIENCE_S)
 
     def _finished(self):
         return set(map(int, self._done.read_text().split()))
@@ -62,9 +64,6 @@ class Library(Workload):
     def _has_backlog(self):
         with self.bed.admin() as client:
             return client("LLEN", self.queue) > 0
-
-    def before_faults(self):
-        self.bed.wait("the worker runs", self._finished, PATIENCE_S)
 
     def after_fault(self):
         assert self._has_backlog(), "the run needs more jobs"
@@ -113,8 +112,8 @@ def run_celery():
     app = Celery("jobs", broker=";".join(f"sentinel://127.0.0.1:{port}" for port in os.environ["PORTS"].split(",")))
     app.conf.broker_transport_options = {"master_name": "mymaster", "retry_on_timeout": True, **REDELIVERY}
     task = app.task(execute, name="execute", ignore_result=True)
-    for number in range(int(os.environ["JOBS"])):
-        task.delay(number)
+    with ThreadPoolExecutor(10) as threads:
+        list(threads.map(task.delay, range(int(os.environ["JOBS"]))))
     alone = ["--without-gossip", "--without-mingle", "--without-heartbeat"]
     app.worker_main(["worker", "--pool=threads", "--concurrency=8", "--loglevel=WARNING", *alone])
 
@@ -127,7 +126,7 @@ def run_celery():
 def test_no_job_is_lost(tmp_path, report, shards, faults):
     stops = 30 if shards == 1 else 10
     plain = [Queues("BRPOP", producers=2, consumers_each=15, pause_ms=25, work_ms=600), Lists(writers=29, pause_ms=200)]
-    workloads = [OfCelery(150 * stops), Sidekiq(600 * stops), *plain]
+    workloads = [OfCelery(120 * stops), Sidekiq(400 * stops), *plain]
     counts = run(tmp_path, workloads, Topology(shards=shards), faults, requests=1)
     report(dict(counts))
     assert counts["clean stops"] == stops

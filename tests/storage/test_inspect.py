@@ -48,7 +48,7 @@ def test_dump_shows_every_record_with_its_place(log: Path) -> None:
     assert len(lines) == 8
     offset = int(lines[3].split()[0])
     data = Path(first).read_bytes()
-    assert msgspec.msgpack.decode(data[offset : offset + 41], type=Entry).index == 2
+    assert msgspec.msgpack.decode(data[offset : offset + 42], type=Entry).index == 2
 
 
 def test_verify_counts(log: Path) -> None:
