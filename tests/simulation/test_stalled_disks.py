@@ -61,7 +61,7 @@ def test_a_leader_serves_before_and_after_it_hands_over():
     [
         (DiskRoom.on_tick, "node.awaited_write_age_ms", "0"),
         (Router.on_tick, "not self.group.gets_entries", "False"),
-        (RemoteResponder.name, "self._group.node.has_full_window(self.member)", "False"),
+        (RemoteResponder.name, "self._group.keeps_up(self.member)", "True"),
     ],
     ids=["new requests", "waiting reads", "writes in flight"],
 )
