@@ -73,6 +73,7 @@ def test_the_way_out_of_an_endless_script(tmp_path: Path) -> None:
         cluster.wait_equal()
 
 
+@pytest.mark.deep
 def test_a_client_that_connects_during_a_script_is_served_after_it(tmp_path: Path) -> None:
     with Cluster(tmp_path, 1) as cluster, cluster.wait_leader().client(PATIENCE_S) as client:
         member = cluster.members[1]

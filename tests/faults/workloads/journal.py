@@ -79,7 +79,7 @@ class Journal(Workload):
         topology.require(Need.ARCHIVE, "the workload journal")
 
     def flags(self, seconds):
-        backups = ("--backup-every", f"{int(seconds * 100) + 2000}ms", "--backup-keep", "100")
+        backups = ("--backup-every", f"{int(seconds * 100) + 2000}ms", "--backup-keep", "1000")
         short_logs = ("--snapshot-log-entries-max", "2000", "--storage-log-cache-bytes-max", "65536")
         return *backups, "--backup-log-every", "300ms", *short_logs
 
