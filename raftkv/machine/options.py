@@ -78,14 +78,14 @@ class Options:
                 continue
             if declared is not None:
                 self.in_use[name] = self._encoded(name)
-            elif not is_used_locally(kind, name):
+            elif not is_used_locally(kind, name):  # type: ignore[arg-type]
                 self._classify_by_default(name)
 
     def _classify_by_default(self, name: str) -> None:
         if is_replicable(self._type_of(name)) and not has_local_name(name):
             with suppress(ConfigError):
                 self.in_use[name] = self._encoded(name)
-        if is_unused_by_writes(type(self._machine), name):
+        if is_unused_by_writes(type(self._machine), name):  # type: ignore[arg-type]
             self._local_unless_recorded.add(stored_name(type(self._machine), name))
         elif name not in self.in_use and self._has_value(name):
             self.undecided.append(name)
