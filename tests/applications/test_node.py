@@ -191,4 +191,4 @@ def test_bullmq_drains_a_queue_that_has_reached_the_automatic_limit(scripts, tmp
     with in_containers(Cluster(tmp_path, 3), 256) as cluster:
         account = execute(scripts, "bullmq_full.mjs", cluster.wait_leader().port)
     assert account["finished"] == account["added"] > 100
-    assert not account["errors"]
+    assert all(error.startswith("OOM") for error in account["errors"])  # some of its other scripts begin with a write
