@@ -56,6 +56,8 @@ def execute(client: ClientState, wait_ms: int | Error, spec: Command, argv: list
     """Execute a command whose client wants to wait. `wait_ms`: see `wait_ms_of`."""
     if isinstance(wait_ms, Error):
         return wait_ms
+    if client.frontend.waiting.is_holding:
+        return client.frontend.waiting.hold(client)
     if needs_first_try(client, spec, argv):
         return FirstTry(client, spec, argv, wait_ms).submit(spec.kind, argv, sum(map(len, argv)), blocking_cost(argv))
     return redirection(client, spec, argv) or block_at_once(client, spec, argv, wait_ms)

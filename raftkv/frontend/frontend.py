@@ -223,6 +223,12 @@ class Frontend(Member):
         self.pause.end()  # the commands of paused clients were not submitted
 
     @property
+    def has_busy_workers(self) -> bool:
+        """Whether a client may have got a job by a blocking command, and has not asked for the next one."""
+        blocking, held = self.commands.blocking, self.waiting.held
+        return any(each.last_command in blocking and each not in held for each in self.clients.values())
+
+    @property
     def has_work_in_flight(self) -> bool:
         """Whether commands, put-backs or messages of clients are unfinished, or procedures for other members."""
         return bool(

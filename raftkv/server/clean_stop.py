@@ -1,10 +1,12 @@
 """The steps with which an incarnation ends as planned: at SIGTERM, `EmbeddedServer.stop` or the member's removal.
 
-1. It submits no further command, withdraws blocked clients, and waits for the outcome of all that is in flight.
-2. If it leads, it hands over. This comes second, because some libraries close their connections as soon as they hear of
-   a new leader, even with commands in flight.
-3. It finishes the entries and cross-shard commits that it has begun for other members.
-4. It waits until the replies have arrived, and logs how many it gave up.
+1. It withdraws blocked clients, and serves no further blocking command. Other commands go on for a moment, because
+   Celery drops a task that it has popped unless it can record it, on another connection.
+2. It submits no further command, and waits for the outcome of all that is in flight.
+3. If it leads, it hands over. This comes after the replies, because some libraries close their connections as soon as
+   they hear of a new leader, even with commands in flight.
+4. It finishes the entries and cross-shard commits that it has begun for other members.
+5. It waits until the replies have arrived, and logs how many it gave up.
 
 A step without work takes no time. See docs/decisions/0094-clean-stops.md.
 """
@@ -22,10 +24,11 @@ from raftkv.frontend.calls import Calls
 from raftkv.frontend.frontend import Frontend
 from raftkv.runtime.driver import TICK_INTERVAL_MS
 
+WORKERS_MS: Final = 500
 IN_FLIGHT_MS: Final = 3000
 HAND_OVER_MS: Final = 1000
 WIND_DOWN_MS: Final = 1000
-"""The time limits of the first three steps."""
+"""The time limits of the first four steps. The second one includes the first."""
 
 DRAIN_MS_MAX: Final = IN_FLIGHT_MS + HAND_OVER_MS + WIND_DOWN_MS
 """The last step gets the time that the others have left."""
@@ -33,14 +36,21 @@ DRAIN_MS_MAX: Final = IN_FLIGHT_MS + HAND_OVER_MS + WIND_DOWN_MS
 
 async def drain(frontend: Frontend, calls: Calls) -> None:
     replica, stopping, began_ms = frontend.replica, frontend.stopping, frontend.now_ms()
+
+    def left_ms(limit_ms: int) -> int:
+        return began_ms + limit_ms - frontend.now_ms()
+
+    frontend.waiting.begin_holding()
+    calls.wake()
+    await _until(lambda: not frontend.has_busy_workers, WORKERS_MS)
     frontend.begin_stopping()
     calls.wake()
-    await _until(lambda: not (calls.waiting or frontend.has_work_in_flight), IN_FLIGHT_MS)
+    await _until(lambda: not (calls.waiting or frontend.has_work_in_flight), left_ms(IN_FLIGHT_MS))
     await _hand_over(frontend, calls)
     replica.effects.release_all()
     stopping.release()
     await _until(replica.wind_down, WIND_DOWN_MS)
-    await _until(lambda: not frontend.is_sending, began_ms + DRAIN_MS_MAX - frontend.now_ms())
+    await _until(lambda: not frontend.is_sending, left_ms(DRAIN_MS_MAX))
     given_up = calls.waiting + stopping.unanswered + stopping.undelivered + frontend.waiting.unsettled
     took_ms = frontend.now_ms() - began_ms
     if given_up:

@@ -108,9 +108,8 @@ def execute(number):
 
 
 def run_celery():
-    """The options are those of docs/guides/queues.md."""
     app = Celery("jobs", broker=";".join(f"sentinel://127.0.0.1:{port}" for port in os.environ["PORTS"].split(",")))
-    app.conf.broker_transport_options = {"master_name": "mymaster", "retry_on_timeout": True, **REDELIVERY}
+    app.conf.broker_transport_options = {"master_name": "mymaster", **REDELIVERY}
     task = app.task(execute, name="execute", ignore_result=True)
     with ThreadPoolExecutor(10) as threads:
         list(threads.map(task.delay, range(int(os.environ["JOBS"]))))

@@ -67,6 +67,27 @@ def test_a_leader_keeps_idle_connections_until_it_has_handed_over(make_cluster):
     assert idle.is_closed
 
 
+@AT_BOTH
+def test_a_worker_can_record_its_last_job_and_gets_no_other(make_cluster, at):
+    cluster = make_cluster(voters=3)
+    fetcher, idle, recorder = (cluster.connect(at=at) for _ in range(3))
+    frontend, producer = fetcher.connection.frontend, cluster.connect(at=3)
+    idle.send(*words("BRPOP other 0"))
+    assert producer.ask("LPUSH jobs a b") == 2
+    assert fetcher.ask("BRPOP jobs 1") == [b"jobs", b"a"]
+    frontend.waiting.begin_holding()
+    cluster.advance(100)
+    assert frontend.has_busy_workers
+    assert recorder.ask("SADD unacked a") == 1
+    assert producer.ask("LPUSH other c") == 1
+    fetcher.send(*words("BRPOP jobs 1", "INCR n"))
+    assert not frontend.has_busy_workers
+    assert (fetcher.connection.closed, idle.connection.closed) == (False, False)
+    stop(cluster, at)
+    assert all_replies(fetcher) == all_replies(idle) == []
+    assert [producer.ask(line) for line in ("LLEN jobs", "LLEN other", "GET n")] == [1, 1, None]
+
+
 def test_a_put_back_is_finished(make_cluster):
     cluster = make_cluster(voters=3)
     gone, producer = cluster.connect(at=2), cluster.connect()
@@ -127,6 +148,9 @@ def run_until_a_random_stop(cluster, chance, at, lines_of):
         assert any(is_done() or step() for _ in range(3000))
 
     for _ in range(chance.randrange(10, 60)):
+        step()
+    frontend.waiting.begin_holding()
+    for _ in range(chance.randrange(20)):
         step()
     frontend.begin_stopping()
     step_until(lambda: not frontend.has_work_in_flight)

@@ -15,7 +15,8 @@ the reply. If the queue was purged meanwhile or the write fails, the element is 
 
 **A member that cannot serve them** withdraws its blocked clients in the same way, and then disconnects them. Libraries
 then connect to another member, and wait there. That applies to a member that stops, and to one whose disk is so full or
-stalled that the others commit without it (`group/parts/lagging.py`).
+stalled that the others commit without it (`group/parts/lagging.py`). At the beginning of a stop, they are *held*
+instead: connected, and without a reply (`server/clean_stop.py`).
 """
 
 from __future__ import annotations
@@ -140,6 +141,9 @@ class BlockedClients(FrontendPart[BlockedClient]):
         self._put_backs = 0
         """How many are in flight."""
 
+        self.is_holding = False
+        self.held: set[BlockedClient] = set()
+
         self._returns = RateLimit()
         self._disconnections = RateLimit()
 
@@ -154,7 +158,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     @property
     def _cannot_serve(self) -> bool:
-        return self.member.is_stopping or self.member.replica.lagging.left_behind_ms >= STALLED_MS
+        member = self.member
+        return self.is_holding or member.is_stopping or member.replica.lagging.left_behind_ms >= STALLED_MS
 
     def clients(self) -> list[WaitingClient]:
         """Return the connected clients that wait."""
@@ -217,6 +222,17 @@ class BlockedClients(FrontendPart[BlockedClient]):
             else:
                 self.member.replica.router.waiting.stop(waiting.ticket)
 
+    def begin_holding(self) -> None:
+        """Serve no further blocking command. Other commands go on."""
+        self.is_holding = True
+        self.watch(True)  # the fast path would submit them
+        self.wake()
+
+    def hold(self, client: BlockedClient) -> NoReply:
+        """Leave a blocking command unexecuted and unanswered, until the stop disconnects its client."""
+        self.held.add(client)
+        return client.answer_later()
+
     def deny(self, waiting: WaitingClient, error: Error) -> None:
         """The client's user may no longer send the command."""
         waiting.last_reply, waiting.is_denied = error, True
@@ -224,6 +240,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def on_closed(self, client: BlockedClient) -> None:
         """The client's connection is closed."""
+        self.held.discard(client)
         if client.waiting is not None:
             self._connected.discard(client.waiting)
             client.waiting.client = None
@@ -280,6 +297,9 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def _disconnect(self, client: BlockedClient) -> None:
         member = self.member
+        if self.is_holding and not member.is_stopping:
+            self.held.add(client)
+            return
         client.disconnect()
         if not member.is_stopping and (count := self._disconnections.count(member.now_ms())):
             reason = "the disk of this member is full or stalled, and the others commit without it"
@@ -301,6 +321,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def on_tick(self, now_ms: int) -> bool:
         """End the waiting of clients whose time limit has passed, or of all if this member cannot serve them."""
+        while self.held and self.member.is_stopping:
+            self.held.pop().disconnect()
         if self._cannot_serve:
             for waiting in list(self._clients.values()):
                 self.stop(waiting)
