@@ -123,11 +123,14 @@ def test_a_failover_is_noticed(tmp_path, check, finding):
 
 @pytest.mark.parametrize(
     ("workload", "finding"),
-    [("queues:command=BRPOP,consumers_each=8,work_ms=100", "but lost"), ("lists:writers=30", "refused, but executed")],
+    [
+        ("queues:command=BRPOP,producers=24,consumers_each=1,pause_ms=5,work_ms=20", "but lost"),
+        ("lists:writers=30,pause_ms=10", "refused, but executed"),
+    ],
 )
 def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workload, finding):
     with pytest.raises(AssertionError, match=finding):
-        run(tmp_path, [parse_workload(workload)], Topology(release="1b0beb6d"), ["restart", "restart-leader"] * 2)
+        run(tmp_path, [parse_workload(workload)], Topology(release="1b0beb6d"), ["restart-leader"] * 4)
 
 
 @pytest.mark.parametrize("fault", ["full-disk", "hung-disk"])
