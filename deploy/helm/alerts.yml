@@ -322,7 +322,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is overloaded, and its clients time out"
-          description: "Reduce the load, check SLOWLOG, or add a shard. Let clients retry with backoff."
+          description: "Reduce the load, check SLOWLOG, and let clients retry with backoff. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
 
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})

@@ -593,7 +593,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 is overloaded, and its clients time out"
-              description: "Reduce the load, check SLOWLOG, or add a shard. Let clients retry with backoff."
+              description: "Reduce the load, check SLOWLOG, and let clients retry with backoff. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
 
   - name: all members die, and then their targets disappear
     interval: 1m

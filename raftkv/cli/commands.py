@@ -376,7 +376,8 @@ YesToMove = Annotated[
     typer.Option(
         "--yes",
         help="Proceed even if a target shard has fewer voters, lacks an archive or must evict keys, notify-stream is"
-        " set, commands in use would be refused, or clients must wait for a large, frequently written key.",
+        " set, commands in use would be refused, or clients must wait for a large, frequently written key. Do not"
+        " ask if many commands would span shards.",
     ),
 ]
 WatchSeconds = Annotated[
@@ -448,7 +449,7 @@ def spread(
 
     Commands, transactions and scripts work across shards, but scripts must declare their keys. With --prefix, all other
     keys stay together, where scripts need not. The command samples client traffic first, lists what might be refused,
-    and suggests prefixes.
+    and suggests prefixes. If many commands would span shards, it warns, and at a terminal it asks whether to go on.
 
     \b
     Examples, with raftkv dev --shards 3:

@@ -1,8 +1,8 @@
-"""Before a database is spread: watch its clients, and find the commands that it would refuse.
+"""Before a database is spread: watch its clients, and find the commands that would be refused or span shards.
 
 MONITOR shows only the clients of one member, and any member serves every database. So all members are watched, each by
 a thread. MONITOR does not show which keys a script touches, so every script is named, unless its keys and arguments
-stay in whole prefixes of one group.
+stay in whole prefixes of one group. Nor does it show which commands were sent as one pipeline.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from hashlib import sha1
 from itertools import pairwise
 from threading import Event
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftkv.archive.descriptions import shown_args
 from raftkv.cli.options import explained
@@ -48,21 +48,35 @@ _ARG: Final = re.compile(rb'"([^"\\]*(?:\\.[^"\\]*)*)"')
 _LEFT_OUT: Final = re.compile(rb"\.\.\. \(\d+ more arguments\)")
 
 
+class Resharding(NamedTuple):
+    """The owner of a database before and after a move."""
+
+    database: int
+    before: DatabaseOwner
+    after: DatabaseOwner
+
+
 @dataclass
 class Finding:
-    example: str
+    example: str = ""
     count: int = 0
+
+    def add(self, other: Finding) -> None:
+        self.example = self.example or other.example
+        self.count += other.count
 
 
 @dataclass
 class Findings:
     """commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched.
-    script_prefixes: those in the keys and arguments of the scripts that were found."""
+    spanning: the commands that stay in one shard, and would span several, alone or with their transaction.
+    unsuitable_prefixes: those that should not be sharded, because scripts or commands on several keys use them."""
 
     commands: int = 0
+    spanning: Finding = field(default_factory=Finding)
     found: dict[tuple[str, str], Finding] = field(default_factory=dict)
     gaps: list[str] = field(default_factory=list)
-    script_prefixes: set[bytes] = field(default_factory=set)
+    unsuitable_prefixes: set[bytes] = field(default_factory=set)
 
     def add(self, what: str, why: str, example: Sequence[bytes] | str, count: int = 1) -> None:
         is_new_script = why == SCRIPT and (what, why) not in self.found
@@ -74,10 +88,32 @@ class Findings:
 
     def merge(self, other: Findings) -> None:
         self.commands += other.commands
+        self.spanning.add(other.spanning)
         self.gaps += other.gaps
-        self.script_prefixes |= other.script_prefixes
+        self.unsuitable_prefixes |= other.unsuitable_prefixes
         for (what, why), finding in other.found.items():
             self.add(what, why, finding.example, finding.count)
+
+
+@dataclass
+class _Footprint:
+    """The keys of one command or transaction in the watched database: their groups, and their prefixes."""
+
+    commands: int = 0
+    groups_before: set[int] = field(default_factory=set)
+    groups_after: set[int] = field(default_factory=set)
+    prefixes: set[bytes] = field(default_factory=set)
+    shown: list[str] = field(default_factory=list)
+    """The first command, and the one that adds a second group."""
+
+    def add(self, argv: list[bytes], keys: list[bytes], resharding: Resharding) -> None:
+        was_in_one_group = len(self.groups_after) == 1
+        self.commands += 1
+        self.groups_before.update(map(resharding.before.group_of, keys))
+        self.groups_after.update(map(resharding.after.group_of, keys))
+        self.prefixes.update(map(prefix_in, keys))
+        if not self.shown or (was_in_one_group and len(self.groups_after) > 1):
+            self.shown.append(shown_args(argv))
 
 
 @dataclass
@@ -89,17 +125,19 @@ class _Transaction:
     """
 
     examples: dict[bool, str] = field(default_factory=dict)
+    footprint: _Footprint = field(default_factory=_Footprint)
     is_queuing: bool = False
     selected: int | None = None
 
 
 class MonitorReader:
-    """Reads the lines of one member's MONITOR into `findings`. `owner`: of the database after the move."""
+    """Reads the lines of one member's MONITOR into `findings`."""
 
-    def __init__(self, database: int, owner: DatabaseOwner) -> None:
+    def __init__(self, resharding: Resharding) -> None:
         self.findings = Findings()
-        self._database = database
-        self._owner = owner
+        self._resharding = resharding
+        self._database = resharding.database
+        self._owner = resharding.after
         self._transactions: dict[bytes, _Transaction] = {}
 
     def read(self, line: bytes) -> None:
@@ -118,13 +156,13 @@ class MonitorReader:
         keys = argv[1:] if name == b"watch" else REGISTRY.keys.named_keys(argv)
         why = self._refusal(database, name, argv, is_queued=is_queued)
         if keys and database == self._database:
-            self.findings.commands += 1
+            self._count(argv, keys, transaction if is_queued or name == b"watch" else None)
             why = why or (NUMBERED if is_numbered and common_slot(self._owner, keys) is None else "")
         if why:
             self.findings.add(name.decode(errors="replace").upper(), why, argv)
         elif name in _SCRIPTS and database == self._database and self._may_leave_reach(keys, argv[3:]):
             self.findings.add(_name_of_script(name, argv), SCRIPT, argv)
-            self.findings.script_prefixes.update(prefix_in(arg + b":") for arg in argv[3:])
+            self.findings.unsuitable_prefixes.update(prefix_in(arg + b":") for arg in argv[3:])
         if transaction is None:
             return
         if name in (b"exec", b"discard", b"reset") or (name == b"unwatch" and not is_queued):
@@ -135,6 +173,24 @@ class MonitorReader:
             transaction.selected = parse_integer(argv[-1])
         elif (is_queued or name == b"watch") and keys and (database == self._database) not in transaction.examples:
             transaction.examples[database == self._database] = shown_args(argv)
+
+    def _count(self, argv: list[bytes], keys: list[bytes], transaction: _Transaction | None) -> None:
+        self.findings.commands += 1
+        if transaction is not None:
+            transaction.footprint.add(argv, keys, self._resharding)
+        elif len(keys) > 1:
+            footprint = _Footprint()
+            footprint.add(argv, keys, self._resharding)
+            self._note_spanning(footprint, "{}")
+
+    def _note_spanning(self, footprint: _Footprint, example: str) -> None:
+        """`example` has a field for the commands. Keys of two prefixes are separated if only one of those is sharded,
+        even if they share a slot."""
+        spans = len(footprint.groups_after) > 1
+        if spans or len(footprint.prefixes) > 1:
+            self.findings.unsuitable_prefixes |= footprint.prefixes
+        if spans and len(footprint.groups_before) == 1:
+            self.findings.spanning.add(Finding(example.format("; ".join(footprint.shown)), footprint.commands))
 
     def _may_leave_reach(self, keys: list[bytes], args: list[bytes]) -> bool:
         """Scripts build key names from their arguments, often by adding a colon to a namespace."""
@@ -166,7 +222,10 @@ class MonitorReader:
         return self._transactions.setdefault(client, _Transaction())
 
     def _end(self, transaction: _Transaction, *, is_executed: bool) -> None:
-        if is_executed and len(transaction.examples) > 1:
+        if not is_executed:
+            return
+        self._note_spanning(transaction.footprint, "a transaction with {}")
+        if len(transaction.examples) > 1:
             self.findings.add("MULTI", TWO_DATABASES, "; ".join(transaction.examples.values()))
 
 
@@ -190,12 +249,12 @@ def _name_of_script(name: bytes, argv: list[bytes]) -> str:
     return f"script {shown_args([digest[:8]])}"
 
 
-def watch(addresses: Sequence[str], password: str, database: int, owner: DatabaseOwner, seconds: float) -> Findings:
+def watch(addresses: Sequence[str], password: str, resharding: Resharding, seconds: float) -> Findings:
     """Watch the clients of all these members."""
     is_over = Event()
 
     def one(address: str) -> Findings:
-        reader = MonitorReader(database, owner)
+        reader = MonitorReader(resharding)
         try:
             with AdminClient(address, password).connect() as connection:
                 due_s = monotonic() + seconds

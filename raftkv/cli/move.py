@@ -7,16 +7,18 @@ who is to have them (`client/slot_plans.py`), and sends RAFT.GROUP MOVE for the 
 from __future__ import annotations
 
 import shlex
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from typing import Final, NamedTuple
 
+import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
-from raftkv.cli.commands_in_use import Findings, watch
+from raftkv.cli.commands_in_use import Findings, Resharding, watch
 from raftkv.cli.prefix_advice import largest_prefixes, sample_keys
 from raftkv.cli.status import describe_move, move_in
 from raftkv.cli.tables import print_line, print_table, spinner, warn
@@ -45,6 +47,7 @@ from raftkv.client.status import GroupList, MemberStatus, MoveStatus
 from raftkv.commands.failures import Reason
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
 from raftkv.errors import CommandError, NotDone, YourFault
+from raftkv.health.problems import USE_ALL_CORES
 from raftkv.settings import FIRST_GROUP
 from raftkv.wire.visible import visible
 from raftkv.wording import counted, placed
@@ -54,6 +57,9 @@ LINE_S: Final = 5.0
 
 LEADERLESS_S: Final = 30.0
 """How long to wait for the end of a move while one of its groups has no leader."""
+
+SPANNING_SHARE_MAX: Final = 0.05
+"""If more of the commands would span shards, the operator is warned."""
 
 NOTHING_LOST: Final = "No key is lost, and clients reach them all"
 
@@ -155,7 +161,9 @@ def _in_groups(owners: Owners) -> str:
 
 
 def _ask_for_yes(options: MoveFlags, before: DatabaseOwner, after: DatabaseOwner, plans: Mapping[bytes, Plan]) -> None:
-    """Say what an operator may not expect. Raises YourFault if there is something, and --yes is missing."""
+    """Say what an operator may not expect. Raises YourFault if something could fail, and --yes is missing.
+
+    A slower cluster still works, so only a person is asked about that, and scripts go on."""
     groups = options.admin.groups()
     doubts = risks_of(options.admin, groups, options.database, before, after)
     splits_prefix = any(before.is_whole(prefix) and not after.is_whole(prefix) for prefix in plans)
@@ -166,43 +174,78 @@ def _ask_for_yes(options: MoveFlags, before: DatabaseOwner, after: DatabaseOwner
             "Without --prefix, this shards the keys that have stayed together so far. To rebalance the sharded"
             f" prefixes instead, add {_as_flags(spread_prefixes)}"
         )
+    findings = Findings()
     if options.watch_s and (splits_prefix or adds_prefix):
-        doubts += _about_commands(options, groups, after)
+        findings = _watch_and_advise(options, groups, Resharding(options.database, before, after))
+    if findings.found:
+        doubts.append(
+            "A sharded database refuses the commands above. It refuses a script if that uses undeclared keys."
+        )
+    doubts += [f"Not all clients were watched: {gap}." for gap in findings.gaps]
     if doubts or options.yes:
         doubts += risks_of_force(options.admin, groups, sorted({*chain(*plans.values())}))
     if doubts and not options.yes:
         raise YourFault("\n".join([*doubts, "Nothing was moved. To move all the same, add --yes"]))
     for doubt in doubts:
         warn(doubt)
+    if _would_be_slower(findings) and not options.yes and _has_terminal() and not typer.confirm("Go on?", err=True):
+        print_line("Nothing was moved.")
+        raise typer.Exit(1)
 
 
-def _about_commands(options: MoveFlags, groups: GroupList, after: DatabaseOwner) -> Iterator[str]:
-    """Also prints the commands."""
+def _has_terminal() -> bool:
+    """Nobody would see the question if the error output is redirected."""
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))
+
+
+def _would_be_slower(findings: Findings) -> bool:
+    return findings.spanning.count > SPANNING_SHARE_MAX * findings.commands
+
+
+def _watch_and_advise(options: MoveFlags, groups: GroupList, resharding: Resharding) -> Findings:
     addresses = [address for group in groups.values() for address in connected_addresses(group)]
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
     print_line(f"watching the clients of database {options.database} at {members} for {seconds}")
     with spinner("watching"):
-        findings = watch(addresses, options.password, options.database, after, options.watch_s)
+        findings = watch(addresses, options.password, resharding, options.watch_s)
     seen = counted(findings.commands, "command", grouped=True)
     print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a sharded database refuses'}")
     if findings.found:
         found = sorted(findings.found.items(), key=lambda each: (-each[1].count, each[0]))
         rows = [(f"{finding.count:,}", what, why, finding.example) for (what, why), finding in found]
         print_table(("count", "command", "problem", "example"), rows, right=("count",))
-        yield "A sharded database refuses the commands above. It refuses a script if that uses undeclared keys."
-    if not options.prefixes:
-        _suggest_prefixes(options, findings, after)
-    for gap in findings.gaps:
-        yield f"Not all clients were watched: {gap}."
+    suggestion = "" if options.prefixes else _suggested_prefixes(options, findings, resharding.after)
+    if _would_be_slower(findings):
+        share, example = findings.spanning.count / findings.commands, findings.spanning.example
+        warn(f"warning: {share:.0%} of the commands would span shards, such as {example}")
+        warn(f"This placement adds memory, but can lower throughput: see {USE_ALL_CORES}")
+        warn(suggestion or _suggested_whole(options, resharding))
+    elif suggestion:
+        print_line(suggestion)
+    return findings
 
 
-def _suggest_prefixes(options: MoveFlags, findings: Findings, after: DatabaseOwner) -> None:
+def _suggested_prefixes(options: MoveFlags, findings: Findings, after: DatabaseOwner) -> str:
+    """Empty: no large prefix is suitable."""
     sample = sample_keys(options.admin, options.database)
-    if counts := largest_prefixes(sample, without={*findings.script_prefixes, *after.runs_by_prefix}):
-        percent = 100 * sum(counts.values()) // len(sample)
-        groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
-        print_line(f"about {percent}% of the keys have prefixes that no script was seen to use. To shard only those:")
-        print_line(f"  raftkv spread --db {options.database} --shards {groups} {_as_flags(counts)} --at {options.at}")
+    counts = largest_prefixes(sample, without={*findings.unsuitable_prefixes, *after.runs_by_prefix})
+    if not counts:
+        return ""
+    percent = 100 * sum(counts.values()) // len(sample)
+    groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
+    return (
+        f"about {percent}% of the keys have prefixes that no script or cross-shard command was seen to use. To shard"
+        f" only those:\n  raftkv spread --db {options.database} --shards {groups} {_as_flags(counts)} --at {options.at}"
+    )
+
+
+def _suggested_whole(options: MoveFlags, resharding: Resharding) -> str:
+    advice = "For throughput, keep these keys in one shard, and move other applications' databases or prefixes away."
+    if resharding.before.is_spread:  # moving the database would merge its prefixes
+        return advice
+    target = max({*resharding.after.groups} - {resharding.before.group})
+    command = f"raftkv move --db {options.database} --to {target} --at {options.at}"
+    return f"{advice} Or move this database as a whole:\n  {command}"
 
 
 def _as_flags(prefixes: Iterable[bytes]) -> str:

@@ -40,6 +40,7 @@ LINKS_NAMED_MAX: Final = 4
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 
+USE_ALL_CORES: Final = "docs/operations/sharding.md#use-all-cores"
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
 _STALLED_DISK: Final = f"{_TROUBLESHOOTING}#stalled-disk"
 _MEMORY: Final = "docs/operations/memory.md"
@@ -51,6 +52,10 @@ _KEEP_ONE: Final = (
     f" keep, and rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
 )
 _MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
+_ADD_THROUGHPUT: Final = (
+    "To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster"
+    f" clients: see {USE_ALL_CORES}"
+)
 _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"
 
 KINDS: Final[Mapping[str, tuple[str, str]]] = {
@@ -112,7 +117,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
     ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
-    "overloaded": (WARNING, f"Reduce the load, check SLOWLOG, or add a shard: see {_TROUBLESHOOTING}#overload"),
+    "overloaded": (WARNING, f"Reduce the load, or check SLOWLOG. {_ADD_THROUGHPUT}"),
     "memory_exhausted": (WARNING, f"Restart them one by one with more memory, or delete keys: see {_MEMORY}"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),

@@ -15,11 +15,13 @@ from raftkv.cli.commands_in_use import (
     SCRIPTS_MAX,
     TWO_DATABASES,
     MonitorReader,
+    Resharding,
 )
 from raftkv.commands.replies import OK, Error
 from raftkv.commands.slots import SPREAD, DatabaseOwner
 from tests.support.cluster import Cluster
 
+WHOLE = DatabaseOwner(1, 0)
 HALVES = DatabaseOwner(SPREAD, 1, ((8192, 1), (8192, 2)))
 ONCE = [b"RAFT.ONCE", b"1", b"1"]
 
@@ -30,9 +32,9 @@ def cluster():
         yield made
 
 
-def reader_of(cluster, *commands, owner=HALVES):
+def reader_of(cluster, *commands, owner=HALVES, before=WHOLE):
     """Each command is a line or a list of arguments. A line with "B " in front is that of a second client."""
-    monitor, reader = cluster.connect(), MonitorReader(0, owner)
+    monitor, reader = cluster.connect(), MonitorReader(Resharding(0, before, owner))
     first, second = cluster.connect(), cluster.connect()
     monitor.ask("MONITOR")
     for command in commands:
@@ -124,7 +126,7 @@ def test_examples_are_short_and_of_the_first_use(cluster):
 
 def test_memory_is_bounded(monkeypatch):
     monkeypatch.setattr(commands_in_use, "TRANSACTIONS_MAX", 10)
-    reader = MonitorReader(0, HALVES)
+    reader = MonitorReader(Resharding(0, WHOLE, HALVES))
     for number in range(100):
         reader.read(b'1.0 [0 [::1]:%d] "WATCH" "a"' % number)
         reader.read(b'1.0 [0 [::1]:%d] "EVAL" "return %d" "0"' % (number, number))
@@ -147,3 +149,31 @@ def test_memory_is_bounded(monkeypatch):
 def test_a_script_is_named_if_it_may_leave_its_whole_prefix(cluster, args, is_named):
     owner = DatabaseOwner(SPREAD, 1, ((16384, 1),), ((b"cache:", HALVES.runs), (b"queue:", ((16384, 2),))))
     assert bool(reader_of(cluster, f"EVAL return {args}", owner=owner).findings.found) == is_named
+
+
+@pytest.mark.parametrize(
+    ("commands", "count", "example"),
+    [
+        ("GET a|GET b|MGET b c|MGET {a}1 {a}2|MULTI|SET b 1|SET c 1|EXEC", 0, ""),
+        ("MULTI|SET a 1|SET b 1|DISCARD|WATCH a|UNWATCH|MULTI|SET b 1|EXEC", 0, ""),
+        ("WATCH b|GET a|MULTI|SET b 1|B SET a 1|EXEC|SELECT 1|MGET a b", 0, ""),
+        ("GET a|MGET {a} b|BRPOP a b 0.001|EVAL return 2 a b", 3, "MGET {a} b"),
+        ("MULTI|SET b 1|SET c 1|PING|DEL a|DEL d|EXEC", 4, "a transaction with SET b 1; DEL a"),
+        ("WATCH a|MULTI|SET b 1|EXEC", 2, "a transaction with WATCH a; SET b 1"),
+    ],
+)
+def test_commands_that_would_span_shards_are_counted(cluster, commands, count, example):
+    assert [HALVES.group_of(key) for key in (b"a", b"b", b"c")] == [2, 1, 1]
+    spanning = reader_of(cluster, *commands.split("|")).findings.spanning
+    assert (spanning.count, spanning.example) == (count, example)
+
+
+def test_commands_that_already_span_shards_are_not_counted(cluster):
+    after = DatabaseOwner(SPREAD, 2, HALVES.runs, ((b"queue:", ((16384, 2),)),))
+    findings = reader_of(cluster, "MGET a b", "MGET b queue:{b}", before=HALVES, owner=after).findings
+    assert (findings.spanning.count, findings.spanning.example) == (1, "MGET b queue:{b}")
+
+
+def test_prefixes_of_keys_that_belong_together_are_unsuitable(cluster):
+    commands = "GET one:a|MGET tag:{a}1 tag:{a}2|MGET far:{a} far:{b}|MULTI|DEL left:{a}|DEL right:{a}|EXEC"
+    assert reader_of(cluster, *commands.split("|")).findings.unsuitable_prefixes == {b"far:", b"left:", b"right:"}

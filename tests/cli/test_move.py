@@ -5,6 +5,7 @@ tests/integration/test_move_commands.py has real members.
 
 from __future__ import annotations
 
+import re
 import threading
 from collections import deque
 from contextlib import ExitStack
@@ -13,6 +14,7 @@ import pytest
 
 from raftkv.cli import move
 from raftkv.cli.commands import app
+from raftkv.cli.commands_in_use import Finding
 from raftkv.client import admin, blocking
 from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
@@ -171,10 +173,32 @@ def test_clients_are_watched_for_each_new_prefix(cluster):
 
 def test_spread_suggests_the_largest_prefixes_that_no_script_uses(cluster, monkeypatch):
     cluster.keys = [b"cache:\xff"] * 40 + [b":1:page", b"a b:c", b"bull:1", b"\xff:", b"jobs:1"] * 11 + [b"rare:1"]
-    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(script_prefixes={b"jobs:"}))
+    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(unsuitable_prefixes={b"jobs:"}))
     said = cluster.run("spread --db 0 --shards 2,3", watch_s=1)
     assert "about 64% of the keys" in said
     assert "raftkv spread --db 0 --shards 2,3 --prefix=cache: --prefix=:1: --prefix='a b:' --at 127" in said
+
+
+def sees_spanning(monkeypatch, percent):
+    monkeypatch.setattr(move, "watch", lambda *_: move.Findings(100, Finding("MGET a b", percent)))
+
+
+@pytest.mark.parametrize("line", ["spread --db 0", "move --db 0 --slots 0-99 --to 3", "move --db 0 --prefix a --to 3"])
+def test_without_a_terminal_a_slower_placement_gets_a_warning_and_goes_on(cluster, monkeypatch, line):
+    sees_spanning(monkeypatch, 6)
+    said = cluster.run(line, watch_s=1)
+    assert "\nwarning: 6% of the commands would span shards, such as MGET a b\n" in said
+    assert cluster.owners[0].is_spread
+    [better] = re.findall(r"^  raftkv (.*) --at", said, re.MULTILINE)
+    assert cluster.run(better, watch_s=1) == "database 0 is in shard 3\n"
+
+
+def test_nobody_is_asked_about_few_commands_or_with_yes(cluster, monkeypatch):
+    monkeypatch.setattr(move, "_has_terminal", lambda: True)
+    for database, percent, flag in ((0, 5, ""), (1, 6, "--yes")):
+        sees_spanning(monkeypatch, percent)
+        assert ("warning:" in cluster.run(f"spread --db {database} {flag}", watch_s=1)) == bool(flag)
+        assert cluster.owners[database].is_spread
 
 
 def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):

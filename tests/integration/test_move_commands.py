@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import signal
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
@@ -14,6 +18,7 @@ from raftkv.cli import commands_in_use
 from raftkv.cli.commands import app
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
+from tests.integration.terminal import Terminal
 from tests.integration.test_groups import PATIENT, counting, patient_commands, run, status  # noqa: F401
 from tests.support.command_line import CliRunner
 
@@ -66,6 +71,53 @@ def test_a_database_is_watched_at_all_members_spread_and_made_whole(tmp_path, mo
         assert "shard 2: 8,192 slots of database 0\n" in wait_until("leaders", lambda: status(first), PATIENCE_S)
         assert run(first, "move", "--db", 0, "--to", 2) == "database 0 is in shard 2\n"
         assert count_keys(first) == 2000
+
+
+@contextmanager
+def queue_and_cache_in_use(member):
+    """Like Celery, the queue changes two unrelated keys in a transaction."""
+    is_over = threading.Event()
+
+    def work():
+        with member.client(PATIENCE_S) as client:
+            while not is_over.wait(0.01):
+                for line in ("MULTI", "SET jobs:{a} 1", "SET jobs:{b} 1", "EXEC", "GET cache:1", "GET cache:2"):
+                    client(*line.split())
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        try:
+            yield
+        finally:
+            is_over.set()
+        working.result()
+
+
+@pytest.mark.long
+def test_a_person_is_asked_before_a_slower_placement_and_can_follow_the_advice(tmp_path):
+    with GroupedCluster(tmp_path, (1, 1), *PATIENT) as cluster, cluster.members[1].client(PATIENCE_S) as client:
+        first = cluster.members[1]
+        client("MSET", *(f"{prefix}:{n}" for prefix in ("cache", "jobs") for n in range(50) for _ in range(2)))
+
+        def at_terminal(line):
+            return Terminal(tmp_path, sys.executable, "-m", "raftkv", *shlex.split(line), "--watch-seconds", "2")
+
+        spread = f"spread --db 0 --at :{first.port}"
+        with queue_and_cache_in_use(first):
+            with at_terminal(spread) as terminal:
+                shown = terminal.wait_shown("Go on? [y/N]", PATIENCE_S)
+                terminal.type("\n")
+                terminal.wait_shown("Nothing was moved", PATIENCE_S)
+            assert re.search(r"warning: \d+% of the commands would span shards, such as a transaction with SET", shown)
+            assert "slots" not in wait_until("leaders", lambda: status(first), PATIENCE_S)
+            [better] = re.findall(r"  raftkv (.*)\r", shown)
+            assert re.findall(r"--prefix=\S+", better) == ["--prefix=cache:"]
+            with at_terminal(better) as terminal:
+                assert "warning" not in terminal.wait_shown("the rest of database 0 is in shard 1", PATIENCE_S)
+            with at_terminal(f"{spread} --prefix jobs:") as terminal:
+                terminal.wait_shown("Go on? [y/N]", PATIENCE_S)
+                terminal.type("y\n")
+                terminal.wait_shown("prefix 'jobs:' of database 0 is sharded", PATIENCE_S)
 
 
 @pytest.mark.long
