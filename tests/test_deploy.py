@@ -100,7 +100,8 @@ def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member()
     )
     own = {"Description", "ExecStart", "StateDirectory", "WorkingDirectory", "LogsDirectory"}
     assert {line.partition("=")[0] for line in plain - template} == own
-    assert all("%i" in line for line in template - plain)
+    assert [line for line in template - plain if "%i" not in line] == ["ExecStart=/opt/raftkv/bin/raftkv serve"]
+    assert f"Environment={config.FILE_VARIABLE}=/etc/raftkv/group%i.toml" in template, "installations have this file"
     assert "Environment=RAFTKV_CLUSTER_GROUP=%i" in template
 
 

@@ -280,6 +280,14 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that may be killed for lack of memory"
           description: "raftkv status names it. Restart it with more memory, or delete keys."
 
+      - alert: RaftkvMemoryOvercommitted
+        expr: max by (job) (raftkv_problem{kind="memory_overcommitted"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The memory limits of the shards on one machine add up to more than it allows"
+          description: "raftkv status prints the CONFIG SET that fits."
+
       - alert: RaftkvIndexBuilding
         expr: max by (job, group) (raftkv_problem{kind="index_building"})
         for: 30m

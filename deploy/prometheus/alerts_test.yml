@@ -447,6 +447,20 @@ tests:
               summary: "Shard 2 has a member that may be killed for lack of memory"
               description: "raftkv status names it. Restart it with more memory, or delete keys."
 
+  - name: shards share the memory of a machine
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="memory_overcommitted", severity="warning"}', values: "1x15"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RaftkvMemoryOvercommitted}
+      - eval_time: 11m
+        alertname: RaftkvMemoryOvercommitted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv}
+            exp_annotations:
+              summary: "The memory limits of the shards on one machine add up to more than it allows"
+              description: "raftkv status prints the CONFIG SET that fits."
+
   - name: index builds
     interval: 1m
     input_series:

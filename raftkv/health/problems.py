@@ -18,9 +18,10 @@ from raftkv.health import long_scripts
 from raftkv.health.agreement import differences
 from raftkv.health.groups import Group, groups_of
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
+from raftkv.health.shared_machines import busiest_machine
 from raftkv.health.upgrade import UpgradeStatus, upgrade_status
 from raftkv.settings import FIRST_GROUP
-from raftkv.wording import as_duration, as_size, counted
+from raftkv.wording import as_duration, as_ranges, as_size, counted
 
 OLD_ARCHIVE_S: Final = 300
 STALLED_MOVE_S: Final = 300
@@ -51,7 +52,7 @@ _KEEP_ONE: Final = (
     "Restart the members one by one, with the same deterministic code. Transfer leadership to the one whose data you"
     f" keep, and rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
 )
-_MAKE_MEMORY: Final = "Delete keys, raise maxmemory, or move slots to another shard. `raftkv top-keys` lists big keys"
+_MAKE_MEMORY: Final = "Delete keys, {more_memory}, or move slots to another shard. `raftkv top-keys` lists big keys"
 _ADD_THROUGHPUT: Final = (
     "To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster"
     f" clients: see {USE_ALL_CORES}"
@@ -119,6 +120,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "index_building": (WARNING, "Wait for the build before you restart another member"),
     "overloaded": (WARNING, f"Reduce the load, or check SLOWLOG. {_ADD_THROUGHPUT}"),
     "memory_exhausted": (WARNING, f"Restart them one by one with more memory, or delete keys: see {_MEMORY}"),
+    "memory_overcommitted": (WARNING, f"{{divide}}: see {_MEMORY}#shards-on-one-machine"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
@@ -180,10 +182,10 @@ def assess(
     return ClusterHealth(verdict, f"{verdict}: {counted(len(problems), 'problem')}", problems, groups)
 
 
-def _problem(kind: str, group: Group, text: str, members: Iterable[int] = ()) -> Problem:
-    """`text` continues a sentence that begins with the group's name."""
+def _problem(kind: str, group: Group, text: str, members: Iterable[int] = (), **advice: str) -> Problem:
+    """`text` continues a sentence that begins with the group's name. `advice`: further fields of the next step."""
     severity, next_step = KINDS[kind]
-    next_step = next_step.format(group=group.number, recovery=_recovery(group))
+    next_step = next_step.format(group=group.number, recovery=_recovery(group), **advice)
     return Problem(kind, severity, group.number, sorted(members), f"{group.name} {text}", next_step)
 
 
@@ -297,7 +299,7 @@ def _ownership(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem("missed_move", group, f"may lack keys. {reasons[0]}")
 
 
-def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
+def _memory(group: Group, groups: Groups) -> Iterator[Problem]:
     """The leader decides whether writes are refused. A cache that evicts keys is meant to be full."""
     exhausted = _members_with(group, lambda each: 0 < each.available_bytes * NEARLY_FULL < each.resident_bytes)
     text = f"uses over {NEARLY_FULL:.0%} of the machine's or container's memory at {{}}, which may be killed"
@@ -306,21 +308,45 @@ def _memory(group: Group, _groups: Groups) -> Iterator[Problem]:
     if leading is not None and leading.memory_is_full:
         usage = f"{as_size(leading.memory_bytes)} of {as_size(leading.memory_limit_bytes)}"
         full = _members_with(group, lambda each: each.memory_is_full)
-        problem = _problem("memory_full", group, f"is out of memory ({usage}), so its writes get -OOM", full)
-        yield _for_limit_of(leading, problem)
-        return
-    low = _members_with(group, _is_low_on_memory)
-    for problem in _at_members("memory_low", group, f"uses over {NEARLY_FULL:.0%} of its memory limit at {{}}", low):
-        yield _for_limit_of(leading, problem)
+        text = f"is out of memory ({usage}), so its writes get -OOM"
+        yield _problem("memory_full", group, text, full, more_memory=_more_memory(leading, groups))
+    elif low := _members_with(group, _is_low_on_memory):
+        text = f"uses over {NEARLY_FULL:.0%} of its memory limit at {_named(low)}"
+        yield _problem("memory_low", group, text, low, more_memory=_more_memory(leading, groups))
 
 
-def _for_limit_of(leading: Resources | None, problem: Problem) -> Problem:
-    """At the automatic limit, maxmemory is 0, and setting it would stop the workers that drain a queue."""
+def _more_memory(leading: Resources | None, groups: Groups) -> str:
+    """At the automatic limit, maxmemory is 0, and setting it would stop the workers that drain a queue. A higher share
+    applies to all shards of a machine, which must not get more than it has."""
     if leading is None or not leading.has_automatic_limit or not leading.available_bytes:
-        return problem
-    percent = min(100, 100 * max(leading.memory_bytes, leading.memory_limit_bytes) // leading.available_bytes + 10)
-    remedy = f"add memory, raise the limit with `CONFIG SET redis-memory-percent-max {percent}`"
-    return msgspec.structs.replace(problem, next_step=problem.next_step.replace("raise maxmemory", remedy))
+        return "raise maxmemory"
+    machine = busiest_machine(groups.values())
+    shards = len(machine.shards) if machine else 1
+    present = 100 * max(leading.memory_bytes, leading.memory_limit_bytes) // leading.available_bytes
+    percent = min(100 // shards, present + max(2, 10 // shards))
+    if percent <= max(present, leading.memory_percent_max):
+        return "add memory"
+    return f"add memory, raise the limit with `CONFIG SET redis-memory-percent-max {percent}`"
+
+
+def _shared_memory(group: Group, groups: Groups) -> Iterator[Problem]:
+    """One command corrects all machines, so only the last shard of the busiest one has the problem."""
+    machine = busiest_machine(groups.values())
+    if machine is None or not machine.is_overcommitted or group.number != max(machine.shards):
+        return
+    text = (
+        f"may exhaust the memory of {machine.host}: the automatic limits of shards {as_ranges(machine.shards)} add up"
+        f" to {machine.total_percent}% of it"
+    )
+    command = f"`CONFIG SET redis-memory-percent-max {machine.fitting_percent}`"
+    divide = f"Divide the share with {command}"
+    if large := [each.name for each in groups.values() if not _fits(each.resources, machine.fitting_percent)]:
+        divide = f"Add memory or move keys away from {', '.join(large)}, which would get -OOM. Then run {command}"
+    yield _problem("memory_overcommitted", group, text, divide=divide)
+
+
+def _fits(resources: Resources | None, percent: int) -> bool:
+    return resources is None or 100 * resources.memory_bytes <= percent * resources.available_bytes
 
 
 def _is_low_on_memory(resources: Resources) -> bool:
@@ -553,6 +579,7 @@ _RULES: Final = (
     _commits,
     _ownership,
     _memory,
+    _shared_memory,
     _overload,
     _indexes,
     _disks,

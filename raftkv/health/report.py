@@ -9,6 +9,7 @@ import msgspec
 
 from raftkv.client.status import LinkFailure, MemberStatus
 from raftkv.health.agreement import values_in
+from raftkv.settings import is_on_this_machine
 
 INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "settings", "keyspace")
 """The sections that `report_of` reads."""
@@ -49,7 +50,8 @@ class ReportedDivergence(msgspec.Struct, frozen=True):
 
 
 class Resources(msgspec.Struct, frozen=True):
-    """The facts from INFO. Members before 0.5.0 do not report `commands_per_s` and `cpu_percent`."""
+    """The facts from INFO. Members before 0.5.0 do not report `commands_per_s` and `cpu_percent`, and those before
+    0.8.0 do not report `container_limit_bytes`."""
 
     key_counts: KeyCounts = {}
     commands_per_s: int | None = None
@@ -60,6 +62,8 @@ class Resources(msgspec.Struct, frozen=True):
     has_automatic_limit: bool = False
     resident_bytes: int = 0
     available_bytes: int = 0
+    container_limit_bytes: int | None = None
+    memory_percent_max: int = 0
     evicts: bool = False
     disk_free_bytes: int = 0
     disk_reserve_bytes: int = 0
@@ -104,6 +108,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     links: other member -> whether they are connected. relays: other member -> the member that relays their traffic.
     lags: follower -> how many entries it lacks. Only a leader knows them.
     resources: None if the member did not answer INFO.
+    peer_host: empty if the cluster has one shard, or is a development cluster.
     """
 
     id: int
@@ -132,6 +137,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     caught_up: bool = True
     link_failures: tuple[LinkFailure, ...] = ()
     expects_peers: bool = False
+    peer_host: str = ""
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -173,7 +179,16 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         caught_up=status.caught_up,
         link_failures=status.link_failures,
         expects_peers=status.expects_peers,
+        peer_host=_peer_host(status),
     )
+
+
+def _peer_host(status: MemberStatus) -> str:
+    """A development cluster, such as that of `raftkv dev`, has several members of a shard on one loopback address."""
+    members = status.groups[status.group].members if status.group in status.groups else ()
+    hosts = {each.id: each.peer_address.rpartition(":")[0].strip("[]") for each in members}
+    own = hosts.pop(status.id, "")
+    return "" if own in hosts.values() and is_on_this_machine(own) else own
 
 
 def _known_groups(status: MemberStatus) -> dict[int, KnownGroup]:
@@ -205,6 +220,8 @@ def _resources(info: Info) -> Resources:
         memory_limit_bytes=_number(info, "maxmemory_effective") or _number(info, "maxmemory") or 0,
         resident_bytes=_number(info, "used_memory_rss") or 0,
         available_bytes=_number(info, "total_system_memory") or 0,
+        container_limit_bytes=_number(info, "container_memory_limit"),
+        memory_percent_max=_number(info, "redis.memory_percent_max") or 0,
         memory_is_full=memory_is_full,
         has_automatic_limit=info.get("maxmemory") == "0" and bool(_number(info, "maxmemory_effective")),
         evicts=evicts,

@@ -84,7 +84,7 @@ def resident_bytes() -> int:
 def available_bytes(root: str = "") -> int:
     """How much memory this process may use: all RAM, or less if its container or its systemd unit has a limit. `root`:
     the directory with /proc and /sys."""
-    limits = [os.sysconf("SC_PHYS_PAGES") * PAGE_BYTES]
+    limits = [_physical_bytes()]
     with suppress(OSError, ValueError):
         for line in _told_by_system(f"{root}/proc/self/cgroup").decode().splitlines():
             _, controllers, group = line.split(":", 2)
@@ -92,6 +92,16 @@ def available_bytes(root: str = "") -> int:
                 directory, name = ("", "memory.max") if not controllers else ("/memory", "memory.limit_in_bytes")
                 limits += _limits_of(f"{root}/sys/fs/cgroup{directory}", group, name)
     return min(limits)
+
+
+def container_limit_bytes() -> int:
+    """The memory limit of this process's container or systemd unit. 0: it may use all RAM."""
+    return available_bytes() if available_bytes() < _physical_bytes() else 0
+
+
+@cache
+def _physical_bytes() -> int:
+    return os.sysconf("SC_PHYS_PAGES") * PAGE_BYTES
 
 
 def _limits_of(directory: str, group: str, name: str) -> Iterator[int]:

@@ -19,13 +19,24 @@ CODE = {"code_versions": "jobs@1", "code_source_hash": "a"}
 LEADERLESS = {"second": {"leader": None}}
 REFUSED = [{"id": 4, "reason": "{secret}", "refused": 1}, {"id": 5, "reason": "no route"}]
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
+AUTOMATIC = INFO | {
+    "maxmemory": "0",
+    "maxmemory_effective": "500",
+    "total_system_memory": "1000",
+    "container_memory_limit": "0",
+    "redis.memory_percent_max": "50",
+}
+QUARTER = AUTOMATIC | {"maxmemory_effective": "250", "redis.memory_percent_max": "25"}
 
 
-def report(member, info=INFO, unlinked=(), second=None, **fields):
-    """`second` replaces fields of group 2 in the list of groups."""
+def report(member, info=INFO, unlinked=(), second=None, hosts="abcabc", **fields):
+    """`second` replaces fields of group 2 in the list of groups. `hosts`: those of members 1 to 6."""
     own = 1 if member <= 3 else 2
     listed = {
-        number: [{"id": each, "connected": each not in unlinked} for each in ids] for number, ids in GROUPS.items()
+        number: [
+            {"id": each, "connected": each not in unlinked, "peer_address": f"{hosts[each - 1]}:1"} for each in ids
+        ]
+        for number, ids in GROUPS.items()
     }
     groups = [
         {"group": each, "leader": GROUPS[each][0], "databases": [each], "members": listed[each]} for each in GROUPS
@@ -87,6 +98,7 @@ CASES = {
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "overloaded": with_info(last_shed_age_seconds="0"),
     "memory_exhausted": everybody(report(5, INFO | {"used_memory_rss": "91", "total_system_memory": "100"})),
+    "memory_overcommitted": everybody(info=AUTOMATIC),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
@@ -111,6 +123,12 @@ HARMLESS = {
     "the settings of a member that catches up": everybody(
         report(4, INFO | {"backup.keep": "1"}), report(5, INFO | {"backup.keep": "8"}, caught_up=0)
     ),
+    "shards that have divided their machines": everybody(info=QUARTER),
+    "members of one shard on one machine": everybody(info=AUTOMATIC, hosts="aaabbb"),
+    "shards in containers": everybody(info=AUTOMATIC | {"container_memory_limit": "1000"}),
+    "shards that may be in containers": everybody(info=AUTOMATIC | {"container_memory_limit": ""}),
+    "shards with maxmemory": everybody(info=AUTOMATIC | {"maxmemory": "500"}),
+    "a development cluster": everybody(info=AUTOMATIC, hosts=["127.0.0.1"] * 6),
     "an older release": everybody(info=OLD_INFO),
 }
 
@@ -202,3 +220,31 @@ def test_top_keys_add_reads_but_not_writes_and_name_their_gaps() -> None:
 def test_an_eviction_policy_does_not_excuse_a_member_near_its_automatic_limit() -> None:
     reports = with_info(used_memory="91", maxmemory="0", maxmemory_effective="100", maxmemory_policy="allkeys-lru")
     assert [problem.kind for problem in assess(reports).problems] == ["memory_low"]
+
+
+@pytest.mark.parametrize("hosts", ["aaaaaa", "abcdea", ["127.0.0.1", "b", "c"] * 2])
+def test_each_shard_of_a_machine_counts_once(hosts) -> None:
+    [problem] = assess(everybody(info=AUTOMATIC, hosts=hosts)).problems
+    assert problem.text.endswith(f"memory of {hosts[0]}: the automatic limits of shards 1-2 add up to 100% of it")
+    assert problem.next_step.startswith("Divide the share with `CONFIG SET redis-memory-percent-max 25`")
+
+
+def test_a_shard_that_the_divided_share_would_fill_is_named() -> None:
+    [problem] = assess(everybody(report(1, AUTOMATIC | {"used_memory": "251"}), info=AUTOMATIC)).problems
+    assert problem.next_step.startswith("Add memory or move keys away from shard 1, which would get -OOM. Then run")
+
+
+@pytest.mark.parametrize(
+    ("info", "hosts", "remedy"),
+    [
+        (INFO, "abcabc", "raise maxmemory"),
+        (AUTOMATIC, "abcdef", "add memory, raise the limit with `CONFIG SET redis-memory-percent-max 60`"),
+        (QUARTER, "abcabc", "add memory, raise the limit with `CONFIG SET redis-memory-percent-max 30`"),
+        (AUTOMATIC, "abcabc", "add memory"),
+    ],
+)
+def test_the_remedy_for_a_full_shard_fits_its_limit_and_its_machine(info, hosts, remedy) -> None:
+    full = report(4, info | {"shard_memory_is_full": "1"}, hosts=hosts)
+    assert (
+        assess(everybody(full, info=info, hosts=hosts)).problems[0].next_step.startswith(f"Delete keys, {remedy}, or")
+    )

@@ -6,12 +6,14 @@ a directory as its root, and the user `raftkv` is the one that runs the tests. `
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import urllib.request
 from contextlib import suppress
+from fnmatch import fnmatch
 from pathlib import Path
 
 from tests.support import internal_errors
@@ -60,7 +62,11 @@ class Site:
         self.replaced = {} if has_proxy else {"10.0.0.10:6379": "10.0.0.2:7001"}
         """Placeholders in the manual -> what they stand for at present."""
 
+        self.variables = {"RAFTKV_BACKUP_LOG_EVERY": "1s", "RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"}
+        """Settings that fit the members to the test's machine and time."""
+
         self._services = {}
+        """(machine, unit) -> its process."""
 
     def __enter__(self):
         return self
@@ -76,7 +82,7 @@ class Site:
     def path(self, machine, name=""):
         """A file of a machine. A relative one is in the directory in which commands run."""
         root = self.directory / str(machine)
-        for folder in ("etc/raftkv", "etc/haproxy"):
+        for folder in ("etc/raftkv", "etc/haproxy", "etc/default", "etc/systemd/system"):
             (root / folder).mkdir(parents=True, exist_ok=True)
         return root / name.lstrip("/")
 
@@ -106,7 +112,8 @@ class Site:
             check=False,
         )
         if systemctl and done.returncode == 0:
-            self.systemctl(systemctl.split()[0], machine)
+            verb, *units = (word for word in shlex.split(systemctl) if not word.startswith("--"))
+            self.systemctl(verb, machine, *units)
         return done.returncode, done.stdout
 
     def run(self, commands, machine=OPERATOR):
@@ -138,32 +145,49 @@ class Site:
 
     # ---- systemd
 
-    def systemctl(self, verb, machine):
-        if verb == "reload":
-            self.signal(machine, signal.SIGUSR2 if machine == PROXY else signal.SIGHUP)
-        if verb in ("stop", "disable", "restart") and machine in self._services:
-            self.signal(machine, signal.SIGTERM)
-            assert self._services[machine].wait(PATIENCE_S) == 0
-            del self._services[machine]
-        if verb in ("start", "enable", "restart"):
-            self._start(machine)
+    def systemctl(self, verb, machine, *patterns):
+        """Without `patterns`, it concerns the machine's first service. As in systemd, they match only running units."""
+        running = [unit for at, unit in self._services if at == machine]
+        for pattern in patterns or [_first_unit(machine)]:
+            for unit in [each for each in running if fnmatch(each, pattern)] if "*" in pattern else [pattern]:
+                self._control(verb, machine, unit)
 
     def signal(self, machine, number):
-        self._services[machine].send_signal(number)
+        self._services[machine, _first_unit(machine)].send_signal(number)
 
-    def _start(self, machine):
+    def _control(self, verb, machine, unit):
+        if verb == "reload":
+            self._services[machine, unit].send_signal(signal.SIGUSR2 if machine == PROXY else signal.SIGHUP)
+        if verb in ("stop", "disable", "restart") and (machine, unit) in self._services:
+            self._services[machine, unit].terminate()
+            assert self._services[machine, unit].wait(PATIENCE_S) == 0
+            del self._services[machine, unit]
+        if verb in ("start", "enable", "restart"):
+            self._start(machine, unit)
+
+    def _start(self, machine, unit):
         if machine == PROXY:
-            command = ["haproxy", "-W", "-db", "-f", self.path(PROXY, "/etc/haproxy/haproxy.cfg")]
+            command, variables = ["haproxy", "-W", "-db", "-f", self.path(PROXY, "/etc/haproxy/haproxy.cfg")], {}
         else:
-            unit = self.translated((ROOT / "deploy/raftkv.service").read_text(), machine)
-            command = [sys.executable, "-m", "raftkv", *re.search("^ExecStart=.*? (.*)", unit, re.MULTILINE)[1].split()]
+            command, variables = self._read_unit(machine, unit)
         log = self.path(machine, "log.txt")
         with log.open("ab") as output:
             internal_errors.watch(log)
-            quicker = {"RAFTKV_BACKUP_LOG_EVERY": "1s", "RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"}
-            self._services[machine] = subprocess.Popen(
-                command, stdout=output, stderr=output, cwd=self.checkout, env=os.environ | quicker, process_group=0
+            env = os.environ | variables | self.variables
+            self._services[machine, unit] = subprocess.Popen(
+                command, stdout=output, stderr=output, cwd=self.checkout, env=env, process_group=0
             )
+
+    def _read_unit(self, machine, unit):
+        """Return its command and its variables. Those of EnvironmentFile win over those of Environment."""
+        name, at, instance = unit.partition("@")
+        text = self.translated((ROOT / f"deploy/{name}{at}.service").read_text().replace("%i", instance), machine)
+        lines = re.findall("(?m)^Environment=(.*)", text)
+        for file in re.findall("(?m)^EnvironmentFile=-(.*)", text):
+            with suppress(FileNotFoundError):
+                lines += Path(file).read_text().splitlines()
+        arguments = re.search("(?m)^ExecStart=.*? (.*)", text)[1].split()
+        return [sys.executable, "-m", "raftkv", *arguments], dict(line.split("=", 1) for line in lines)
 
     def log(self, machine):
         return self.path(machine, "log.txt").read_text()
@@ -225,6 +249,10 @@ class Site:
         for machine in machines:
             self.systemctl("stop", machine)
             shutil.rmtree(self.path(machine, "/var/lib/raftkv"))
+
+
+def _first_unit(machine):
+    return "haproxy" if machine == PROXY else "raftkv"
 
 
 def _own_id(name):

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from raftkv.cli.commands import app
+from raftkv.portable.resources import container_limit_bytes
 from tests.faults.topology import check_out
 from tests.integration.cluster import Member, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
@@ -66,6 +67,17 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
         [hot] = wait_until("a key is hot", lambda: hot_keys_while_reading(first), PATIENCE_S)
         assert (hot["key"], hot["slot"], hot["group"]) == ("a", 15495, 2)
         wait_until("the log names the problem", lambda: "shard 2 has no archive" in first.log_text(), PATIENCE_S)
+
+
+def test_the_remedy_for_shards_that_overcommit_their_machine_works(tmp_path) -> None:
+    with GroupedCluster(tmp_path, (1, 1)) as cluster:
+        first, _ = cluster
+        if not container_limit_bytes():
+            remedy = "CONFIG SET redis-memory-percent-max 25"
+            wait_for(first, "status", "the automatic limits of shards 1-2 add up to 100%", f"`{remedy}`")
+            wait_until("the members see it, too", lambda: "memory_overcommitted" in first.log_text(), PATIENCE_S)
+            wait_for(first, f"call {remedy}", "OK")
+        wait_for(first, "status", "healthy: 2 members")
 
 
 def hot_keys_while_reading(member: Member) -> list[dict[str, object]]:

@@ -39,7 +39,7 @@ from raftkv.group.status import GroupStatus
 from raftkv.health.agreement import compared_values
 from raftkv.health.report import keyspace_fields, own_key_counts
 from raftkv.portable.polling import MULTIPLEXING_API
-from raftkv.portable.resources import available_bytes, peak_resident_bytes, resident_bytes
+from raftkv.portable.resources import available_bytes, container_limit_bytes, peak_resident_bytes, resident_bytes
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.memory import PROGRAM
 from raftkv.runtime.partial_writes import partial_write_fields
@@ -197,6 +197,7 @@ def _memory(frontend: Frontend) -> Fields:
         **frontend.replica.machine_view.info("Memory"),
         "total_system_memory": system_bytes,
         "total_system_memory_human": human(system_bytes),
+        "container_memory_limit": container_limit_bytes(),
         "maxmemory": limit_bytes,
         "maxmemory_human": human(limit_bytes),
         "maxmemory_effective": frontend.memory_limit_bytes,
@@ -577,6 +578,7 @@ def health_fields(frontend: Frontend) -> Fields:
         "used_memory": frontend.memory.used_bytes(),
         "used_memory_rss": resident_bytes(),
         "total_system_memory": available_bytes(),
+        "container_memory_limit": container_limit_bytes(),
         "maxmemory": frontend.settings.redis.memory_bytes_max,
         "maxmemory_effective": frontend.memory_limit_bytes,
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
