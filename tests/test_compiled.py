@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from math import inf, nan
 from pathlib import Path
-from types import MethodType
+from types import MethodType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -32,6 +32,7 @@ from raftkv.redis.math import geohash, hll
 from raftkv.redis.rdb import listpack
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.types.string import rope
+from raftkv.redis.used_keys import COUNTED
 from raftkv.testing.simulator.simulation import run as simulate
 from raftkv.wire.resp_encode import encode
 from tests.redis_machine.casework import START_MS, context
@@ -569,12 +570,16 @@ def test_a_cluster_does_the_same_without_compiled_functions() -> None:
 # ---- shards
 
 TAGGED_KEYS = st.lists(st.sampled_from([b"{", b"}", b"a", b"b", b"\0", b"\xff"]), max_size=6).map(b"".join)
-KEY_STEPS = {b"GET": 0, b"MGET": 1, b"MSET": 2}
+KEY_STEPS = {b"GET": 0, b"MGET": 1, b"MSET": 2, b"EVAL": COUNTED}
 BY_SLOT = bytes(1 + slot % 3 for slot in range(16384))
 SLOT_TABLES = ((b"{", BY_SLOT[::-1]), (b"a", [7] * len(BY_SLOT)), (b"", BY_SLOT))
 SIMPLE_COMMANDS = st.builds(
     lambda name, keys: [name, *keys * (KEY_STEPS[name] or 1)],
-    st.sampled_from(list(KEY_STEPS)),
+    st.sampled_from([b"GET", b"MGET", b"MSET"]),
+    st.lists(TAGGED_KEYS, min_size=1, max_size=3),
+) | st.builds(
+    lambda count, keys: [b"EVAL", b"script", count, *(b"a" + key for key in keys[1:]), keys[0]],
+    st.sampled_from([b"1", b"1", b"2", b"3", b"0", b"01", b"10", b"100", b"x", b""]),
     st.lists(TAGGED_KEYS, min_size=1, max_size=3),
 )
 
@@ -597,6 +602,13 @@ def test_dividing_commands_among_shards(clients) -> None:
     check("groups_of_commands", commands, KEY_STEPS, SLOT_TABLES, -3)
     check("groups_of_clients", commands, KEY_STEPS, SLOT_TABLES, [*map(len, clients)], 3)
     check("partition", commands, KEY_STEPS, SLOT_TABLES)
+
+
+@given(SIMPLE_COMMANDS | st.just([b"MSET", b"a"]), st.sets(TAGGED_KEYS), st.none() | TAGGED_KEYS)
+def test_keys_within_reach(argv, declared, start) -> None:
+    python, native = compiled.NATIVE_VERSIONS["is_surely_within"]
+    reach, steps = SimpleNamespace(declared=declared, start=start), {b"GET": 0, b"MGET": 1, b"MSET": 2}
+    assert native(reach, steps, argv) == python(reach, steps, argv)
 
 
 @given(st.lists(st.none() | st.binary(max_size=5) | st.just(7), max_size=4), st.booleans(), st.integers(1, 9))

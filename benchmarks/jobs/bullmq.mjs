@@ -1,11 +1,13 @@
-// `node bullmq.mjs PORT IN_FLIGHT WARMUP_SECONDS SECONDS`: one queue and its workers in BullMQ. Each completed job is
-// replaced by a new one. Prints one line after the warm-up, and then the fields of a LoadResult.
+// `node bullmq.mjs PORT,... DATABASE PREFIX IN_FLIGHT WARMUP_SECONDS SECONDS`: one queue and its workers in BullMQ. Each
+// completed job is replaced by a new one. Prints one line after the warm-up, and then the fields of a LoadResult.
 
 import assert from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 
-const [port, inFlight, warmupSeconds, seconds] = process.argv.slice(2).map(Number);
+const [portList, database, prefix, ...numbers] = process.argv.slice(2);
+const ports = portList.split(",").map(Number);
+const [inFlight, warmupSeconds, seconds] = numbers.map(Number);
 const PATIENCE_SECONDS = 60;
 // A single worker fetches its jobs one after the other, which would measure only the latency of a write.
 const WORKERS = 10;
@@ -16,11 +18,16 @@ function fail(error) {
   process.exit(1);
 }
 
-const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null };
-const queue = new Queue("jobs", { connection, defaultJobOptions: { removeOnComplete: true } });
+function optionsOf(client) {
+  const port = ports[client % ports.length];
+  return { prefix, connection: { host: "127.0.0.1", port, db: Number(database), maxRetriesPerRequest: null } };
+}
+
+const queue = new Queue("jobs", { ...optionsOf(0), defaultJobOptions: { removeOnComplete: true } });
 const onCompleted = new Map();
 for (let count = 0; count < WORKERS; count++) {
-  const worker = new Worker("jobs", async ({ data }) => data.number, { connection, concurrency: inFlight / WORKERS });
+  const options = { ...optionsOf(count + 1), concurrency: inFlight / WORKERS };
+  const worker = new Worker("jobs", async ({ data }) => data.number, options);
   worker.on("completed", (job, number) => onCompleted.get(number)());
   worker.on("error", fail);
 }

@@ -9,15 +9,16 @@ from __future__ import annotations
 import select
 import socket
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import cycle
 from typing import Any
 
 import hiredis
 
 from benchmarks import loadgen
 from benchmarks.loadgen import GeneratorFailed, LoadResult
-from benchmarks.loads import Plan
+from benchmarks.loads import CLIENTS, Plan
 
 PATIENCE_S = 30.0
 """A job that is not done so long after the end of its round is lost."""
@@ -32,6 +33,18 @@ class Round:
     generator: loadgen.Generator
     start_meter: Callable[[], None]
     """A load calls this after its preparation. `LoadResult.total_ops` counts the jobs from then on."""
+
+    clients: int = CLIENTS
+    other_ports: Sequence[int] = ()
+    """The connections of libraries are divided evenly among all `ports`."""
+
+    database: int = 0
+    prefix: str = ""
+    """Where the keys of libraries are. Celery knows only the database."""
+
+    @property
+    def ports(self) -> list[int]:
+        return [self.port, *self.other_ports]
 
 
 class Connection:
@@ -84,11 +97,12 @@ class Clients:
         self._started = 0
         self._is_over = False
         self._round = round_
+        self._ports = cycle(round_.ports)
         self._epoll = select.epoll()
         self._connections: dict[int, Connection] = {}
 
     def connect(self) -> Connection:
-        connection = Connection(self._round.port)
+        connection = Connection(next(self._ports))
         self._connections[connection.socket.fileno()] = connection
         self._epoll.register(connection.socket, select.EPOLLIN)
         return connection

@@ -15,6 +15,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+import threading
 from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
@@ -23,7 +24,6 @@ from benchmarks.conditions import package_version
 from benchmarks.jobs.clients import PATIENCE_S, Client, Clients, Round
 from benchmarks.jobs.recording import Request, record_celery, record_limits
 from benchmarks.loadgen import GeneratorFailed, LoadResult, Step, Workload
-from benchmarks.loads import CLIENTS
 from benchmarks.peers.base import CHECKOUT, Unavailable
 from benchmarks.peers.redis import RedisReplicas
 from benchmarks.resp import pack
@@ -35,12 +35,16 @@ NODE_WARMUPS = 4
 """Node.js gets a longer warm-up than other clients, for its JIT compiler."""
 
 LIMITED_USERS = 10_000
+_RECORDING = threading.Lock()
+"""A recording sees the requests of all threads."""
 
 UUID = re.compile(rb"([0-9a-f]{8}-(?:[0-9a-f]{4}-){3})[0-9a-f]{12}")
 TASK_ID = b"id#%09d"
 """Replaces the last 12 digits of each UUID, so the lengths in a request stay right."""
 ANY_TASK_ID = re.compile(rb"id#\d{9}")
 RECORDED_ID = TASK_ID % 0
+TASKS_PER_DATABASE = 10**8
+"""All databases share the channels, which are named after the tasks."""
 
 
 def prepare(loads: Collection[str]) -> list[str]:
@@ -76,7 +80,8 @@ def _node_directory() -> Path:
 
 
 def bullmq(round_: Round) -> LoadResult:
-    arguments = (round_.port, CLIENTS, NODE_WARMUPS * round_.plan.warmup_s, round_.plan.load_s)
+    place = (",".join(map(str, round_.ports)), round_.database, f"{round_.prefix}bull")
+    arguments = (*place, round_.clients, NODE_WARMUPS * round_.plan.warmup_s, round_.plan.load_s)
     argv = ["node", str(_node_directory() / BULLMQ_SCRIPT.name), *map(str, arguments)]
     last_line = ""
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
@@ -94,17 +99,23 @@ def bullmq(round_: Round) -> LoadResult:
 
 def limits(round_: Round) -> LoadResult:
     """The script answers a refused request with nil, which the load generator reports as an error."""
-    [command] = record_limits(round_.port, user="__number__").commands
+    command = _limits_command(round_.port, round_.prefix)
     round_.start_meter()
     return round_.generator.run(
-        round_.port,
-        Workload(steps=[Step([b" ".join(command).decode()])]),
-        clients=CLIENTS,
+        round_.ports,
+        Workload(steps=[Step([command])]),
+        clients=round_.clients,
         pipeline=1,
         seconds=round_.plan.load_s,
         warmup_s=round_.plan.warmup_s,
         keyspace=LIMITED_USERS,
     )
+
+
+def _limits_command(port: int, prefix: str) -> str:
+    with _RECORDING:
+        [command] = record_limits(port, user=f"{prefix}__number__").commands
+    return b" ".join(command).decode()
 
 
 # ---- Celery
@@ -146,12 +157,13 @@ def _celery_task() -> CeleryTask:
 
 def celery(round_: Round) -> LoadResult:
     task, clients = _celery_task(), Clients(round_)
-    return clients.run(role(clients, task) for role in (_celery_worker, _celery_application) for _ in range(CLIENTS))
+    roles = [_celery_worker] * round_.clients + [_celery_application] * round_.clients
+    return clients.run(role(clients, task, round_.database) for role in roles)
 
 
-def _celery_worker(clients: Clients, task: CeleryTask) -> Client:
+def _celery_worker(clients: Clients, task: CeleryTask, database: int) -> Client:
     connection = clients.connect()
-    yield connection.request(task.greeting)
+    yield connection.request(task.greeting + pack("SELECT", database), 2)
     while True:
         [popped] = yield connection.request(task.pop)
         if popped is None:
@@ -161,13 +173,13 @@ def _celery_worker(clients: Clients, task: CeleryTask) -> Client:
             yield connection.request(request.data.replace(RECORDED_ID, task_id), len(request.commands))
 
 
-def _celery_application(clients: Clients, task: CeleryTask) -> Client:
+def _celery_application(clients: Clients, task: CeleryTask, database: int) -> Client:
     """A task is done when its result has arrived on the task's own channel."""
     commands, subscriber = clients.connect(), clients.connect()
-    yield commands.request(task.greeting)
+    yield commands.request(task.greeting + pack("SELECT", database), 2)
     yield subscriber.request(task.greeting)
     for number in clients.job_numbers():
-        task_id = TASK_ID % number
+        task_id = TASK_ID % (database * TASKS_PER_DATABASE + number)
         has_result = False
         for request in task.of_application:
             name = request.name

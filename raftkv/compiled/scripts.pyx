@@ -12,7 +12,7 @@ from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
 from cpython.ref cimport Py_XDECREF
 from libc.math cimport fabs
 from libc.stdint cimport int64_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
 cdef extern from "Python.h":
     PyObject *PyIter_Next(object) except? NULL
@@ -153,6 +153,25 @@ cdef int64_t _total_bytes(list values) except -2:
     return size
 
 
+cpdef bint is_surely_within(reach, dict steps, list argv) except -1:
+    cdef Py_ssize_t at = 1, least, arguments = len(argv) - 1
+    cdef Py_ssize_t step = steps.get(argv[0], -1) if arguments > 0 else -1
+    if step < 0 or (step and arguments % step):
+        return False
+    start = reach.start
+    while at <= arguments:
+        key = argv[at]
+        if start is None:
+            if key not in reach.declared:
+                return False
+        else:
+            least = PyBytes_Size(start)
+            if PyBytes_Size(key) < least or memcmp(PyBytes_AsString(key), PyBytes_AsString(start), least):
+                return False
+        at += step or arguments
+    return True
+
+
 def execute(caller, list argv not None, steps, bint is_seen, /):
     cdef Py_ssize_t length = len(argv), arity, least, for_word
     cdef int64_t size = _total_bytes(argv)
@@ -166,8 +185,10 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
     if size >= BYTES_PER_STEP:
         runtime = caller.runtime
         _spend(runtime, size // <int64_t>runtime.rules.copied_bytes)
-    found = (<dict>caller.allowed).get(argv[0])
-    handler, arity, writes, least, for_word = <tuple>(caller.permitted(argv) if found is None else found)
+    found, reach = (<dict>caller.allowed).get(argv[0]), caller.reach
+    if found is None or (reach is not None and not is_surely_within(reach, caller.keys.key_steps, argv)):
+        found = caller.permitted(argv)
+    handler, arity, writes, least, for_word = <tuple>found
     if length != arity and (arity > 0 or length < -arity):
         caller.permitted(argv)  # it raises the error
     if for_word:

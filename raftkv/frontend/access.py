@@ -16,7 +16,7 @@ from raftkv.commands.keys import hash_slot, keys_of
 from raftkv.commands.refusals import READ_ONLY_REPLICA
 from raftkv.commands.replies import Error, Reply, printable, unknown_command, wrong_arity
 from raftkv.commands.unsupported import LEFT_OUT
-from raftkv.frontend.cluster_node import is_cluster_client, is_served_by_replica, replica_refusal
+from raftkv.frontend.cluster_node import is_cluster_client, is_served_by_replica, may_be_for_node, replica_refusal
 from raftkv.frontend.cluster_view import host_and_port, is_cluster
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
@@ -241,6 +241,14 @@ def may_be_for_other_group(frontend: Frontend, commands: list[list[bytes]]) -> b
         and redirects_to_groups(frontend)
         and groups.routing.placement.group_of_plain(commands, IN_DATABASE_0) != groups.number
     )
+
+
+def may_be_redirected(client: ClientState, commands: list[list[bytes]]) -> bool:
+    """Whether a member that redirects has to look at the commands of a transaction one by one. Hot."""
+    frontend = client.frontend
+    if not frontend.replica.leads:
+        return True
+    return client.db == DATABASE and (may_be_for_other_group(frontend, commands) or may_be_for_node(frontend, commands))
 
 
 def _for_other_group(client: ClientState, spec: Command, argv: list[bytes]) -> Error | None:

@@ -26,7 +26,7 @@ from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, LOCAL, READ, Command, Kind
 from raftkv.commands.replies import Error, Reply
-from raftkv.frontend.access import may_be_for_other_group, redirection, redirects_to_groups
+from raftkv.frontend.access import may_be_for_other_group, may_be_redirected, redirection, redirects_to_groups
 from raftkv.frontend.client_batch import BATCH_BYTES_MAX, ClientBatch, FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.cluster_view import is_cluster
@@ -43,6 +43,7 @@ from raftkv.frontend.transaction import exec_request, whole_transaction
 from raftkv.frontend.transaction_batch import TransactionBatch
 from raftkv.group.request import Request
 from raftkv.machine.envelope import unwrap
+from raftkv.machine.internal_commands import watch_command
 from raftkv.net.event_loop import receive_each
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_parse import whole_commands
@@ -91,9 +92,9 @@ class FastPath:
         self._batches: dict[int, ClientBatch] = {}
         """The commands of this pass, by kind. The batch of kind LOCAL has only PUBLISH."""
 
-        self._transactions: dict[tuple[Kind, bytes, object], TransactionBatch] = {}
-        """The WATCHes and transactions of this pass, by kind, internal command and shard. WATCHes need no log entry,
-        unless their request has an EXEC."""
+        self._transactions: dict[tuple[Kind, bytes], TransactionBatch] = {}
+        """The WATCHes and transactions of this pass, by kind and internal command. WATCHes need no log entry, unless
+        their request has an EXEC."""
 
         self._multis: list[list[bytes]] = []
         """The MULTI commands of this pass. They never reach the machine, so they are counted here."""
@@ -200,7 +201,7 @@ class FastPath:
         if wait_ms is None:
             return self._add_prepared(client, [argv], size_bytes)
         cost = blocking_cost(argv)
-        if isinstance(wait_ms, Error) or _may_be_redirected(client, spec, argv) or not self._spend(LOCAL_COST + cost):
+        if isinstance(wait_ms, Error) or _may_get_moved(client, spec, argv) or not self._spend(LOCAL_COST + cost):
             return False
         if needs_first_try(client, spec, argv):
             batch = self._join_batch(spec.kind, client, [argv], size_bytes, cost)
@@ -212,7 +213,9 @@ class FastPath:
 
     def _add_watch(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
         frontend, argv = self._frontend, commands[0]
-        if len(commands) > 1 or is_cluster(frontend) or not is_allowed(client, argv) or _watches_much(client):
+        if len(commands) > 1 or not is_allowed(client, argv) or _watches_much(client):
+            return False
+        if is_cluster(frontend) and may_be_redirected(client, [watch_command(argv[1:])]):
             return False
         request = frontend.commands[argv[0]].handler(client, argv)
         if not isinstance(request, ForMachine):  # it has changed nothing
@@ -256,9 +259,7 @@ class FastPath:
         return batch
 
     def _add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> None:
-        routing = self._frontend.replica.groups.routing
-        route = None if routing is None else routing.placement.route_of(request.argv, client.db)
-        key = request.kind, request.argv[0], route
+        key = request.kind, request.argv[0]
         batch = self._transactions.get(key)
         if batch is None:
             batch = self._transactions[key] = TransactionBatch(self._frontend.event_loop, self._resp3, self._readonly)
@@ -280,8 +281,13 @@ class FastPath:
         if self._multis:
             frontend.meter.end(frontend.meter.begin(), self._multis)
             self._multis = []
-        for (kind, _, _), batch in batches.items():
-            frontend.replica.router.submit(_request_of(kind, batch))
+        routing = frontend.replica.groups.routing
+        for (kind, _), batch in batches.items():
+            if routing is None:
+                frontend.replica.router.submit(_request_of(kind, batch))
+                continue
+            for route, part in batch.divided(routing.placement.routes_of(batch.commands, batch.databases)).items():
+                routing.submit_to(route, _request_of(kind, part))
 
     def _submit_commands(self) -> None:
         """Have the commands executed, those that write first."""
@@ -336,7 +342,7 @@ class FastPath:
         return list(parts.values())
 
 
-def _may_be_redirected(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
+def _may_get_moved(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
     frontend = client.frontend
     return redirection(client, spec, argv) is not None or (not client.db and may_be_for_other_group(frontend, [argv]))
 

@@ -26,7 +26,7 @@ from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend import procedure_transactions
-from raftkv.frontend.access import database_after, is_quick, too_large, transaction_refusal
+from raftkv.frontend.access import database_after, is_quick, may_be_redirected, too_large, transaction_refusal
 from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_served_by_replica, is_writing_script
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
@@ -112,12 +112,12 @@ def whole_transaction(
         or not frontend.commands.checked_in_multi.isdisjoint(map(_name_of, queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
         or frontend.replica.memory_is_full  # queuing may be refused
-        or settings.routing == "redirect"  # a command may get MOVED
     ):
         return None
     if rights is not None and not (rights.allows(multi, client.db) and rights.allows(commands[stop], client.db)):
         return None
-    return prepare(client, queued, cost_max)
+    prepared = prepare(client, queued, cost_max)
+    return None if prepared and settings.routing == "redirect" and may_be_redirected(client, queued) else prepared
 
 
 def exec_request(client: ClientState, queued: PreparedCommands) -> ForMachine:

@@ -48,11 +48,27 @@ class TransactionBatch(SharedBatch, eq=False):
         if client.exec_watches:
             self.local_watches[len(self.clients)] = client.exec_watches
             client.exec_watches = []
+        self._add(client, request, _replies_before(sent_count - 1))
+
+    def _add(self, client: FastPathClient, request: ForMachine, first_replies: Encoded) -> None:
         self.add(client, [request.argv])
         self.requests.append(request)
-        self.first_replies.append(_replies_before(sent_count - 1))
+        self.first_replies.append(first_replies)
         self.size_bytes += sum(map(len, request.argv))
         self.cost += request.cost
+
+    def divided(self, routes: Sequence[object]) -> dict[object, TransactionBatch]:
+        """Return a batch for each route. `routes`: that of each client."""
+        distinct = dict.fromkeys(routes)
+        if len(distinct) < 2:
+            return dict.fromkeys(distinct, self)
+        parts = {route: TransactionBatch(self.event_loop, self.resp3, self.readonly) for route in distinct}
+        for position, route in enumerate(routes):
+            part = parts[route]
+            if position in self.local_watches:
+                part.local_watches[len(part.clients)] = self.local_watches[position]
+            part._add(self.clients[position], self.requests[position], self.first_replies[position])
+        return parts
 
     def on_read_ahead(self, replies: list[Reply], start: int, stop: int) -> None:
         """Nothing can be prepared, because translating a reply releases watches."""

@@ -33,6 +33,7 @@ from raftkv.machine.internal_commands import (
     WRAPPERS,
     WatchedTransaction,
     decode_transaction,
+    watch_command,
 )
 
 _ONCE: Final = b"raft.once"
@@ -45,14 +46,11 @@ ENVELOPE_NAMES: Final = frozenset(
 ONLY_TRANSACTIONS: Final = frozenset({EXEC.lower()})
 """The `names_of` commands that are all transactions without wrappers."""
 
-ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - {
-    LIMITED,
-    WITH_MESSAGES,
-    AS_REPLICA,
-    REWATCH,
-    PROVISIONAL,
-}
-"""These may need another shard than that of their database. The others only contain a script or a WATCH."""
+_ROUTED_LIKE_INNER: Final = frozenset({LIMITED, WITH_MESSAGES, AS_REPLICA, REWATCH, PROVISIONAL})
+"""These only contain a script or a WATCH."""
+
+ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - _ROUTED_LIKE_INNER
+"""These may need another shard than that of their database."""
 
 
 class SessionStamp(msgspec.Struct, frozen=True, gc=False):
@@ -207,6 +205,39 @@ def commands_in(command: list[bytes]) -> list[list[bytes]]:
     envelope = decode_envelope(command)
     transaction = envelope.transaction()
     return [envelope.sent] if transaction is None else [*map(unwrap, transaction.commands)]
+
+
+# ---- whole batches, for routing
+
+
+def as_routed(commands: list[list[bytes]]) -> list[list[bytes]]:
+    """Return the commands without an outer wrapper that has no effect on their route, such as permissions. Hot."""
+    return [argv[2:] if len(argv) > 2 and argv[0] in _ROUTED_LIKE_INNER else argv for argv in commands]
+
+
+def queued_together(transactions: list[list[bytes]]) -> tuple[list[list[bytes]], dict[int, int]] | None:
+    """Return all that these EXECs without wrappers contain, as commands with their databases. A watched key becomes a
+    WATCH. None: one of them is empty, or no such EXEC. Hot."""
+    commands: list[list[bytes]] = []
+    databases: dict[int, int] = {}
+    for argv in transactions:
+        if len(argv) != 2 or argv[0] != EXEC:
+            return None
+        try:
+            each = decode_transaction(argv[1])
+        except msgspec.DecodeError:
+            return None
+        if not each.commands:
+            return None
+        for position, database in each.databases.items():
+            if not 0 <= position < len(each.commands):
+                return None
+            databases[len(commands) + position] = database
+        commands += each.commands
+        for database, key, _ in each.watched:
+            databases[len(commands)] = database
+            commands.append(watch_command([key]))
+    return (commands, databases) if commands and all(commands) else None
 
 
 # ---- transactions without wrappers, which raftkv unwraps for a custom machine

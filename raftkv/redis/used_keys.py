@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.acl.rights import SCRIPTS
 from raftkv.commands.command import WRITE, Command, Scope
 from raftkv.commands.keys import keys_of
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
@@ -22,6 +23,7 @@ from raftkv.machine.internal_commands import (
     INTERNAL_SCOPES,
     LATER_READS,
     READ_CATALOG,
+    WATCH,
     WatchedTransaction,
     decode_needs,
 )
@@ -32,6 +34,10 @@ from raftkv.redis.engine.reach import common_slot
 KeySteps = dict[bytes, int]
 """The name of each *simple* command -> how many arguments belong to each of its keys, or 0 if it has only one key."""
 
+COUNTED: Final = -2
+"""The step of a script, which says how many keys it has. Only `CommandKeys.route_steps` has scripts."""
+
+_KEY_COUNTS: Final = {b"%d" % count: count for count in range(1, 100)}
 
 _REACHING: Final = frozenset(b"eval eval_ro evalsha evalsha_ro fcall fcall_ro sort sort_ro".split())
 
@@ -55,12 +61,20 @@ class ResolvedCommand(msgspec.Struct, frozen=True, gc=False):
     transaction: WatchedTransaction | None
 
 
+def _counted_keys(argv: list[bytes]) -> list[bytes]:
+    """Return the keys of a script. Empty unless it has a usual number of them."""
+    end = 3 + _KEY_COUNTS.get(argv[2], 0) if len(argv) > 3 else 0
+    return argv[3:end] if end <= len(argv) else []
+
+
 def simple_keys_of(argv: list[bytes], steps: KeySteps) -> list[bytes]:
     """Empty if the command is not simple."""
     if not argv or (step := steps.get(argv[0])) is None:
         return []
     if not step:
         return argv[1:2]
+    if step == COUNTED:
+        return _counted_keys(argv)
     return [] if (len(argv) - 1) % step else argv[1::step]
 
 
@@ -87,6 +101,10 @@ class CommandKeys:
             name: spec.keys[2] for name, spec in commands.items() if spec.scope == "each key" and spec.keys[1] == -1
         }
         self.key_steps: KeySteps = splittable | dict.fromkeys(self.with_one_key, 0)
+        scripts = (name for name, spec in commands.items() if spec.name in SCRIPTS)
+        self.route_steps: KeySteps = self.key_steps | dict.fromkeys(scripts, COUNTED) | {WATCH: 1}
+        """Only for finding the group of a command. A script cannot be split, and its locks cover more than its keys."""
+
         self._resolved: dict[int, ResolvedCommand] = {}
         """By the `id` of the command. Each entry keeps its command alive, so no other list can get this id."""
 
@@ -246,8 +264,8 @@ def _keys_by_spec(spec: Command, argv: list[bytes]) -> list[bytes]:
     if "movablekeys" not in spec.flags:
         first, last, step = spec.keys
         return argv[first : last + 1 or None : step] if first else []
-    if spec.group == "scripting" and argv[2] == b"1":  # hot, and `keys_of` is slow
-        return argv[3:4]
+    if spec.name in SCRIPTS and (keys := _counted_keys(argv)):  # hot, and `keys_of` is slow
+        return keys
     if spec.name in ("georadius", "georadiusbymember"):  # the key specs find the first STORE, but the last one counts
         return [argv[1], *(key for option, key in pairwise(argv[5:]) if option.lower() in (b"store", b"storedist"))]
     return [key for key, _ in keys_of(spec, argv) or ()]

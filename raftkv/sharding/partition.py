@@ -1,7 +1,7 @@
 """Divides many commands of a spread database among the groups at once. Hot.
 
 These functions know only *simple* commands, which have one key or can be split by their keys (`CommandKeys.key_steps`).
-They return None if they meet any other.
+With `CommandKeys.route_steps`, so is a script whose keys one group has. They return None if they meet any other.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from raftkv.commands.slots import SlotTables, group_in
 from raftkv.compiled import has_compiled
-from raftkv.redis.used_keys import KeySteps, simple_keys_of
+from raftkv.redis.used_keys import COUNTED, KeySteps, simple_keys_of
 
 _T = TypeVar("_T")
 
@@ -30,7 +30,12 @@ def _places(commands: list[list[bytes]], steps: KeySteps, tables: SlotTables) ->
         if not (keys := simple_keys_of(argv, steps)):
             return None
         groups = [group_in(tables, key) for key in keys]
-        places.append(groups[0] if len(set(groups)) == 1 else (argv, groups))
+        if len(set(groups)) == 1:
+            places.append(groups[0])
+        elif steps[argv[0]] == COUNTED:
+            return None
+        else:
+            places.append((argv, groups))
     return places
 
 

@@ -23,7 +23,14 @@ from raftkv.commands.replies import Error
 from raftkv.commands.slots import SPREAD, WHOLE_SLOT, DatabaseOwner
 from raftkv.group.request import Request, databases_of, names_of
 from raftkv.group.system.commands import SYSTEM_COMMANDS
-from raftkv.machine.envelope import ONLY_TRANSACTIONS, ROUTED_BY_CONTENT, decode_envelope, unwrap
+from raftkv.machine.envelope import (
+    ONLY_TRANSACTIONS,
+    ROUTED_BY_CONTENT,
+    as_routed,
+    decode_envelope,
+    queued_together,
+    unwrap,
+)
 from raftkv.machine.internal_commands import (
     INTERNAL_SCOPES,
     LAST_CHANGE,
@@ -34,7 +41,7 @@ from raftkv.redis.engine.reach import common_slot
 from raftkv.redis.used_keys import CommandKeys, ResolvedCommand
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_with_branch
-from raftkv.sharding.partition import groups_of_commands
+from raftkv.sharding.partition import groups_of_clients, groups_of_commands
 from raftkv.sharding.table import NEVER_MOVED, share_digest
 
 
@@ -91,6 +98,7 @@ class Placement:
     ) -> None:
         self.keys = keys
         self.crosses_slots = crosses_slots
+        self._steps = keys.route_steps if crosses_slots else keys.key_steps
         self._special = frozenset(map(bytes.lower, _special_names(keys.commands)))
         self.owners = owners
         self._owners = {number: owners.get(number, NEVER_MOVED) for number in range(databases)}
@@ -114,6 +122,8 @@ class Placement:
             return _common_group(simple)
         names = names_of(commands)
         are_transactions = names == ONLY_TRANSACTIONS
+        if are_transactions and (group := self._group_of_transactions(commands)) is not None:
+            return group
         if not are_transactions and not self._special.isdisjoint(names):
             return None
         routes: set[CommandRoute | None] = set(map(self.groups.get, databases_of(commands, databases)))
@@ -124,24 +134,38 @@ class Placement:
         route = routes.pop() if len(routes) == 1 else None
         return route if isinstance(route, int) else None
 
+    def _group_of_transactions(self, transactions: list[list[bytes]]) -> int | None:
+        """Route all queued commands at once. None: these are no transactions, or each needs a closer look. Hot."""
+        if (queued := queued_together(transactions)) is None:
+            return None
+        commands, databases = queued
+        if self.spread and (simple := self._routes_of_simple(commands, databases)):
+            return _common_group(simple)
+        group, *others = set(map(self.groups.get, databases_of(commands, databases)))
+        return None if others or group == SPREAD or not self._special.isdisjoint(names_of(commands)) else group
+
     def routes_of(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> Sequence[CommandRoute]:
         """Return `route_of` for each command. Hot in a spread database."""
         if (simple := self._routes_of_simple(commands, databases)) is not None:
             return simple
-        routes: list[CommandRoute] = []
-        for position, argv in enumerate(commands):
-            database = databases.get(position, 0)
-            owner = self.spread.get(database)
-            if owner is not None and argv[0] in self.keys.with_one_key and len(argv) > 1:
-                routes.append(owner.group_of(argv[1]))
-            else:
-                routes.append(self.route_of(argv, database))
-        return routes
+        if (group := self._group_of_transactions(commands)) is not None:
+            return [group] * len(commands)
+        return [self.route_of(argv, databases.get(position, 0)) for position, argv in enumerate(commands)]
 
     def _routes_of_simple(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[int | Fanout] | None:
         if (owner := self.spread_for(commands, databases)) is None:
             return None
-        return groups_of_commands(commands, self.keys.key_steps, owner.tables, _CROSS_SHARD)
+        routes = groups_of_commands(commands, self._steps, owner.tables, _CROSS_SHARD)
+        return routes or groups_of_commands(as_routed(commands), self._steps, owner.tables, _CROSS_SHARD)
+
+    def groups_of_clients(
+        self, commands: list[list[bytes]], databases: Mapping[int, int], counts: list[int], parts_max: int
+    ) -> Sequence[object] | None:
+        """See the function of this name. None unless all commands are simple, and for one spread database."""
+        if (owner := self.spread_for(commands, databases)) is None:
+            return None
+        groups = groups_of_clients(commands, self._steps, owner.tables, counts, parts_max)
+        return groups or groups_of_clients(as_routed(commands), self._steps, owner.tables, counts, parts_max)
 
     def spread_for(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> DatabaseOwner | None:
         """Return the owner, if all these commands are for the same spread database."""
@@ -151,8 +175,9 @@ class Placement:
         return None if others else self.spread.get(first)
 
     def route_of(self, command: list[bytes], database: int) -> CommandRoute:
-        if command[0] in _SCRIPT_NAMES and len(command) > 3 and command[2] == b"1" and database in self.spread:
-            return self.spread[database].group_of(command[3])  # hot
+        owner = self.spread.get(database)
+        if owner is not None and (simple := groups_of_commands([command], self._steps, owner.tables, _CROSS_SHARD)):
+            return simple[0]  # hot
         resolved = self.keys.resolve(command)
         argv = resolved.envelope.argv
         scope = _scope_of(resolved)

@@ -33,7 +33,6 @@ from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.entries import Change, groups_command
 from raftkv.sharding.gathering import gather, needs_round
 from raftkv.sharding.ownership import Ownership
-from raftkv.sharding.partition import groups_of_clients
 from raftkv.sharding.pipelines import PARTS_MAX, client_by_client, in_order, may_all_join, merge_parts, stops_of
 from raftkv.sharding.placement import CommandRoute, Fanout, Placement
 from raftkv.sharding.remote_group import ChangeSubscription, RemoteGroup
@@ -166,13 +165,17 @@ class Routing(Part):
 
     def submit(self, request: Request) -> None:
         """Like `Replica.submit`, for any keys."""
-        if self.scripts.concerns(request):
-            request.since_ms = self._node.now_ms
-            self._delay(request, request.since_ms)
-            return self.wake()
         group = None
         if self._table is not None and request.kind is not Kind.ADMIN and request.route is None:
             group = self.placement.group_of_plain(request.commands, request.databases)
+        self._submit_to_group(group, request)
+
+    def _submit_to_group(self, group: int | None, request: Request) -> None:
+        """`group`: that of all commands. None: it has to be found for each client."""
+        if self.scripts.concerns(request, may_cross=group is None):
+            request.since_ms = self._node.now_ms
+            self._delay(request, request.since_ms)
+            return self.wake()
         if group == self.number or not request.commands:
             return self._replica.submit(request)
         request.since_ms = self._node.now_ms
@@ -182,20 +185,19 @@ class Routing(Part):
         self, commands: list[list[bytes]], databases: Mapping[int, int], counts: list[int]
     ) -> Sequence[object] | None:
         """Return the `groups_of_clients`, if all commands are simple, and for one spread database."""
-        placement = self.placement
-        if self._table is None or (owner := placement.spread_for(commands, databases)) is None:
-            return None
-        return groups_of_clients(commands, placement.keys.key_steps, owner.tables, counts, PARTS_MAX)
+        return None if self._table is None else self.placement.groups_of_clients(commands, databases, counts, PARTS_MAX)
 
     def submit_to(self, destination: object, request: Request) -> None:
         """Like `submit`, for clients that have the same one of the `destinations`. If it is several groups, they are
         one transaction unless that is refused. So none waits for a group that it does not need. Hot."""
         request.since_ms = self._node.now_ms
-        if destination == self.number:
-            self._replica.submit(request)
-        elif isinstance(destination, int):
-            self._send(destination, request)
-        elif destination and self.batches.has_rounds and may_all_join(request.commands, self.placement.keys):
+        if isinstance(destination, int) and self._table is not None:
+            self._submit_to_group(destination, request)
+        elif (
+            isinstance(destination, frozenset)
+            and self.batches.has_rounds
+            and may_all_join(request.commands, self.placement.keys)
+        ):
             self._add_to_batch(request)
         else:
             self.submit(request)

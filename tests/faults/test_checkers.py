@@ -12,6 +12,7 @@ from tests.faults.runner import run
 from tests.faults.topology import ROOT, Topology
 from tests.faults.workloads import journal
 from tests.faults.workloads.availability import NoErrors, Stable
+from tests.faults.workloads.base import Workload
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.lists import Lists
 from tests.support.archives import restored
@@ -121,6 +122,18 @@ def test_a_failover_is_noticed(tmp_path, check, finding):
         run(tmp_path, [check(), Lists()], Topology(flags=timeouts), ["failover", "kill-all"])
 
 
+class Saturation(Workload):
+    """Slow scripts keep some command in flight at each member, as on a busy server."""
+
+    def clients(self):
+        return map(self._call, self.bed.connect(12))
+
+    def _call(self, connection):
+        while True:
+            connection.ask("EVAL", "for i = 1, 1000 do redis.sha1hex(i) end return redis.call('INCR', 'calls')", 0)
+            yield 0
+
+
 @pytest.mark.parametrize(
     ("workload", "finding"),
     [
@@ -129,8 +142,9 @@ def test_a_failover_is_noticed(tmp_path, check, finding):
     ],
 )
 def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workload, finding):
+    workloads = [parse_workload(workload), Saturation()]
     with pytest.raises(AssertionError, match=finding):
-        run(tmp_path, [parse_workload(workload)], Topology(release="1b0beb6d"), ["restart-leader"] * 4)
+        run(tmp_path, workloads, Topology(release="1b0beb6d"), ["restart-leader"] * 3, requests=1)
 
 
 @pytest.mark.parametrize("fault", ["full-disk", "hung-disk"])

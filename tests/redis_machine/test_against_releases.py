@@ -1,12 +1,7 @@
 """A release and today's code apply the same entries, at the release's machine version. Replies, cost units and states
 must be equal. Another cost would move the point at which a replay aborts a script or defers commands."""
 
-import os
-import pickle
 import re
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
@@ -14,7 +9,7 @@ from raftkv.redis.engine.versions import NEWEST
 from tests.faults.topology import check_out
 from tests.redis_machine import release_player
 from tests.redis_machine.release_log import Log, payments
-from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
+from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE, played_by
 
 pytestmark = pytest.mark.long
 
@@ -25,19 +20,6 @@ VERSIONS = {"18050e3": 1} | {release: 10 + age for age, release in enumerate([*E
 def releases(since_version):
     wanted = [release for release, version in VERSIONS.items() if version >= since_version]
     return [pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.deep) for each in wanted]
-
-
-def played_by(checkout, *arguments):
-    played = subprocess.run(
-        [sys.executable, "-P", release_player.__file__],
-        input=pickle.dumps(arguments),
-        stdout=subprocess.PIPE,
-        env=os.environ | {"PYTHONPATH": str(checkout)},
-        check=True,
-    )
-    package, results = pickle.loads(played.stdout)
-    assert Path(package).is_relative_to(checkout)
-    return results
 
 
 def state_hash(name, version, snapshot):
@@ -52,7 +34,7 @@ def with_shortest_doubles(reply):
 
 
 def differences(checkout, name, version, entries):
-    released = played_by(checkout, name, version, entries)
+    released = played_by(release_player, checkout, name, version, entries)
     played = zip(entries, released, release_player.play(name, version, entries), strict=True)
     for index, (entry, old, new) in enumerate(played, 1):
         if old == new:

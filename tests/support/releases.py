@@ -1,5 +1,9 @@
-"""Switches a member between a release and a held upgrade."""
+"""Runs the code of releases, and switches a member between a release and a held upgrade."""
 
+import os
+import pickle
+import subprocess
+import sys
 from pathlib import Path
 
 from tests.integration.cluster import Member
@@ -16,3 +20,17 @@ def use_release(member: Member, checkout: Path | None) -> None:
         member.env["RAFTKV_CLUSTER_UPGRADE"] = "manual"
     else:
         member.env.pop("RAFTKV_CLUSTER_UPGRADE", None)
+
+
+def played_by(player, checkout, *arguments):
+    """Run the module `player` with the raftkv of a checkout. Arguments and results are pickles."""
+    played = subprocess.run(
+        [sys.executable, "-P", player.__file__],
+        input=pickle.dumps(arguments),
+        stdout=subprocess.PIPE,
+        env=os.environ | {"PYTHONPATH": str(checkout)},
+        check=True,
+    )
+    package, results = pickle.loads(played.stdout)
+    assert Path(package).is_relative_to(checkout)
+    return results

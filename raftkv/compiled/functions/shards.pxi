@@ -4,6 +4,9 @@ The Python functions are in `commands/keys.py`, `group/request.py`, `redis/used_
 `wire/resp_values.py`.
 """
 
+cdef enum:
+    COUNTED = -2
+
 cdef unsigned short _CRC16[256]
 
 
@@ -54,14 +57,15 @@ def names_of(commands):
 
 
 cdef Py_ssize_t _key_step(list argv, dict steps) except -1:
-    """Return the distance from each key of a simple command to the next one, or to its end. 0: it is not simple."""
+    """Return the distance from each key of a simple command to the next one, or to its end, or COUNTED.
+    0: it is not simple."""
     cdef Py_ssize_t step, arguments = len(argv) - 1
     found = steps.get(argv[0]) if arguments > 0 else None
     if found is None:
         return 0
     step = found
     if step <= 0:
-        return arguments
+        return step or arguments
     return 0 if arguments % step else step
 
 
@@ -70,6 +74,8 @@ def simple_keys(list commands not None, dict steps not None):
     cdef list argv, keys = []
     for argv in commands:
         step = _key_step(argv, steps)
+        if step == COUNTED:
+            return python["simple_keys"](commands, steps)
         if not step:
             return None
         for at in range((len(argv) - 1) // step):
@@ -78,11 +84,43 @@ def simple_keys(list commands not None, dict steps not None):
 
 
 cdef object _group_in(tuple tables, key):
-    cdef bytes prefix
     for prefix, by_slot in tables:
-        if len(prefix) == 0 or key.startswith(prefix):
+        if _starts_with(key, prefix):
             return by_slot[_slot(key)]
     raise ValueError("the empty prefix is missing")
+
+
+cdef bint _starts_with(key, bytes prefix) except -1:
+    cdef char *data
+    cdef char *start
+    cdef Py_ssize_t length, least
+    if type(key) is not bytes:
+        return key.startswith(prefix)
+    PyBytes_AsStringAndSize(key, &data, &length)
+    PyBytes_AsStringAndSize(prefix, &start, &least)
+    return length >= least and memcmp(data, start, least) == 0
+
+
+cdef object _group_of_script(list argv, tuple tables):
+    """None: it has several groups, or not the usual 1 to 99 keys."""
+    cdef char *digits
+    cdef Py_ssize_t length, at, count = 0
+    if len(argv) < 4:
+        return None
+    PyBytes_AsStringAndSize(argv[2], &digits, &length)
+    if not 0 < length < 3 or digits[0] == c'0':
+        return None
+    for at in range(length):
+        if not c'0' <= digits[at] <= c'9':
+            return None
+        count = 10 * count + digits[at] - c'0'
+    if 3 + count > len(argv):
+        return None
+    group = _group_in(tables, argv[3])
+    for at in range(4, 3 + count):
+        if _group_in(tables, argv[at]) != group:
+            return None
+    return group
 
 
 cdef list _places(list commands, dict steps, tuple tables):
@@ -92,6 +130,12 @@ cdef list _places(list commands, dict steps, tuple tables):
         step = _key_step(argv, steps)
         if not step:
             return None
+        if step == COUNTED:
+            group = _group_of_script(argv, tables)
+            if group is None:
+                return None
+            places.append(group)
+            continue
         count = (len(argv) - 1) // step
         if count == 1:
             places.append(_group_in(tables, argv[1]))
@@ -146,6 +190,8 @@ def partition(list commands not None, dict steps not None, tables):
     for position in range(len(places)):
         argv, place = commands[position], places[position]
         step = _key_step(argv, steps)
+        if step == COUNTED:
+            return python["partition"](commands, steps, tables)
         if type(place) is not tuple:
             own = _pieces_of(pieces, place)
             (<list>own[0]).append(argv)

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
+from os.path import commonprefix
 from typing import Final
 
 from raftkv.commands.keys import slots_of_keys
-from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
+from raftkv.commands.slots import PREFIX_BYTES_MAX, WHOLE_SLOT, DatabaseOwner
 
 _has_hash_tag: Final = re.compile(rb"[^{]*\{[^}]+\}").match
 _literal_start: Final = re.compile(rb"[*?\[\\]").split
@@ -28,31 +30,69 @@ def common_slot(owner: DatabaseOwner, keys: Sequence[bytes]) -> int | None:
     return places.pop()[0] if len(places) == 1 else None
 
 
-class Reach:
-    """`group`: the one that executes the command. `missed`: collects keys of its slot that this group lacks."""
+@lru_cache(1024)
+def _deciding_length(prefixes: tuple[bytes, ...], key: bytes) -> int:
+    """Return how many bytes of `key` decide with which prefixes it begins. It is more than `key` has if a longer key
+    could begin with another one."""
+    return max(min(len(commonprefix([key, prefix])) + 1, len(prefix)) for prefix in prefixes)  # noqa: RUF071 (no paths)
 
-    __slots__ = ("_declared", "_group", "_missed", "_owner", "_slot")
+
+def _deciding_start(owner: DatabaseOwner, key: bytes) -> bytes | None:
+    """Return a start of `key` that only keys of its `slot_of` and its group have."""
+    length = _deciding_length(tuple(owner.runs_by_prefix), key[:PREFIX_BYTES_MAX]) if owner.prefixes else 0
+    if owner.slot_of(key) != WHOLE_SLOT:
+        if (tagged := _has_hash_tag(key)) is None:
+            return None
+        length = max(length, tagged.end())
+    return key[:length] if length <= len(key) else None
+
+
+class Reach:
+    """`group`: the one that executes the command. `missed`: collects keys of its slot that this group lacks.
+
+    Most scripts use only `declared` keys, so the rest is worked out for the first other key. `start` is then, if
+    possible, how all declared keys begin, and all keys that begin like this are within reach.
+    """
+
+    __slots__ = ("_group", "_is_located", "_missed", "_owner", "_slot", "declared", "start")
 
     def __init__(
         self, owner: DatabaseOwner, group: int, declared: Sequence[bytes], missed: list[bytes] | None = None
     ) -> None:
         self._missed = missed
         self._owner, self._group = owner, group
-        self._declared = set(declared)
-        self._slot = common_slot(owner, declared)
+        self.declared = set(declared)
+        self.start: bytes | None = None
+        self._slot: int | None = None
+        self._is_located = False
 
     def __contains__(self, key: bytes) -> bool:
-        return key in self._declared or self._is_in_slot(key)
+        return key in self.declared or self._is_in_slot(key)
 
     @property
     def has_slot(self) -> bool:
-        return self._slot is not None
+        return self._located_slot() is not None
+
+    def _located_slot(self) -> int | None:
+        if not self._is_located:
+            self._is_located = True
+            self.start = self._common_start()
+            self._slot = common_slot(self._owner, [*self.declared] if self.start is None else [self.start])
+        return self._slot
+
+    def _common_start(self) -> bytes | None:
+        if not self.declared or (start := _deciding_start(self._owner, min(self.declared))) is None:
+            return None
+        return start if max(self.declared).startswith(start) and self.is_in_group(start) else None
 
     def is_in_group(self, key: bytes) -> bool:
         return self._owner.group_of(key) == self._group
 
     def _is_in_slot(self, key: bytes) -> bool:
-        if self._owner.slot_of(key) != self._slot:
+        slot = self._located_slot()
+        if self.start is not None and key.startswith(self.start):
+            return True
+        if self._owner.slot_of(key) != slot:
             return False
         is_here = self.is_in_group(key)
         if not is_here and self._missed is not None:
@@ -61,7 +101,7 @@ class Reach:
 
     def has_all_from(self, start: bytes) -> bool:
         """Whether it has every key that begins with `start`."""
-        if self._slot != WHOLE_SLOT and not _has_hash_tag(start):
+        if self._located_slot() != WHOLE_SLOT and not _has_hash_tag(start):
             return False
         longer = (prefix for prefix, _ in self._owner.prefixes if prefix.startswith(start))
         return all(map(self._is_in_slot, (start, *longer)))

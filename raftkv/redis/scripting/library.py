@@ -56,7 +56,7 @@ from raftkv.redis.scripting.conversions import FRACTION_STEPS, error_table, lua_
 from raftkv.redis.scripting.earnings import Earnings
 from raftkv.redis.scripting.observed_calls import reporting
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
-from raftkv.redis.used_keys import CommandKeys
+from raftkv.redis.used_keys import CommandKeys, KeySteps, simple_keys_of
 
 _VALKEY_VERSION: Final = "7.2.5"
 """The first release of Valkey. raftkv lacks some commands of later ones."""
@@ -106,7 +106,7 @@ class Caller:
     resp3: whether the script has called `redis.setresp(3)`.
     rights: the rights of the user who runs the script. None: everything is allowed.
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
-    allowed: the commands that the script may call, or nothing if somebody has to look at each call (`permitted`).
+    allowed: the commands that the script may call within its reach, or nothing if each call needs `permitted`.
     reach: the keys that the script may use in a spread database. None: the database is whole.
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
@@ -173,14 +173,14 @@ class Caller:
             denial = self._denial(argv)
             if denial is not None:
                 raise _refused(NO_RIGHTS.get(denial.reason, denial.error))
-        if self.reach is not None:
+        if self.reach is not None and not is_surely_within(self.reach, self.keys.key_steps, argv):
             self._check_reach(argv, self.reach)
         if writes and self.refuses_growth:
             self._check_growth(argv)
         return found
 
     def _check_reach(self, argv: list[bytes], reach: Reach) -> None:
-        """Raise LuaError if the command uses other keys of a spread database. Hot."""
+        """Raise LuaError if the command uses other keys of a spread database."""
         if argv[0] in self.keys.with_one_key and len(argv) > 1 and argv[1] in reach:
             return
         if self.covers_shard:
@@ -292,6 +292,13 @@ _COMMAND_STEPS: Final = (None,) * 3
 
 
 @has_compiled
+def is_surely_within(reach: Reach, steps: KeySteps, argv: list[bytes]) -> bool:
+    """Whether this is a simple command whose keys need no closer look. Hot."""
+    keys, start = simple_keys_of(argv, steps), reach.start
+    return bool(keys) and all(key in reach.declared if start is None else key.startswith(start) for key in keys)
+
+
+@has_compiled
 def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: bool) -> Value:
     """Execute a command for the script, and return the reply as the script sees it. Raises LuaError and OutOfSteps.
     Hot: most scripts do little else.
@@ -310,7 +317,10 @@ def execute(caller: Caller, argv: list[Value], steps: Iterator[None], is_seen: b
         next(steps, None)
     if size >= BYTES_PER_STEP:
         caller.runtime.spend_reading(size)
-    handler, arity, writes, least, for_word = caller.allowed.get(argv[0]) or caller.permitted(argv)
+    found, reach = caller.allowed.get(argv[0]), caller.reach
+    if found is None or (reach is not None and not is_surely_within(reach, caller.keys.key_steps, argv)):
+        found = caller.permitted(argv)
+    handler, arity, writes, least, for_word = found
     length = len(argv)
     if length != arity and (arity > 0 or length < -arity):
         raise _refused(WRONG_ARITY)

@@ -109,7 +109,7 @@ class Runner:
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
         if caller.is_at_replica and script.must_write:
             return READ_ONLY_REPLICA
-        reach = caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
+        caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
         entry = keyspace.entry
         memory_is_full = entry is not None and entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
@@ -132,7 +132,7 @@ class Runner:
             self._version, self._is_counted, self._is_observed = version, is_counted, is_observed
             caller.commands = caller.commands_of(version, is_counted, is_observed)
         caller.refuses_growth = memory_is_full and script.flags is None
-        is_unrestricted = may_write and caller.rights is None and reach is None and not memory_is_full
+        is_unrestricted = may_write and caller.rights is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING
         caller.resp3 = caller.has_written = False
         try:

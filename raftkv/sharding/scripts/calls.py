@@ -13,7 +13,15 @@ from msgspec.structs import replace
 
 from raftkv.commands.replies import Reply
 from raftkv.group.request import Request, names_of
-from raftkv.machine.envelope import ENVELOPE_NAMES, Envelope, decode_envelope, unwrap
+from raftkv.machine.envelope import (
+    ENVELOPE_NAMES,
+    ONLY_TRANSACTIONS,
+    Envelope,
+    as_routed,
+    decode_envelope,
+    queued_together,
+    unwrap,
+)
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
@@ -25,6 +33,7 @@ BY_SHA: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}
 QUERIES: Final = (b"script|exists", b"script|show")
 LOAD: Final = b"script|load"
 FLUSH: Final = b"script|flush"
+PUBLISH: Final = frozenset({b"publish", b"PUBLISH", b"spublish", b"SPUBLISH"})
 
 _NAMES: Final = frozenset({*BY_SHA, b"eval", b"eval_ro", b"fcall", b"script"})
 _OUTER_NAMES: Final = _NAMES | ENVELOPE_NAMES
@@ -63,28 +72,45 @@ class ScriptCall(msgspec.Struct, eq=False, gc=False):
             return self.argv[2]
         return self.argv[1] if self.name in (b"eval", b"eval_ro") else None
 
+    def is_missing_in(self, store: ScriptStore) -> bool:
+        return self.name in BY_SHA and store.find(self.argv[1].lower()) is None
+
     def with_script(self, name: bytes, script: bytes) -> list[bytes]:
         """Return `command` with another name and first argument."""
         return replace(self.envelope, argv=[name, script, *self.argv[2:]]).encode()
 
 
 def calls_in(request: Request) -> list[ScriptCall]:
-    """Hot: most requests have none."""
+    return _calls_in(request.commands, request.databases)
+
+
+def _calls_in(commands: list[list[bytes]], databases: Mapping[int, int]) -> list[ScriptCall]:
     calls: list[ScriptCall] = []
-    if _OUTER_NAMES.isdisjoint(names_of(request.commands)):
-        return calls
-    for position, command in enumerate(request.commands):
+    for position, command in enumerate(commands):
         argv = unwrap(command)
         if name := _name_of(argv):
-            calls.append(ScriptCall(name, argv, command, request.databases.get(position, 0), position, None))
+            calls.append(ScriptCall(name, argv, command, databases.get(position, 0), position, None))
         elif (transaction := Envelope(argv).transaction()) is not None:
-            if all(transaction.commands) and _OUTER_NAMES.isdisjoint(names_of(transaction.commands)):
-                continue
-            databases = transaction.databases
             for inner, queued in enumerate(transaction.commands):
                 if name := _name_of(sent := unwrap(queued)):
-                    calls.append(ScriptCall(name, sent, queued, databases.get(inner, 0), position, inner))
+                    calls.append(ScriptCall(name, sent, queued, transaction.databases.get(inner, 0), position, inner))
     return calls
+
+
+def sample_calls(commands: list[list[bytes]]) -> list[ScriptCall]:
+    """Return one of each set of calls that differ only in their keys and arguments, unless these name PUBLISH. Only
+    their `name` and `argv` are valid. Hot: a batch has many calls of few scripts, and most have none."""
+    names = names_of(commands)
+    if names == ONLY_TRANSACTIONS and (queued := queued_together(commands)) is not None:
+        names = names_of(commands := queued[0])
+    if _OUTER_NAMES.isdisjoint(names):
+        return []
+    if not ENVELOPE_NAMES.isdisjoint(names):
+        names = names_of(commands := as_routed(commands))
+    if ENVELOPE_NAMES.isdisjoint(names):
+        scripts = (argv for argv in commands if argv[0].lower() in _NAMES)
+        commands = [*{(*argv[:2], len(argv) > 2, PUBLISH.isdisjoint(argv)): argv for argv in scripts}.values()]
+    return _calls_in(commands, {})
 
 
 def _name_of(argv: list[bytes]) -> bytes | None:
@@ -97,13 +123,13 @@ def _name_of(argv: list[bytes]) -> bytes | None:
 
 def lacks_script(store: ScriptStore, request: Request) -> bool:
     """Whether a shard with this cache would reply NOSCRIPT for a script that another shard may have."""
-    calls = calls_in(request)
-    missing = {call for call in calls if call.name in BY_SHA and store.find(call.argv[1].lower()) is None}
+    if not any(call.is_missing_in(store) for call in sample_calls(request.commands)):
+        return False
     cached: set[bytes] = set()
-    for call in calls if missing else ():
+    for call in calls_in(request):
         if call.name == b"eval":
             cached.add(sha_of(call.argv[1]))
-        elif call in missing and not cached.issuperset(call.shas):
+        elif call.is_missing_in(store) and not cached.issuperset(call.shas):
             return True
     return False
 

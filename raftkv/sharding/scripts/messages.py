@@ -7,19 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Final
 
 from msgspec.structs import replace
 
 from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.script_store import ScriptStore
-from raftkv.sharding.scripts.calls import Replies, ScriptCall
+from raftkv.sharding.scripts.calls import PUBLISH, Replies, ScriptCall
 from raftkv.wire.resp_values import elements_of, is_array, value_of
 
 Publish = Callable[[list[tuple[bytes, bytes, bool]]], None]
 """Sends messages, as in `Context.published`, to the subscribers of all members."""
-
-_PUBLISH: Final = frozenset({b"publish", b"PUBLISH", b"spublish", b"SPUBLISH"})
 
 
 def may_publish(call: ScriptCall, store: ScriptStore, text: bytes | None = None) -> bool:
@@ -32,7 +29,7 @@ def may_publish(call: ScriptCall, store: ScriptStore, text: bytes | None = None)
         text = store.libraries.get(store.functions.get(call.argv[1].lower(), b""))
     else:
         return False
-    return text is not None and (_names_publish(text) or not _PUBLISH.isdisjoint(call.argv))
+    return text is not None and (_names_publish(text) or not PUBLISH.isdisjoint(call.argv))
 
 
 @lru_cache(100)

@@ -31,6 +31,7 @@ from raftkv.sharding.scripts.calls import (
     Replies,
     ScriptCall,
     calls_in,
+    sample_calls,
     with_commands,
 )
 from raftkv.sharding.scripts.entries import FlushScripts, KeepScripts, shares_scripts
@@ -64,19 +65,20 @@ class ScriptRouting:
 
     # ---- which requests need help
 
-    def concerns(self, request: Request) -> bool:
-        """Whether a new request has to pass `prepare`. Hot."""
-        calls = calls_in(request)
-        if not calls or request.route is not None or not shares_scripts(self._state.groups):
+    def concerns(self, request: Request, *, may_cross: bool) -> bool:
+        """Whether a new request has to pass `prepare`. `may_cross`: whether it may need several shards. Hot."""
+        samples = sample_calls(request.commands)
+        if not samples or request.route is not None or not shares_scripts(self._state.groups):
             return False
         store = self._store
-        return any(_needs_help(call, store) for call in calls) or bool(self._crossing(request, calls))
+        if any(_needs_help(call, store) for call in samples):
+            return True
+        return may_cross and bool(self._crossing(request, calls_in(request)))
 
     def _crossing(self, request: Request, calls: list[ScriptCall]) -> set[int]:
         """Return the positions of the cross-shard commands and transactions that have an EVALSHA."""
         route_of, commands = self._routes.placement.route_of, request.commands
-        may_cross = (call for call in calls if call.name in BY_SHA and (call.inner is not None or call.argv[2] != b"1"))
-        positions = {call.position for call in may_cross} if self._routes.placement.spread else ()
+        positions = {call.position for call in calls if call.name in BY_SHA} if self._routes.placement.spread else ()
         return {at for at in positions if route_of(commands[at], request.databases.get(at, 0)) is Fanout.CROSS_SHARD}
 
     # ---- before the request
@@ -202,7 +204,7 @@ class ScriptRouting:
 
 
 def _needs_help(call: ScriptCall, store: ScriptStore) -> bool:
-    if call.name in BY_SHA and store.find(call.argv[1].lower()) is None:
+    if call.is_missing_in(store):
         return True
     return call.name == FLUSH or call.name in QUERIES or _is_new_read(call, store) or may_publish(call, store)
 
