@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from functools import lru_cache
-from os.path import commonprefix
 from typing import Final
 
 from raftkv.commands.keys import slots_of_keys
@@ -34,7 +33,11 @@ def common_slot(owner: DatabaseOwner, keys: Sequence[bytes]) -> int | None:
 def _deciding_length(prefixes: tuple[bytes, ...], key: bytes) -> int:
     """Return how many bytes of `key` decide with which prefixes it begins. It is more than `key` has if a longer key
     could begin with another one."""
-    return max(min(len(commonprefix([key, prefix])) + 1, len(prefix)) for prefix in prefixes)  # noqa: RUF071 (no paths)
+    length = 0
+    for prefix in prefixes:
+        while length < len(prefix) and key[:length] == prefix[:length]:
+            length += 1
+    return length
 
 
 def _deciding_start(owner: DatabaseOwner, key: bytes) -> bytes | None:
