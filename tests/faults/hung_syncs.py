@@ -1,4 +1,4 @@
-"""Members whose syncs hang while a file exists. It also works with the code of a release."""
+"""Members whose syncs are slow, or hang while a file exists. It also works with the code of a release."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from pathlib import Path
 from tests.integration.cluster import Member
 
 _PROGRAM = """
-import os, runpy, threading
+import os, runpy, threading, time
 
 def hanging(call):
     def wait_and_call(*arguments):
         if os.path.exists(%r):
             threading.Event().wait()
+        time.sleep(%r)
         return call(*arguments)
     return wait_and_call
 
@@ -25,5 +26,5 @@ def switch_of(member: Member) -> Path:
     return member.directory / "syncs-hang"
 
 
-def make_hangable(member: Member) -> None:
-    member._argv[1:3] = ["-c", _PROGRAM % str(switch_of(member))]
+def make_hangable(member: Member, sync_ms: int = 0) -> None:
+    member._argv[1:3] = ["-c", _PROGRAM % (str(switch_of(member)), sync_ms / 1000)]

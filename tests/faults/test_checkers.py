@@ -12,7 +12,6 @@ from tests.faults.runner import run
 from tests.faults.topology import ROOT, Topology
 from tests.faults.workloads import journal
 from tests.faults.workloads.availability import NoErrors, Stable
-from tests.faults.workloads.base import Workload
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.lists import Lists
 from tests.support.archives import restored
@@ -122,29 +121,27 @@ def test_a_failover_is_noticed(tmp_path, check, finding):
         run(tmp_path, [check(), Lists()], Topology(flags=timeouts), ["failover", "kill-all"])
 
 
-class Saturation(Workload):
-    """Slow scripts keep some command in flight at each member, as on a busy server."""
+WORKERS = "queues:command=BRPOP,jobs=100,producers=30,consumers_each=2,pause_ms=5,work_ms=1500"
+WRITERS = "lists:writers=12"
 
-    def clients(self):
-        return map(self._call, self.bed.connect(12))
 
-    def _call(self, connection):
-        while True:
-            connection.ask("EVAL", "for i = 1, 1000 do redis.sha1hex(i) end return redis.call('INCR', 'calls')", 0)
-            yield 0
+def stop_busy_leaders(directory, workloads, release=""):
+    """With slow disks and workers out of step, some command is always in flight. The first workload is checked first."""
+    topology = Topology(release=release, sync_ms=120)
+    return run(directory, [*map(parse_workload, workloads)], topology, ["restart-leader"] * 2, requests=1)
 
 
 @pytest.mark.parametrize(
-    ("workload", "finding"),
-    [
-        ("queues:command=BRPOP,producers=24,consumers_each=1,pause_ms=5,work_ms=20", "but lost"),
-        ("lists:writers=30,pause_ms=10", "refused, but executed"),
-    ],
+    ("workloads", "finding"),
+    [([WORKERS, WRITERS], "but lost|but never pushed"), ([WRITERS, WORKERS], "refused, but executed")],
 )
-def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workload, finding):
-    workloads = [parse_workload(workload), Saturation()]
+def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workloads, finding):
     with pytest.raises(AssertionError, match=finding):
-        run(tmp_path, workloads, Topology(release="1b0beb6d"), ["restart-leader"] * 3, requests=1)
+        stop_busy_leaders(tmp_path, workloads, release="1b0beb6d")
+
+
+def test_the_same_stops_drop_no_reply_today(tmp_path):
+    assert stop_busy_leaders(tmp_path, [WORKERS, WRITERS])["clean stops"] == 2
 
 
 @pytest.mark.parametrize("fault", ["full-disk", "hung-disk"])

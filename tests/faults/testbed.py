@@ -73,8 +73,8 @@ class Testbed(ExitStack):
         self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)
         for member in self.cluster:
             member.checkout = checkout
-            if may_hang:
-                make_hangable(member)
+            if may_hang or topology.sync_ms:
+                make_hangable(member, topology.sync_ms)
         self.give_http_ports(self.cluster)
         self.enter_context(self.cluster)
         if topology.shards > 1 and topology.is_split:

@@ -43,6 +43,9 @@ class Topology:
     release: str = ""
     """A commit or a checkout whose code the members start with."""
 
+    sync_ms: int = 0
+    """How much longer each sync takes."""
+
     flags: tuple[str, ...] = ()
     """For `raftkv serve`."""
 
