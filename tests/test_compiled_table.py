@@ -1,20 +1,44 @@
 """A `HashTable` does what a dict, a `KeyIndex` and a copy do (`raftkv/redis/engine/tables.py`)."""
 
+import subprocess
 import sys
+import tracemalloc
+from pathlib import Path
 from random import Random
 from zlib import crc32
 
 import pytest
 
-from raftkv.machine.interface import ReadContext
+from raftkv.machine.interface import ReadContext, Waiter
+from raftkv.machine.internal_commands import exec_command, watch_command
+from raftkv.redis.copies.copying import Copier, KeyNeed
+from raftkv.redis.copies.scratch import Scratch
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.key_index import KeyIndex
 from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.both_forms import STORING
-from tests.redis_machine.casework import START_MS, context
+from tests.redis_machine.casework import START_MS, MachineClient, context
 
 pytestmark = pytest.mark.slow
+
+
+class Text(bytes):
+    pass
+
+
+class Number(int):
+    pass
+
+
+STRINGS = [text for n in range(300) for text in (bytes(n), b"\xff" * n, Random(n).randbytes(n))]
+INTEGERS = [sign * 2**bits + step for bits in range(130) for sign in (1, -1) for step in (-1, 0, 1)]
+OTHERS = [None, True, False, 0.0, 1.0, "a", Text(b"a"), Text(bytes(9)), Number(1), bytearray(b"a"), bytearray(9)]
+
+
+def any_value(random):
+    """The first strings are more frequent, so that one often replaces another of its length."""
+    return random.choice(random.choice([STRINGS, STRINGS[18:30], INTEGERS, OTHERS]))
 
 
 def with_crc(prefix, crc):
@@ -28,6 +52,7 @@ def with_crc(prefix, crc):
 def check(table, model, random):
     assert (len(table), list(table.items())) == (len(model), list(model.items()))
     assert (list(table), list(table.values())) == (list(model), list(model.values()))
+    assert list(map(type, table.values())) == list(map(type, model.values()))
     keys = list(model)
     assert list(reversed(table)) == keys[::-1]
     for rank in random.choices(range(len(keys)), k=20 if keys else 0):
@@ -45,7 +70,7 @@ def check(table, model, random):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_random_steps(seed):
-    random, table, model, views = Random(seed), HashTable(), {}, []
+    random, table, model, views = Random(seed), HashTable(copies_strings=seed < 6), {}, []
     names = [b"%d" % number * (number % 5) for number in range(20_000)]
     names += [with_crc(b"%d" % number, (0, 2**32 - 1, 2**31)[number % 3]) for number in range(600 if seed % 2 else 60)]
     for _ in range(40):
@@ -55,7 +80,7 @@ def test_random_steps(seed):
         adds = random.choice([0, 0.1, 0.6, 1, 1])
         for key in keys:
             if random.random() < adds:
-                table[key] = model[key] = random.random()
+                table[key] = model[key] = any_value(random)
             else:
                 assert (key in table, table.get(key), table.pop(key, 0)) == (
                     key in model,
@@ -68,6 +93,100 @@ def test_random_steps(seed):
         for view, content in random.sample(views, min(2, len(views))):
             assert (len(view), list(view), list(view.items())) == (len(content), list(content), list(content.items()))
             assert all(view.get(key) == content.get(key) and (key in view) == (key in content) for key in keys[:300])
+
+
+@pytest.mark.parametrize("copies_strings", [False, True])
+def test_each_value_comes_back_with_its_type(copies_strings):
+    table, before = HashTable([(b"k", None)], copies_strings=copies_strings), None
+    for value in STRINGS + INTEGERS + OTHERS + STRINGS[::-1]:
+        view = table.frozen_view()
+        table[b"k"] = table[b"new"] = value
+        reads = [table[b"k"], table.get(b"k"), *table.values(), *dict(table.items()).values(), table.pop(b"new")]
+        reads += [table.frozen_view()[b"k"], *dict(table.frozen_view().items()).values()]
+        assert {(type(each), repr(each)) for each in reads} == {(type(value), repr(value))}
+        assert (view[b"k"], list(view.items())) == (before, [(b"k", before)])
+        is_copied = copies_strings and type(value) is bytes and len(value) <= tables.COPIED_BYTES_MAX
+        has_object = not is_copied and not (type(value) is int and 0 <= value < 2**62)
+        assert (table.bare_bytes(b"k") is None) == has_object
+        assert table[b"k"] is value or not has_object
+        before = value
+
+
+def test_a_read_after_in_sees_the_changes_between_them():
+    keys = [b"%d" % number for number in range(5000)]
+    table, other = HashTable(zip(keys, keys, strict=True), copies_strings=True), HashTable()
+    for key in keys:
+        assert key in table
+        assert key not in other
+        assert table[keys[-1]] == keys[-1]
+        assert key in table
+        table[key] = key * 3
+        assert table[key] == key * 3
+        del table[key]
+        for each in (table, other):
+            with pytest.raises(KeyError):
+                each[key]
+
+
+def traced_bytes(work):
+    tracemalloc.start()
+    try:
+        work()
+        return tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+def test_all_copies_of_strings_are_freed():
+    def work():
+        random, table, views = Random(1), HashTable(copies_strings=True), []
+        for number in range(20_000):
+            table[b"%d" % random.randrange(8000)] = any_value(random)
+            table.pop(b"%d" % random.randrange(16_000), None)
+            if number % 5000 == 0:
+                views.append(table.frozen_view())
+        del table, views
+        while lazy_free.free_some():
+            pass
+
+    assert 0 <= traced_bytes(work) < 150_000  # Python keeps up to 2000 tuples
+
+
+FAILING_ALLOCATIONS = """
+import itertools, _testcapi
+from raftkv.redis.engine.tables import HashTable
+from tests.test_compiled_table import with_crc
+
+def fails(table, key, value, allocations):
+    _testcapi.set_nomemory(allocations, allocations + 1)
+    try:
+        table[key] = value
+    except MemoryError:
+        return True
+    finally:
+        _testcapi.remove_mem_hooks()
+    return False
+
+keys = [with_crc(b"%d" % number, 7) for number in range(70)] + [b"%d" % number for number in range(20)]
+for has_view in (False, True):
+    table, model = HashTable(copies_strings=True), {}
+    for key, length in itertools.product(keys, (8, 255)):
+        value, before, view = bytes(length), dict(model), table.frozen_view() if has_view else None
+        assert fails(table, key, value, 0)
+        for allocations in itertools.count():
+            assert (len(table), list(table.items())) == (len(model), list(model.items()))
+            assert (key in table, table.get(key)) == (key in model, model.get(key))
+            if not fails(table, key, value, allocations):
+                break
+        model[key] = value
+        assert not has_view or (dict(view.items()), view.get(key)) == (before, before.get(key))
+    assert table.is_crowded and list(table.items()) == list(model.items())
+"""
+
+
+def test_a_write_without_memory_changes_nothing():
+    """In a process of its own, because allocations fail in all threads."""
+    subprocess.run([sys.executable, "-c", FAILING_ALLOCATIONS], check=True, timeout=60, cwd=Path(__file__).parents[1])
 
 
 @pytest.mark.long
@@ -122,7 +241,7 @@ def test_all_references_are_given_back_little_by_little():
 SCRIPTED = """scan 0 count 5; scan 3000000000; randomkey; spop s; spop s 3; srandmember s; srandmember s -3
 sscan s 99999; hscan h 2000000000; hrandfield h 2; zscan z 0; zrandmember z; zpopmin z; sadd s N; srem s N; hset h N N
 hdel h N; hpexpire h 30 fields 1 N; zadd z 1 N; zrem z N; set N N px 30; set N N; del N; zremrangebyrank z 5 40
-copy s t replace"""
+copy s t replace; append N 12345; getset N N; mget N N s; pttl N"""
 
 
 def lived(keys_max, monkeypatch):
@@ -159,6 +278,57 @@ def test_a_machine_with_tables_does_what_one_with_dicts_does(monkeypatch):
     *with_tables, forms = lived(1100, monkeypatch)
     assert forms == {HashTable}
     assert with_tables == [*lived(sys.maxsize, monkeypatch)[:2]]
+
+
+@pytest.fixture
+def client(monkeypatch):
+    """Its database has tables, and a string of which each read makes a copy."""
+    monkeypatch.setattr(tables, "DICT_KEYS_MAX", 0)
+    client = MachineClient()
+    client.call(b"SET", b"k", b"a short string")
+    client.advance(1)
+    assert client.call(b"GET", b"k") is not client.call(b"GET", b"k")
+    return client
+
+
+def test_a_watched_string_is_unchanged(client):
+    [stamp] = client.machine.handle_write(context(10), [watch_command([b"k"])])
+    assert client.machine.handle_write(context(11), [exec_command([[b"STRLEN", b"k"]], {}, [(0, b"k", stamp)])]) == [
+        [14]
+    ]
+
+
+def test_all_readers_of_a_stream_hear_that_a_string_has_replaced_it(client):
+    client.call(b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM")
+    entry = context(10)
+    entry.waiters = [Waiter(ticket, 0, b"XREADGROUP GROUP g ann BLOCK 0 STREAMS s >".split()) for ticket in (1, 2)]
+    client.machine.handle_write(entry, [[b"SET", b"s", b"a short string"]])
+    assert [(ticket, reply.text.split()[0]) for ticket, reply in entry.served] == [(1, "WRONGTYPE"), (2, "WRONGTYPE")]
+
+
+def test_a_command_on_copies_does_not_write_back_an_unchanged_string(client):
+    keyspace = client.machine.keyspace
+    copies = Copier(keyspace.databases[0], 1000).copies({b"k": KeyNeed(is_whole=True)})
+    scratch = Scratch(keyspace.registry, 1)
+    scratch.begin(keyspace, (keyspace.scripts.libraries, keyspace.scripts.functions), 0, copies, context(10))
+    reply, effects = scratch.write([b"SETNX", b"k", b"other"], {b"k": 1}, {1: scratch.copier(1000)})
+    assert (reply, effects[1].writes) == (0, [])
+
+
+@pytest.mark.parametrize(("length", "options"), [(3, b""), (3, b"EX 99"), (111, b""), (415, b"")])
+def test_memory_usage_is_about_what_a_key_takes_also_after_a_restart(client, length, options):
+    """These lengths fill their blocks, because tracemalloc does not round up."""
+
+    def fill():
+        for first in range(0, 5000, 500):
+            sets = [[b"SET", b"key:%011d" % (first + n), bytes(length), *options.split()] for n in range(500)]
+            client.machine.handle_write(context(10 + first), sets)
+
+    real_bytes = traced_bytes(fill) / 5000
+    usage = client.call(b"MEMORY", b"USAGE", b"key:%011d" % 1)
+    assert abs(usage - real_bytes) < 15
+    client.machine.restore(iter(list(client.machine.snapshot())))
+    assert client.call(b"MEMORY", b"USAGE", b"key:%011d" % 1) == usage
 
 
 def test_wrong_use_is_refused():

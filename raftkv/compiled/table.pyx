@@ -10,16 +10,19 @@ A deleted entry leaves a hole. Two neighbouring chunks with many holes are joine
 
 Clients can choose keys with the same CRC-32. Those that would make a bucket slow are in a dict instead (`crowded`).
 
+An entry has its value as a word of 64 bits, on any machine. Integers and short strings need no object (`word_of`).
+
 A `FrozenView` needs no copy. While there is one, each change first notes what was there in the newest view. An older
 view also reads the notes of all newer ones.
 """
 
 cimport cython
-from cpython.bytes cimport PyBytes_AsStringAndSize
-from cpython.mem cimport PyMem_Free, PyMem_Realloc
+from cpython.bytes cimport PyBytes_AsStringAndSize, PyBytes_FromStringAndSize
+from cpython.long cimport PyLong_AsLongLongAndOverflow
+from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_XDECREF, Py_XINCREF
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 cdef extern from *:
@@ -47,7 +50,7 @@ cdef enum:
 
 cdef struct Entry:
     PyObject *key  # NULL: a hole
-    PyObject *value
+    uint64_t word
 
 cdef struct Chunk:
     uint32_t serial  # unlike an id, it is not used again
@@ -87,11 +90,95 @@ cdef void *zeros(size_t size) except NULL:
     return memset(resized(NULL, size), 0, size)
 
 
+# ---- values
+
+cdef enum:  # The lowest two bits of a word tell its form. In an address, they would be zero.
+    OBJECT = 0  # the address of an object
+    NUMBER = 1  # an integer from 0 to 2 ** 62 - 1, in the other bits
+    INLINE = 2  # the length of a string in the rest of the lowest byte, and its bytes in the seven higher ones
+    BLOCK = 3  # the address of one byte with the length of a string, which follows it
+    FORM_BITS = 2
+    FORM_MASK = 3
+
+cdef enum:
+    INLINE_BYTES_MAX = 7
+    BLOCK_BYTES_MAX = 255
+
+
+cdef inline void *address_in(uint64_t word) noexcept:
+    return <void *><uintptr_t>(word & ~<uint64_t>FORM_MASK)
+
+
+cdef inline uint64_t word_of(value, bint copies_strings) except 0:
+    """The word owns its object or block, until `release`."""
+    cdef unsigned char *text
+    cdef unsigned char *block
+    cdef Py_ssize_t length, at
+    cdef uint64_t word = 0
+    cdef int overflow
+    if copies_strings and type(value) is bytes:
+        PyBytes_AsStringAndSize(value, <char **>&text, &length)
+        if length <= INLINE_BYTES_MAX:
+            for at in range(length):
+                word |= <uint64_t>text[at] << 8 * (at + 1)
+            return word | <uint64_t>length << FORM_BITS | INLINE
+        if length <= BLOCK_BYTES_MAX:
+            block = <unsigned char *>PyMem_Malloc(1 + length)
+            if block == NULL:
+                raise MemoryError
+            block[0] = length
+            memcpy(block + 1, text, length)
+            return <uint64_t><uintptr_t>block | BLOCK
+    elif type(value) is int:
+        word = <uint64_t>PyLong_AsLongLongAndOverflow(value, &overflow)  # -1 if it overflows
+        if not word >> 64 - FORM_BITS:
+            return word << FORM_BITS | NUMBER
+    Py_XINCREF(<PyObject *>value)
+    return <uintptr_t><PyObject *>value
+
+
+cdef inline object value_in(uint64_t word):
+    cdef unsigned char text[8]
+    cdef unsigned char *block = <unsigned char *>address_in(word)
+    cdef int at
+    if word & FORM_MASK == OBJECT:
+        return <object>address_in(word)
+    if word & FORM_MASK == NUMBER:
+        return <long long>(word >> FORM_BITS)
+    if word & FORM_MASK == BLOCK:
+        return PyBytes_FromStringAndSize(<char *>block + 1, block[0])
+    for at in range(8):
+        text[at] = <unsigned char>(word >> 8 * at)
+    return PyBytes_FromStringAndSize(<char *>text + 1, text[0] >> FORM_BITS)
+
+
+cdef inline bint overwrite_block(uint64_t word, value) except -1:
+    """Reuse the block for a string of the same length. Return whether that was possible."""
+    cdef unsigned char *block = <unsigned char *>address_in(word)
+    cdef char *text
+    cdef Py_ssize_t length
+    if word & FORM_MASK != BLOCK or type(value) is not bytes:
+        return False
+    PyBytes_AsStringAndSize(value, &text, &length)
+    if length != block[0]:
+        return False
+    memcpy(block + 1, text, length)
+    return True
+
+
+cdef inline void release(uint64_t word) noexcept:
+    if word & FORM_MASK == OBJECT:
+        Py_XDECREF(<PyObject *>address_in(word))
+    elif word & FORM_MASK == BLOCK:
+        PyMem_Free(address_in(word))
+
+
 # ---- CRC-32, as in zlib
 
 cdef uint32_t CRC_TABLE[8][256]
 cdef object last_key = None  # a command mostly uses its key several times
 cdef uint32_t last_crc = 0
+cdef uint64_t last_number = 1  # counts the keys that have been `last_key`
 
 
 cdef void fill_crc_table() noexcept:
@@ -117,10 +204,11 @@ cdef struct Key:
 
 
 cdef inline int read_key(key, Key *read) except -1:
-    global last_key, last_crc
+    global last_key, last_crc, last_number
     PyBytes_AsStringAndSize(key, <char **>&read.text, &read.length)
     if key is not last_key:
         last_key, last_crc = key, crc_of(read.text, read.length)
+        last_number += 1
     read.crc = last_crc
     return 0
 
@@ -171,7 +259,7 @@ cdef class Remains:
             chunk = self.chunks[self.count]
             for offset in range(chunk.used if chunk != NULL else 0):
                 Py_XDECREF(chunk.entries[offset].key)
-                Py_XDECREF(chunk.entries[offset].value)
+                release(chunk.entries[offset].word)
             PyMem_Free(chunk)
 
 
@@ -179,6 +267,7 @@ cdef class Remains:
 @cython.final
 cdef class HashTable:
     cdef Py_ssize_t length
+    cdef bint copies_strings
     cdef Bucket *buckets
     cdef Py_ssize_t *groups
     cdef int bits
@@ -188,6 +277,8 @@ cdef class HashTable:
     cdef Py_ssize_t count, ids, room  # of rows; of ids that were ever used; of all three arrays
     cdef uint32_t serial  # of the newest chunk
     cdef size_t changes  # counts the keys that have come or gone
+    cdef Entry *found  # by ``in``, so that GET can read it without a second look-up
+    cdef uint64_t found_number  # the `last_number` of its key. 0: the entry may have gone or moved
     cdef dict crowded  # key -> position
     cdef PyObject *view  # the newest FrozenView, without a reference
     cdef Remains remains  # made in advance, because the end must not fail
@@ -197,7 +288,8 @@ cdef class HashTable:
         self.groups = <Py_ssize_t *>zeros(sizeof(Py_ssize_t))
         self.buckets = <Bucket *>zeros(sizeof(Bucket))
 
-    def __init__(self, pairs=()):
+    def __init__(self, pairs=(), *, copies_strings=False):
+        self.copies_strings = copies_strings
         self.update(pairs)
 
     def __dealloc__(self):
@@ -217,13 +309,16 @@ cdef class HashTable:
         return self.count * sizeof(Chunk) + self.length * (sizeof(Slot) + 1) + (sizeof(Bucket) << self.bits)
 
     def __contains__(self, key):
-        return entry_of(self, key) != NULL
+        cdef Entry *entry = entry_of(self, key)
+        if entry != NULL:
+            self.found, self.found_number = entry, last_number if key is last_key else 0  # a finalizer may have run
+        return entry != NULL
 
     def __getitem__(self, key):
-        cdef Entry *entry = entry_of(self, key)
+        cdef Entry *entry = self.found if key is last_key and self.found_number == last_number else entry_of(self, key)
         if entry == NULL:
             raise KeyError(key)
-        return <object>entry.value
+        return value_in(entry.word)
 
     def __setitem__(self, key, value):
         put(self, key, value)
@@ -251,7 +346,7 @@ cdef class HashTable:
 
     def get(self, key, default=None, /):
         cdef Entry *entry = entry_of(self, key)
-        return default if entry == NULL else <object>entry.value
+        return default if entry == NULL else value_in(entry.word)
 
     def pop(self, key, default=MISSING, /):
         value = take(self, key)
@@ -266,6 +361,12 @@ cdef class HashTable:
     def stored_key(self, key, /):
         cdef Entry *entry = entry_of(self, key)
         return key if entry == NULL else <object>entry.key
+
+    def bare_bytes(self, key, /):
+        cdef Entry *entry = entry_of(self, key)
+        if entry == NULL or entry.word & FORM_MASK == OBJECT:
+            return None
+        return 1 + (<unsigned char *>address_in(entry.word))[0] if entry.word & FORM_MASK == BLOCK else 0
 
     def key_at(self, Py_ssize_t rank, /):
         if not 0 <= rank < self.length:
@@ -356,6 +457,7 @@ cdef class HashTable:
         cdef Entry *entries[AHEAD]
         cdef Bucket *bucket
         cdef Py_ssize_t number, at, count = 0
+        cdef uint64_t word
         cdef Key read
         for number in range(max(0, first), min(first + AHEAD, len(commands))):
             argv = commands[number]
@@ -382,8 +484,10 @@ cdef class HashTable:
             if entries[number] != NULL:
                 load_ahead(entries[number].key)
                 load_ahead(<char *>entries[number].key + 48)  # Python's objects often lie on two lines of the cache
-                load_ahead(entries[number].value)
-                load_ahead(<char *>entries[number].value + 32)
+                word = entries[number].word
+                if word & FORM_MASK == OBJECT or word & FORM_MASK == BLOCK:
+                    load_ahead(address_in(word))
+                    load_ahead(<char *>address_in(word) + 32)
 
 
 def _walk(HashTable table, bint with_keys, bint with_values):
@@ -401,9 +505,9 @@ def _walk(HashTable table, bint with_keys, bint with_values):
         if entry.key == NULL:
             continue
         if with_keys and with_values:
-            yield <object>entry.key, <object>entry.value
+            yield <object>entry.key, value_in(entry.word)
         else:
-            yield <object>(entry.key if with_keys else entry.value)
+            yield <object>entry.key if with_keys else value_in(entry.word)
         if table.changes != changes:
             raise RuntimeError("keys have come or gone during the iteration")
 
@@ -518,16 +622,17 @@ cdef int put(HashTable table, key, value) except -1:
     cdef Py_ssize_t at
     cdef uint32_t position
     cdef Entry *entry
-    cdef PyObject *before
+    cdef uint64_t word
     if table.length > SLOTS_USUAL << table.bits and table.bits < BUCKET_BITS_MAX:
         split_buckets(table)
     if find(table, key, &read, &at, &position):
         entry = entry_at(table, position)
         if table.view != NULL:
-            note_change(table, key, <object>entry.value, position)
-        before, entry.value = entry.value, <PyObject *>value
-        Py_XINCREF(entry.value)
-        Py_XDECREF(before)
+            note_change(table, key, value_in(entry.word), position)
+        if not overwrite_block(entry.word, value):
+            word = word_of(value, table.copies_strings)
+            word, entry.word = entry.word, word
+            release(word)
         return 0
     if table.count == 0 or table.chunks[table.rows[table.count - 1].id].used == CHUNK_ENTRIES:
         add_chunk(table)
@@ -538,16 +643,21 @@ cdef int put(HashTable table, key, value) except -1:
         note_change(table, key, MISSING, position)
     cdef Bucket *bucket = bucket_of(table, read.crc)
     if bucket.length >= SLOTS_MAX or (at >= SAME_CRC_MAX and bucket.slots[at - SAME_CRC_MAX].crc == read.crc):
-        table.crowded[key] = position
+        word = word_of(value, table.copies_strings)
+        try:
+            table.crowded[key] = position
+        except MemoryError:
+            release(word)
+            raise
     else:
         fit(bucket, bucket.length + 1)
+        word = word_of(value, table.copies_strings)
         memmove(bucket.slots + at + 1, bucket.slots + at, (bucket.length - at) * sizeof(Slot))
         bucket.slots[at] = Slot(read.crc, position)
         bucket.length += 1
         table.groups[(bucket - table.buckets) >> GROUP_BITS] += 1
-    chunk.entries[chunk.used], chunk.crcs[chunk.used] = Entry(<PyObject *>key, <PyObject *>value), read.crc
+    chunk.entries[chunk.used], chunk.crcs[chunk.used] = Entry(<PyObject *>key, word), read.crc
     Py_XINCREF(<PyObject *>key)
-    Py_XINCREF(<PyObject *>value)
     chunk.used += 1
     row.length += 1
     table.length += 1
@@ -563,7 +673,7 @@ cdef object take(HashTable table, key):
     if not find(table, key, &read, &at, &position):
         return MISSING
     cdef Entry *entry = entry_at(table, position)
-    stored, value = <object>entry.key, <object>entry.value
+    stored, value = <object>entry.key, value_in(entry.word)
     if table.view != NULL:
         note_change(table, stored, value, position)
     cdef Bucket *bucket = bucket_of(table, read.crc)
@@ -575,8 +685,8 @@ cdef object take(HashTable table, key):
         memmove(bucket.slots + at, bucket.slots + at + 1, (bucket.length - at) * sizeof(Slot))
         table.groups[(bucket - table.buckets) >> GROUP_BITS] -= 1
     Py_XDECREF(entry.key)
-    Py_XDECREF(entry.value)
-    entry[0] = Entry(NULL, NULL)
+    release(entry.word)
+    entry[0], table.found_number = Entry(NULL, 0), 0
     cdef Py_ssize_t row = table.row_of[position >> OFFSET_BITS]
     table.rows[row].length -= 1
     table.length -= 1
@@ -645,11 +755,12 @@ cdef int join(HashTable table, Py_ssize_t row) except -1:
     for each in range(row, row + 2 if table.view != NULL else row):
         for offset in range(CHUNK_ENTRIES):
             note_entry(table, table.rows[each].id << OFFSET_BITS | offset)
+    table.found_number = 0
     for each in range(row, row + 2):
         source = table.rows[each].id
         chunk = table.chunks[source]
         for offset in range(chunk.used):
-            entry, chunk.entries[offset] = chunk.entries[offset], Entry(NULL, NULL)
+            entry, chunk.entries[offset] = chunk.entries[offset], Entry(NULL, 0)
             if entry.key != NULL:
                 target.entries[used], target.crcs[used] = entry, chunk.crcs[offset]
                 move(table, entry.key, chunk.crcs[offset], source << OFFSET_BITS | offset, id << OFFSET_BITS | used)
@@ -686,7 +797,7 @@ cdef class FrozenView:
     cdef dict entries_before  # serial of a chunk -> offset -> (key, value), or None for a hole
 
     def __cinit__(self, HashTable table not None):
-        self.values_before, self.entries_before = HashTable(), {}
+        self.values_before, self.entries_before = HashTable(copies_strings=table.copies_strings), {}
         self.rows = <Row *>resized(NULL, table.count * sizeof(Row))
         if table.count:
             memcpy(self.rows, table.rows, table.count * sizeof(Row))
@@ -726,7 +837,7 @@ cdef class FrozenView:
             entry, view = entry_of(view.values_before, key), view.newer
         if entry == NULL:
             entry = entry_of(self.table, key)
-        return default if entry == NULL or entry.value == <PyObject *>MISSING else <object>entry.value
+        return default if entry == NULL or entry.word == <uintptr_t><PyObject *>MISSING else value_in(entry.word)
 
     def __iter__(self):
         cdef Py_ssize_t row
@@ -758,7 +869,7 @@ cdef class FrozenView:
                     found.append(before[offset] if with_values else before[offset][0])
             elif chunk != NULL and chunk.serial == self.rows[row].serial and chunk.entries[offset].key != NULL:
                 key = <object>chunk.entries[offset].key
-                found.append((key, <object>chunk.entries[offset].value) if with_values else key)
+                found.append((key, value_in(chunk.entries[offset].word)) if with_values else key)
         return found
 
 
@@ -779,5 +890,5 @@ cdef int note_entry(HashTable table, uint32_t position) except -1:
     if serial <= view.serial:
         entries = view.entries_before.setdefault(serial, {})
         if position % CHUNK_ENTRIES not in entries:
-            entries[position % CHUNK_ENTRIES] = None if entry.key == NULL else (<object>entry.key, <object>entry.value)
+            entries[position % CHUNK_ENTRIES] = None if entry.key == NULL else (<object>entry.key, value_in(entry.word))
     return 0

@@ -16,10 +16,13 @@ from raftkv.commands.replies import Encoded, Excerpt, Reply
 from raftkv.machine.query_memory import Charge
 from raftkv.net.event_loop import Transport
 from raftkv.redis.engine.lazy_free import release_in_slices
+from raftkv.redis.engine.tables import COPIED_BYTES_MAX
 from raftkv.wire.resp_encode import encode_in_pieces
 
 _ITEM_BYTES: Final = 64
-"""The memory that an item of a long array is taken to need."""
+"""The memory that an item of a long array is taken to need, besides a string that may be a copy."""
+
+_SAMPLED_ITEMS: Final = 16
 
 
 class HugeReplySender(msgspec.Struct, eq=False):
@@ -75,4 +78,13 @@ def kept_bytes(reply: Reply) -> int:
         return len(reply.data)
     if isinstance(reply, Excerpt):
         return reply.held_bytes
+    if isinstance(reply, list):
+        return len(reply) * (_ITEM_BYTES + _mean_copied_bytes(reply))
     return len(reply) * _ITEM_BYTES if isinstance(reply, Sized) else _ITEM_BYTES
+
+
+def _mean_copied_bytes(items: list[Reply]) -> int:
+    """The reply to MGET has its own copies of short strings, and only refers to long ones."""
+    sample = items[:: len(items) // _SAMPLED_ITEMS + 1]
+    lengths = [len(item) for item in sample if type(item) is bytes and len(item) <= COPIED_BYTES_MAX]
+    return sum(lengths) // max(1, len(sample))

@@ -26,6 +26,7 @@ from raftkv.machine.interface import Context, Waiter
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.deliveries import Delivery
 from raftkv.redis.engine.locks import KeySet
+from raftkv.redis.engine.values import is_same
 from raftkv.redis.engine.versions import CROSS_SLOT_SINCE, OLDEST_FIRST_SINCE, PUT_BACK_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.redis.notifications import publishing_events
@@ -80,7 +81,7 @@ class Serving:
         value = database.fetch_stored(key)
         turns = [(queue[0][0], queue) for queue in self._queues.get((number, key), {}).values() if queue]
         heapify(turns)
-        while turns and database.values.get(key) is value:  # the last element takes the key with it
+        while turns and is_same(database.values.get(key), value):  # the last element takes the key with it
             queue = turns[0][1]
             _, waiter, wait = queue[0]
             if waiter.ticket not in self._served:

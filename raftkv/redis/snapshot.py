@@ -516,7 +516,8 @@ class _Reader:
             self._space.deliveries.add(delivery)
 
     def _grow(self, number: int) -> None:
-        self._values[number], self._expires[number] = grown(self._values[number]), grown(self._expires[number])
+        self._values[number] = grown(self._values[number], copies_strings=True)
+        self._expires[number] = grown(self._expires[number])
 
     def _take_head(self, head: SnapshotHead) -> None:
         if not 1 <= head.format <= FORMAT:

@@ -15,7 +15,7 @@ from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.errors import ProtocolError
 from raftkv.frontend import transaction
-from raftkv.frontend.huge_replies import pieces_of
+from raftkv.frontend.huge_replies import kept_bytes, pieces_of
 from raftkv.frontend.transaction import QUEUED
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.request import INTERNAL, Request
@@ -52,6 +52,12 @@ def follower(make_cluster: Callable[..., Cluster]) -> Cluster:
 
 def fill(client: Client) -> None:
     client.call(b"RPUSH", b"l", *ITEMS)
+
+
+def test_the_memory_of_a_huge_reply_includes_its_copies_of_short_strings() -> None:
+    assert 10_000 * 288 <= kept_bytes([bytes(255)] * 10_000) < 10_000 * 350
+    assert kept_bytes([bytes(256)] * 10_000) == kept_bytes([None] * 10_000) < 10_000 * 100
+    assert kept_bytes([]) == 0
 
 
 def test_a_huge_reply_is_freed_piece_by_piece() -> None:

@@ -22,7 +22,7 @@ from raftkv.redis.copies.needs import as_partial
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import TRANSACTION_COST_MAX, Budget
 from raftkv.redis.engine.notifier import KeyEvent, Notifier
-from raftkv.redis.engine.values import Stored, later
+from raftkv.redis.engine.values import Stored, is_same, later
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.growth import has_allow_oom_flag
 from raftkv.redis.scripting.host import sha_of
@@ -234,12 +234,12 @@ class Scratch:
     def _may_have_changed(self, key: bytes, old: Stored | None) -> bool:
         """As in Redis, changes of consumer groups are not signaled, and neither is a string that BITFIELD extends."""
         value = self._db.values.get(key)
-        is_changed = isinstance(value, Stream | Rope) or (isinstance(value, bytes) and value is not old)
+        is_changed = isinstance(value, Stream | Rope) or (isinstance(value, bytes) and not is_same(value, old))
         return is_changed and key not in self._excerpts
 
     def _write_of(self, key: bytes, old: Stored | None, copier: Copier) -> KeyWrite:
         self._excerpts.discard(key)
-        if self._db.values.get(key) is not old:
+        if not is_same(self._db.values.get(key), old):
             self._copied_ms.pop(key, None)
         if self._db.peek_stored(key) is None:
             return KeyWrite(key)

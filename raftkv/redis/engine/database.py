@@ -65,10 +65,10 @@ from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.packed import packed, unpacked
 from raftkv.redis.engine.reach import Reach
 from raftkv.redis.engine.script_store import ScriptStore
-from raftkv.redis.engine.sizes import block_bytes, slot_bytes
-from raftkv.redis.engine.tables import HashTable, free_mapping_later
+from raftkv.redis.engine.sizes import block_bytes
+from raftkv.redis.engine.tables import HashTable, deadline_bytes, entry_bytes, free_mapping_later, string_bytes
 from raftkv.redis.engine.thresholds import Thresholds, capped
-from raftkv.redis.engine.values import Collection, Packed, Stored, Value, type_name
+from raftkv.redis.engine.values import Collection, Packed, Stored, Value, is_same, type_name
 from raftkv.redis.engine.versions import (
     CAPPED_THRESHOLDS_SINCE,
     CROSS_SLOT_SINCE,
@@ -97,9 +97,6 @@ SWEEP_FIELDS_MAX: Final = 1000
 
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
-
-_DEADLINE_BYTES: Final = 32 + PAIR_BYTES
-"""The memory for a deadline: the number, and its pair in the order."""
 
 
 class Keyspace:
@@ -535,7 +532,8 @@ class Database:
 
     def use_tables(self) -> None:
         """Replace the dicts. A running snapshot goes on with them: it only reads keys that have not changed since."""
-        self.values, self.expires, self.index = HashTable(self.values.items()), HashTable(self.expires.items()), None
+        values, expires = HashTable(self.values.items(), copies_strings=True), HashTable(self.expires.items())
+        self.values, self.expires, self.index = values, expires, None
         self.update_has_observers()
 
     def swap_with(self, other: Database) -> None:
@@ -654,18 +652,19 @@ class Database:
         value = self.peek_stored(key)
         if value is None:
             return 0
-        size = block_bytes(value) if isinstance(value, bytes) else value.size_bytes(samples)
-        size += block_bytes(key) + slot_bytes(self.values.base if isinstance(self.values, Overlay) else self.values)
+        size = string_bytes(self.values, key) if isinstance(value, bytes) else value.size_bytes(samples)
+        size += block_bytes(key) + entry_bytes(self.values.base if isinstance(self.values, Overlay) else self.values)
         if key in self.expires:
-            size += slot_bytes(self.expires) + _DEADLINE_BYTES
+            size += entry_bytes(self.expires) + deadline_bytes(self.expires) + PAIR_BYTES
         return size
 
     def overhead(self) -> dict[str, int]:
         """Return how many bytes each table takes, without keys and values. The names are those of MEMORY STATS."""
         keys = self.values.base if isinstance(self.values, Overlay) else self.values
+        each_deadline = deadline_bytes(self.expires) + PAIR_BYTES
         return {
             "overhead.hashtable.main": block_bytes(keys),
-            "overhead.hashtable.expires": block_bytes(self.expires) + _DEADLINE_BYTES * len(self.deadlines),
+            "overhead.hashtable.expires": block_bytes(self.expires) + each_deadline * len(self.deadlines),
             "overhead.hashtable.slot-to-keys": 0 if self.index is None else INDEX_BYTES * len(keys),
         }
 
@@ -945,7 +944,7 @@ class Database:
     def is_unchanged(self, key: bytes, stamp: int) -> bool:
         """Whether the key has certainly not changed since `stamp`, the version at which somebody began to watch it."""
         watch = self.watched.get(key)
-        return watch is not None and watch.changed <= stamp and self.peek_stored(key) is self.values.get(key)
+        return watch is not None and watch.changed <= stamp and is_same(self.peek_stored(key), self.values.get(key))
 
     # Awaited keys
 

@@ -12,9 +12,13 @@ _PLACE_BYTES: Final = 20
 """A place in a dict takes 1 to 8 bytes, and two thirds of an entry of 24 bytes."""
 
 
+def rounded_up(size_bytes: int) -> int:
+    return -(-size_bytes // _GRAIN_BYTES) * _GRAIN_BYTES
+
+
 def block_bytes(thing: object) -> int:
     """Return the memory of `thing` itself, without the objects that it refers to."""
-    return -(-getsizeof(thing) // _GRAIN_BYTES) * _GRAIN_BYTES
+    return rounded_up(getsizeof(thing))
 
 
 def slot_bytes(table: Sized) -> int:

@@ -150,6 +150,11 @@ Stored = Value | Packed
 """A value in the form in which its database has it."""
 
 
+def is_same(one: Stored | None, other: Stored | None) -> bool:
+    """Like ``is``, for the results of two look-ups. Each may return another copy of a string (tables.py)."""
+    return one is other or (type(one) is type(other) is bytes and one == other)
+
+
 def type_name(value: Stored | None) -> str:
     """Return the type as TYPE replies it: "none" for a missing key."""
     if value is None:

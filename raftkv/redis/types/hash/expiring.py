@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol, Self, cast
 
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.tables import HashTable, copy_of, free_mapping_later, grown
+from raftkv.redis.engine.tables import HashTable, copy_of, deadline_bytes, free_mapping_later, grown
 from raftkv.redis.engine.values import LISTED_MAX, WithTimes, later
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
@@ -28,7 +28,6 @@ FIRST_PIECES: Final = {True: b"listpackex", False: b"hashtableex"}
 UNORDERED_MAX: Final = 32
 """Up to this many deadlines are searched, and need no memory for an order. This limit is no part of the state."""
 
-_DEADLINE_BYTES: Final = 32
 _PASSED_PER_UNIT: Final = 3
 """How many expired fields a read passes over in one cost unit."""
 
@@ -186,7 +185,7 @@ class ExpiringHash(Hash, WithTimes):
         return super().merge_changes(budget) and not isinstance(self.deadlines, Overlay)
 
     def size_bytes(self, samples: int) -> int:
-        each = _DEADLINE_BYTES + (0 if self._order is None else PAIR_BYTES)
+        each = deadline_bytes(self.deadlines) + (0 if self._order is None else PAIR_BYTES)
         return super().size_bytes(samples) + block_bytes(self.deadlines) + each * len(self.deadlines)
 
     def digest_parts(self) -> Iterator[bytes]:

@@ -87,7 +87,8 @@ def dirtyget(db: Database, argv: list[bytes]) -> Reply:
 @command("mget", -2, "readonly fast", keys="RO access at 1 to -1", scope="each key", merge="by key")
 def mget(db: Database, argv: list[bytes]) -> Reply:
     """Keys that do not exist or hold another type have a null in the reply."""
-    return [value if type(value) is bytes else _string_reply(value) for value in map(db.peek_stored, argv[1:])]
+    peek = db.peek_stored if db.overdue else db.values.get
+    return [value if type(value) is bytes else _string_reply(value) for value in map(peek, argv[1:])]
 
 
 @command("strlen", 2, "readonly fast", keys="RO")
