@@ -126,10 +126,10 @@ class Run:
 
     def _growth(self, peer: Peer, commands: tuple[str, ...], count: int) -> int:
         port = peer.main_port
-        self._fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
+        self.fill(port, "SET warm " + "x" * 1000, 24_000)  # the cache of the log is then full, and grows no more
         before = peer.processes[0].rss_bytes()
         for command in commands:
-            self._fill(port, command, count)
+            self.fill(port, command, count)
         return peer.processes[0].rss_bytes() - before
 
     def _begin_again(self, commands: tuple[str, ...], peers: list[Peer]) -> None:
@@ -139,9 +139,9 @@ class Run:
                 self._refill(command, peers, peer)
 
     def _refill(self, command: str, able: list[Peer], peer: Peer, _seed: int = 0) -> LoadResult | None:
-        return self._fill(peer.main_port, command, self.size // FILLED_SHARE) if peer in able else None
+        return self.fill(peer.main_port, command, self.size // FILLED_SHARE) if peer in able else None
 
-    def _fill(self, port: int, command: str, count: int) -> LoadResult:
+    def fill(self, port: int, command: str, count: int) -> LoadResult:
         result = self.generator.run(
             port,
             Workload(command),

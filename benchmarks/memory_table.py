@@ -1,7 +1,8 @@
-"""``python -m benchmarks.memory_table [OLD]``: bytes per element of collections, by type and size, beside redis-server.
+"""``python -m benchmarks.memory_table [OLD]``: bytes per key, and per element of collections, beside redis-server.
 
-Each cell is the growth of resident memory directly after adding ELEMENTS elements, keys included. Each row has new
-servers. raftkv has one member, with FLAGS. The table for the manual needs Redis 8 as the first redis-server on PATH.
+Each cell is the growth of resident memory directly after adding ELEMENTS elements, keys included, or the last four
+fifths of the keys. Each row has new servers. raftkv has one member, with FLAGS. The tables for the manual need Redis 8
+as the first redis-server on PATH.
 """
 
 from __future__ import annotations
@@ -42,6 +43,18 @@ TYPES: Final[dict[str, tuple[str, Callable[[int], str]]]] = {
 }
 """Row -> the command that adds elements, and the arguments for one of them."""
 
+_SIX_FIELDS: Final = " ".join(f"field:{number} value:{number}" for number in range(6))
+"""The load generator takes 16 words at most."""
+
+KEYS: Final = {
+    "String of 3 bytes": (1_000_000, "SET __key__ xxx"),
+    "String of 3 bytes, with a TTL": (1_000_000, "SET __key__ xxx EX 86400"),
+    "String of 100 bytes": (1_000_000, f"SET __key__ {'x' * 100}"),
+    "Hash of seven fields, one value of 255 bytes": (200_000, f"HSET __key__ {_SIX_FIELDS} data {'x' * 255}"),
+    "The same with 256 bytes, which unpacks it": (200_000, f"HSET __key__ {_SIX_FIELDS} data {'x' * 256}"),
+}
+"""Row -> the number of keys, and the command that adds one."""
+
 
 def commands(row: str, size: int) -> Iterator[bytes]:
     name, element = TYPES[row]
@@ -62,13 +75,29 @@ def growth_bytes(peer: Peer, filling: list[bytes]) -> int:
         return peer.processes[0].rss_bytes() - before
 
 
+def server_names(run: Run) -> list[str]:
+    return ["redis", *("raftkv" if checkout is CHECKOUT else "old" for checkout in run.checkouts)]
+
+
+def measure_keys(run: Run, row: str) -> Sample:
+    """The first fifth of the keys does not count, because buffers grow with it, and dicts become tables."""
+    count, command = KEYS[row]
+    figures = []
+    with run.servers(1, *FLAGS) as peers:
+        for peer in peers:
+            run.fill(peer.main_port, command, count // 5)
+            before = peer.processes[0].rss_bytes()
+            run.fill(peer.main_port, command, count)
+            figures.append(round((peer.processes[0].rss_bytes() - before) / (count - count // 5), 1))
+    return Sample(row, "key", 0, dict(zip(server_names(run), figures, strict=True)))
+
+
 def measure(run: Run, row: str) -> Iterator[Sample]:
-    names = ["redis", *("raftkv" if checkout is CHECKOUT else "old" for checkout in run.checkouts)]
     with run.servers(1, *FLAGS) as peers:
         for size in SIZES:
             filling = list(commands(row, size))
             figures = [round(growth_bytes(peer, filling) / ELEMENTS, 1) for peer in peers]
-            yield Sample(row, str(size), 0, dict(zip(names, figures, strict=True)))
+            yield Sample(row, str(size), 0, dict(zip(server_names(run), figures, strict=True)))
 
 
 def table(result: Result, name: str) -> str:
@@ -77,27 +106,36 @@ def table(result: Result, name: str) -> str:
     return pages.markdown(["Elements per key", *(f"{size:,}" for size in SIZES)], lines)
 
 
+def keys_table(result: Result, name: str) -> str:
+    rows = [each for each in result.samples if each.row in KEYS]
+    lines = [[each.row, f"{each.values[name]:,.0f}", f"{each.values['redis']:,.0f}"] for each in rows]
+    return pages.markdown(
+        ["Bytes per key, with a name of 16 bytes", "raftkv", f"Redis {result.conditions['Redis']}"], lines
+    )
+
+
 def blocks(result: Result) -> dict[str, str]:
     title = f"Bytes per element, with those of Redis {result.conditions['Redis']} in parentheses:"
-    return {"memory": f"{title}\n\n{table(result, 'raftkv')}"}
+    return {"memory": f"{keys_table(result, 'raftkv')}\n\n{title}\n\n{table(result, 'raftkv')}"}
 
 
 def main(
     old: Annotated[
         Path | None, typer.Argument(help="A checkout of another version.", exists=True, file_okay=False)
     ] = None,
-    update_docs: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
+    update_docs: Annotated[bool, typer.Option(help="Write the tables into the manual.")] = False,
 ) -> None:
-    """Measure the memory of collections."""
+    """Measure the memory of keys and collections."""
     version = re.findall(r"v=(\S+)", subprocess.check_output(["redis-server", "--version"], text=True))[0]
     if update_docs and not version.startswith("8."):
         raise typer.BadParameter(f"--update-docs needs Redis 8, but the first redis-server on PATH is {version}")
     with tempfile.TemporaryDirectory() as scratch:
         run = Run(Generator(build(Path(scratch))), [old.resolve(), CHECKOUT] if old else [CHECKOUT], ELEMENTS)
-        result = Result({"Redis": version}, [sample for row in TYPES for sample in measure(run, row)])
+        samples = [measure_keys(run, row) for row in KEYS] + [sample for row in TYPES for sample in measure(run, row)]
+    result = Result({"Redis": version}, samples)
     typer.echo(blocks(result)["memory"])
     if old is not None:
-        typer.echo(f"\nOLD:\n\n{table(result, 'old')}")
+        typer.echo(f"\nOLD:\n\n{keys_table(result, 'old')}\n\n{table(result, 'old')}")
     if update_docs:
         pages.write_blocks(blocks(result))
         result.write(CHECKOUT / PUBLISHED)
