@@ -651,7 +651,10 @@ static void parse_stdin(void) {
 
 static int split_words(char *text, const char **words) {
     int count = 0;
-    for (char *word = strtok(text, " "); word && count < WORDS_MAX; word = strtok(NULL, " ")) words[count++] = word;
+    for (char *word = strtok(text, " "); word; word = strtok(NULL, " ")) {
+        if (count == WORDS_MAX) die("too many words in a request");
+        words[count++] = word;
+    }
     return count;
 }
 
