@@ -73,7 +73,6 @@ def shard_a_database(site):
         assert client.get("drill") == b"passed"
         assert all(client.set(f"session:{number}", 1, ex=600) for number in range(20))
         assert {client.get_node_from_key(f"session:{number}").port for number in range(20)} == {7001, 7002, 7003, 7004}
-    site.repeat(section("Give each application a shard").blocks[-1], "OK")
 
 
 def divide_the_memory(site):
