@@ -11,6 +11,7 @@ ROOT = Path(__file__).parents[1]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
 
 NO_CHECKS = {
+    "tests.redis_machine.placement_player": "test_placement_against_release.py runs it with a release",
     "tests.redis_machine.release_player": "test_against_releases.py runs it with each release",
     "tests.dashboard_pictures": "takes the manual's pictures",
     "tests.integration.old_data": "writes a release's fixtures",

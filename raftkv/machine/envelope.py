@@ -12,6 +12,7 @@ lists, so a plain GET or SET needs no envelope. The handlers of the wrappers are
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -209,22 +210,34 @@ def commands_in(command: list[bytes]) -> list[list[bytes]]:
 
 # ---- whole batches, for routing
 
+_WithDatabases = tuple[list[list[bytes]], dict[int, int]]
+_CACHED_BYTES_MAX: Final = 128 * 1024
+
 
 def as_routed(commands: list[list[bytes]]) -> list[list[bytes]]:
     """Return the commands without an outer wrapper that has no effect on their route, such as permissions. Hot."""
     return [argv[2:] if len(argv) > 2 and argv[0] in _ROUTED_LIKE_INNER else argv for argv in commands]
 
 
-def queued_together(transactions: list[list[bytes]]) -> tuple[list[list[bytes]], dict[int, int]] | None:
+def queued_together(transactions: list[list[bytes]]) -> _WithDatabases | None:
     """Return all that these EXECs without wrappers contain, as commands with their databases. A watched key becomes a
-    WATCH. None: one of them is empty, or no such EXEC. Hot."""
+    WATCH. None: one of them is empty, or no such EXEC. Hot.
+
+    The client's member and the owner each ask twice, so the result for a batch is cached. Do not change it."""
+    if not transactions or transactions[0][:1] != [EXEC]:
+        return None
+    encoded = tuple([argv[1] for argv in transactions if len(argv) == 2 and argv[0] == EXEC])
+    if len(encoded) < len(transactions):
+        return None
+    return _cached_together(encoded) if sum(map(len, encoded)) <= _CACHED_BYTES_MAX else _decoded_together(encoded)
+
+
+def _decoded_together(encoded: tuple[bytes, ...]) -> _WithDatabases | None:
     commands: list[list[bytes]] = []
     databases: dict[int, int] = {}
-    for argv in transactions:
-        if len(argv) != 2 or argv[0] != EXEC:
-            return None
+    for argument in encoded:
         try:
-            each = decode_transaction(argv[1])
+            each = decode_transaction(argument)
         except msgspec.DecodeError:
             return None
         if not each.commands:
@@ -237,7 +250,10 @@ def queued_together(transactions: list[list[bytes]]) -> tuple[list[list[bytes]],
         for database, key, _ in each.watched:
             databases[len(commands)] = database
             commands.append(watch_command([key]))
-    return (commands, databases) if commands and all(commands) else None
+    return (commands, databases) if all(commands) else None
+
+
+_cached_together: Final = lru_cache(8)(_decoded_together)
 
 
 # ---- transactions without wrappers, which raftkv unwraps for a custom machine
