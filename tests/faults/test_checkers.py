@@ -126,7 +126,7 @@ WRITERS = "lists:writers=12"
 
 
 def stop_busy_leaders(directory, workloads, release=""):
-    """With slow disks and workers out of step, some command is always in flight. The first workload is checked first."""
+    """With slow disks and workers out of step, some command is always in flight. Workloads are checked in order."""
     topology = Topology(release=release, sync_ms=120)
     return run(directory, [*map(parse_workload, workloads)], topology, ["restart-leader"] * 2, requests=1)
 
