@@ -201,7 +201,11 @@ class FastPath:
         if wait_ms is None:
             return self._add_prepared(client, [argv], size_bytes)
         cost = blocking_cost(argv)
-        if isinstance(wait_ms, Error) or _may_get_moved(client, spec, argv) or not self._spend(LOCAL_COST + cost):
+        if (
+            isinstance(wait_ms, Error)
+            or _blocking_may_be_redirected(client, spec, argv)
+            or not self._spend(LOCAL_COST + cost)
+        ):
             return False
         if needs_first_try(client, spec, argv):
             batch = self._join_batch(spec.kind, client, [argv], size_bytes, cost)
@@ -342,7 +346,7 @@ class FastPath:
         return list(parts.values())
 
 
-def _may_get_moved(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
+def _blocking_may_be_redirected(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
     frontend = client.frontend
     return redirection(client, spec, argv) is not None or (not client.db and may_be_for_other_group(frontend, [argv]))
 

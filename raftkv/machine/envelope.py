@@ -223,7 +223,7 @@ def queued_together(transactions: list[list[bytes]]) -> _WithDatabases | None:
     """Return all that these EXECs without wrappers contain, as commands with their databases. A watched key becomes a
     WATCH. None: one of them is empty, or no such EXEC. Hot.
 
-    The client's member and the owner each ask twice, so the result for a batch is cached. Do not change it."""
+    Routing asks several times for the same batch, so the result is cached. Callers must not modify it."""
     if not transactions or transactions[0][:1] != [EXEC]:
         return None
     encoded = tuple([argv[1] for argv in transactions if len(argv) == 2 and argv[0] == EXEC])

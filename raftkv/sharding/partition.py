@@ -1,7 +1,7 @@
 """Divides many commands of a spread database among the groups at once. Hot.
 
 These functions know only *simple* commands, which have one key or can be split by their keys (`CommandKeys.key_steps`).
-With `CommandKeys.route_steps`, so is a script whose keys one group has. They return None if they meet any other.
+With `CommandKeys.route_steps`, they also know scripts whose keys are in one group. For any other, they return None.
 """
 
 from __future__ import annotations

@@ -98,8 +98,8 @@ def _calls_in(commands: list[list[bytes]], databases: Mapping[int, int]) -> list
 
 
 def sample_calls(commands: list[list[bytes]]) -> list[ScriptCall]:
-    """Return one of each set of calls that differ only in their keys and arguments, unless these name PUBLISH. Only
-    their `name` and `argv` are valid. Hot: a batch has many calls of few scripts, and most have none."""
+    """Return one call for each distinct script, and another if some call of it has PUBLISH as an argument. Only their
+    `name` and `argv` are valid. Hot: a batch has many calls of few scripts, and most have none."""
     names = names_of(commands)
     if names == ONLY_TRANSACTIONS and (queued := queued_together(commands)) is not None:
         names = names_of(commands := queued[0])
