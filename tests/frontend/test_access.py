@@ -156,7 +156,7 @@ def test_events_that_unknown_clients_cause_are_seldom_logged() -> None:
 
 def test_no_more_clients_than_open_files(monkeypatch: pytest.MonkeyPatch) -> None:
     settings = Settings(client=ClientSettings(clients_max=500))
-    for files, served in ((10_000, 500), (100, 100 - RESERVED_DESCRIPTORS), (10, 1)):
+    for files, served in ((10_000, 500), (100, 20), (10, 1)):
         monkeypatch.setattr(resource, "getrlimit", lambda _, files=files: (files, files))
         assert clients_max(settings) == served
 

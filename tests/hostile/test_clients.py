@@ -140,33 +140,49 @@ def test_connection_level_commands_that_raise_restart_nothing(member: Member) ->
 # ---- clients that never log in
 
 
-def test_clients_that_never_log_in_keep_nobody_out(tmp_path: Path) -> None:
-    """The member may have only 100 open files. Other clients can still log in, and the log can still grow."""
-    cluster = Cluster(tmp_path, 1, "--client-requirepass", "s3cret", "--storage-segment-bytes", str(1 << 18))
-    [member] = cluster
+@pytest.fixture
+def short_of_files(tmp_path: Path) -> Iterator[Member]:
+    """A member with two peers that may have only 100 open files. It lets clients take forever to log in."""
+    login = ("--client-requirepass", "s3cret", "--client-login-timeout-ms", "0")
+    cluster = Cluster(tmp_path, 3, *login, "--storage-segment-bytes", str(1 << 18))
+    member, *_ = cluster
     member._argv[:0] = ["prlimit", "--nofile=100:100"]
-    with cluster, contextlib.ExitStack() as stack:
-        for _ in range(300):
-            stack.enter_context(contextlib.closing(socket.create_connection(("127.0.0.1", member.port))))
-        wait_until("one more can log in", lambda: _logs_in(member))
+    with cluster:
+        with wait_until("a client can log in", lambda: _logged_in(member)) as client:
+            wait_until("there is a leader", lambda: client.status()["leader"])
+        yield member
+
+
+def _logged_in(member: Member) -> Client | None:
+    """Return a new client that has logged in, or None if the member refuses it."""
+    with contextlib.suppress(OSError, ReplyError), contextlib.ExitStack() as stack:
         client = stack.enter_context(member.client())
-        wait_until("there is room", lambda: _is_served(client))
+        assert client("AUTH", "s3cret") == b"OK"
+        stack.pop_all()
+        return client
+    return None
+
+
+def test_clients_that_never_log_in_keep_nobody_out(short_of_files: Member) -> None:
+    """Other clients can still log in, and the log can still grow."""
+    member = short_of_files
+    with contextlib.ExitStack() as stack:
+        for _ in range(300):
+            stack.enter_context(socket.create_connection(("127.0.0.1", member.port)))
+        client = stack.enter_context(wait_until("one more can log in", lambda: _logged_in(member)))
         for number in range(100):
             assert client("SET", f"key{number}", b"x" * 20_000) == b"OK"
         assert client("DBSIZE") == 100
-        assert "maxclients:52\r\n" in client("INFO", "clients").decode()
         assert member.process is not None
         assert member.process.poll() is None
 
 
-def _logs_in(member: Member) -> bool:
-    with contextlib.suppress(OSError, ReplyError), member.client() as client:
-        return bool(client("AUTH", "s3cret") == b"OK")
-    return False
-
-
-def _is_served(client: Client) -> bool:
-    return bool(client("AUTH", "s3cret") == b"OK")
+def test_a_member_that_is_short_of_files_serves_as_many_clients_as_it_reports(short_of_files: Member) -> None:
+    with contextlib.ExitStack() as stack:
+        for _ in range(20):
+            client = stack.enter_context(wait_until("one more can log in", lambda: _logged_in(short_of_files)))
+        assert {"maxclients:20", "connected_clients:20"} <= set(client("INFO", "clients").decode().split())
+        assert _logged_in(short_of_files) is None
 
 
 def test_a_client_that_does_not_log_in_is_closed(tmp_path: Path) -> None:

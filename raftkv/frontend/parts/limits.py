@@ -27,6 +27,10 @@ LIGHT_BYTES: Final = 1024
 RESERVED_DESCRIPTORS: Final = 48
 """How many of the process's open files are reserved for the log, snapshots and the other members."""
 
+OWN_DESCRIPTORS: Final = 32
+"""How many files a member with a few peers has open before its first client comes. They have the lowest numbers, so
+they are not among the reserved ones."""
+
 
 def is_reserved(descriptor: int) -> bool:
     """Whether a client must not use this file descriptor. The system gives the lowest free number to each new file. So
@@ -38,7 +42,7 @@ def is_reserved(descriptor: int) -> bool:
 def clients_max(settings: Settings) -> int:
     """How many clients are served at a time: at most as many as the process may have open files."""
     open_files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return min(settings.client.clients_max, max(1, open_files_max - RESERVED_DESCRIPTORS))
+    return min(settings.client.clients_max, max(1, open_files_max - RESERVED_DESCRIPTORS - OWN_DESCRIPTORS))
 
 
 SHARE_BYTES_MIN: Final = 256 * 1024 * 1024
