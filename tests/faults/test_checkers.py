@@ -133,7 +133,7 @@ def stop_busy_leaders(directory, workloads, release=""):
 
 @pytest.mark.parametrize(
     ("workloads", "finding"),
-    [([WORKERS, WRITERS], "but lost|but never pushed"), ([WRITERS, WORKERS], "refused, but executed")],
+    [([WORKERS, WRITERS], "acknowledged, but lost"), ([WRITERS, WORKERS], "refused, but executed")],
 )
 def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workloads, finding):
     with pytest.raises(AssertionError, match=finding):

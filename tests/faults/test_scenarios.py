@@ -183,6 +183,15 @@ def test_a_rolling_upgrade_during_resharding(tmp_path, release, version):
 
 
 @deep
+def test_a_large_database_is_upgraded_and_moved(tmp_path):
+    """Each shard has so many keys that it stores short values without objects."""
+    topology = Topology(shards=2, release=LAST_RELEASE, flags=PATIENT)
+    workloads = [Bulk(80_000), Dataset(1000), Counters(), Transfers(scripts=True, ttls=True), Queues()]
+    counts = run(tmp_path, workloads, topology, [*["upgrade"] * 3, "merge", "kill-leader", "split"])
+    assert counts["members upgraded from machine version 15"] == 6
+
+
+@deep
 @pytest.mark.parametrize("release", [*EARLIER_RELEASES, LAST_RELEASE])
 def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
     faults = ["add-shard", "upgrade", "failover", "failover"]

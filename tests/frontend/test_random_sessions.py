@@ -26,6 +26,7 @@ from tests.simulation.text_mutants import put_back
 from tests.support import internal_errors
 from tests.support.cluster import Cluster
 from tests.support.leftovers import leftovers
+from tests.support.limits import use_tables_above
 from tests.support.moving import random_moves, use_small_portions
 from tests.support.sessions import PREFIXES, Sessions
 
@@ -230,6 +231,12 @@ def test_nothing_remains():
 def test_nothing_remains_on_the_fast_path(monkeypatch):
     """A slow log for every command turns the fast path off."""
     monkeypatch.delitem(SETTINGS, "log_slow_us_min")
+    run_seeds(SEEDS)
+
+
+@pytest.mark.deep
+def test_nothing_remains_in_the_form_of_large_databases(monkeypatch):
+    use_tables_above(monkeypatch, 0)
     run_seeds(SEEDS)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,9 +10,9 @@ import pytest
 from raftkv.commands.replies import OK, Push, Simple
 from raftkv.frontend.parts import tracking
 from raftkv.group.events import KeysChanged
-from raftkv.redis.engine import tables
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
+from tests.support.limits import use_tables_above
 
 
 def changed(*keys: str) -> Push:
@@ -332,7 +331,7 @@ def test_prefixes_of_many_lengths(members: Cluster, others: int) -> None:
 
 
 def test_a_large_table_of_keys_goes_on_reporting(members: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tables, "DICT_KEYS_MAX", 2 if sys.maxsize > tables.DICT_KEYS_MAX else sys.maxsize)
+    use_tables_above(monkeypatch, 2)
     client, other = caching(members), members.connect()
     for _ in range(2):
         client.pipeline("mget a b c", "get d")

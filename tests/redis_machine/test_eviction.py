@@ -14,12 +14,12 @@ from raftkv.commands.replies import Error
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.machine.internal_commands import EVICT, MALFORMED, evict_command, exec_command
 from raftkv.redis import eviction
-from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
 from raftkv.redis.eviction import KeyEvictor
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import BY_NAME
 from tests.redis_machine.casework import MachineClient
+from tests.support.limits import use_tables_above
 
 
 def client_with(policy: str, samples: int = 5) -> MachineClient:
@@ -314,8 +314,7 @@ def test_long_names_of_keys_do_not_make_a_huge_entry() -> None:
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "volatile-lru"])
 def test_a_large_table_is_not_listed(policy: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    is_compiled = sys.maxsize > tables.DICT_KEYS_MAX
-    monkeypatch.setattr(tables, "DICT_KEYS_MAX", 100 if is_compiled else sys.maxsize)
+    is_compiled = use_tables_above(monkeypatch, 100)
     client = client_with(policy)
     for number in range(4000):
         client.time_ms += 1

@@ -9,9 +9,11 @@ import sys
 import pytest
 
 from raftkv.testing.simulator.scenario import WORKLOAD_SEEDS, draw_scenario
+from raftkv.testing.simulator.simulation import run
 from raftkv.testing.simulator.workloads import WORKLOADS
 from tests.simulation.runs import first_run
 from tests.simulation.test_determinism import PROGRAM
+from tests.support.limits import use_tables_above
 
 IN_CI = WORKLOAD_SEEDS[:9]
 DEEP = WORKLOAD_SEEDS[9:60]
@@ -37,3 +39,12 @@ def test_a_run_repeats_itself_in_another_process(seed: int) -> None:
     environment = {**os.environ, "PYTHONHASHSEED": str(seed)}
     digest = subprocess.check_output([sys.executable, "-c", PROGRAM, str(seed)], env=environment, text=True)
     assert digest.strip() == first_run(seed).digest
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.parametrize("seed", [*IN_CI, *DEEP[:11]])
+def test_a_run_is_the_same_in_the_form_of_large_databases(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    expected = first_run(seed).digest
+    use_tables_above(monkeypatch, seed % 2 * 5)
+    assert run(seed).digest == expected

@@ -63,11 +63,11 @@ class PushedJobs:
     def check_delivery(self, delivered, missing_max):
         twice = [job for job, times in Counter(delivered).items() if times > 1]
         assert not twice, f"delivered twice: {twice[:5]}"
-        invented = set(delivered) - self.acknowledged - self._uncertain
-        assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
         lost = self.acknowledged - set(delivered)
         assert len(lost) <= missing_max, f"acknowledged, but lost: {sorted(lost)[:5]}"
         assert not lost & self._inexcusable, f"lost during a lasting fault: {sorted(lost & self._inexcusable)[:5]}"
+        invented = set(delivered) - self.acknowledged - self._uncertain
+        assert not invented, f"delivered, but never pushed: {sorted(invented)[:5]}"
         return len(lost)
 
 
