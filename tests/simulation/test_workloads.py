@@ -8,6 +8,9 @@ import sys
 
 import pytest
 
+from raftkv.redis.engine.values import is_same
+from raftkv.testing.failure import SimulationFailed
+from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.scenario import WORKLOAD_SEEDS, draw_scenario
 from raftkv.testing.simulator.simulation import run
 from raftkv.testing.simulator.workloads import WORKLOADS
@@ -41,10 +44,31 @@ def test_a_run_repeats_itself_in_another_process(seed: int) -> None:
     assert digest.strip() == first_run(seed).digest
 
 
+@pytest.fixture
+def mixed_forms(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In each group, one member has the form of large databases, one changes to it, and one keeps its dicts."""
+    step = SimulatedMember._step
+
+    def step_in_own_form(member: SimulatedMember) -> None:
+        with monkeypatch.context() as patch:
+            use_tables_above(patch, (0, 5, sys.maxsize)[member.id % 3])
+            step(member)
+
+    monkeypatch.setattr(SimulatedMember, "_step", step_in_own_form)
+
+
 @pytest.mark.long
 @pytest.mark.deep
-@pytest.mark.parametrize("seed", [*IN_CI, *DEEP[:11]])
-def test_a_run_is_the_same_in_the_form_of_large_databases(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    expected = first_run(seed).digest
-    use_tables_above(monkeypatch, seed % 2 * 5)
-    assert run(seed).digest == expected
+@pytest.mark.usefixtures("mixed_forms")
+@pytest.mark.parametrize("seed", WORKLOAD_SEEDS[:20])
+def test_the_form_of_a_database_is_no_part_of_the_state(seed: int) -> None:
+    assert run(seed).checks
+
+
+@pytest.mark.long
+@pytest.mark.deep
+@pytest.mark.usefixtures("mixed_forms")
+def test_a_comparison_of_values_by_identity_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(is_same, "__code__", (lambda one, other: one is other).__code__)
+    with pytest.raises(SimulationFailed, match="state machine safety"):
+        list(map(run, WORKLOAD_SEEDS[:20]))
