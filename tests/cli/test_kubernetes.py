@@ -281,6 +281,17 @@ def test_an_outdated_copy_revives_no_cluster_that_was_given_up(tmp_path, order):
     assert server.record() == api.Record("new", ["old"], [1])
 
 
+@pytest.mark.parametrize(("leader", "event"), [(None, "cluster_down"), (7, "leader_unreachable")])
+async def test_a_pod_offers_a_recovery_only_if_no_other_pod_knows_a_leader(make_pod, leader, event):
+    pod, logged = make_pod(3), []
+    pod.answers[2] = {b"cluster_id": b"c", b"leader": leader}
+    pod.log = SimpleNamespace(
+        **dict.fromkeys(("error", "warning"), lambda name, to_do, **_: logged.append((name, "begin" in str(to_do))))
+    )
+    await start._explain_no_leader(pod, False)
+    assert logged == [(event, leader is None)]
+
+
 async def test_a_pod_with_another_ca_offers_no_recovery(tmp_path, make_pod, monkeypatch, nursery):
     async def shake_hands(stream):
         with suppress(trio.BrokenResourceError):

@@ -328,7 +328,8 @@ def main(names):
             if chosen := [step for step in steps if step.__name__ in (names or known)]:
                 go_through(chosen)
     except Exception:
-        print(kubectl("get", "pods").stdout, kubectl("logs", "--selector=app.kubernetes.io/name", "--prefix").stdout)
+        print(kubectl("get", "pods").stdout)
+        print(kubectl("logs", "--selector=app.kubernetes.io/name", "--prefix", "--ignore-errors", check=False).stdout)
         raise
 
 

@@ -141,9 +141,13 @@ async def _look_after(pod: Pod, server: EmbeddedServer, log: Any) -> None:
 
 async def _explain_no_leader(pod: Pod, is_sharded: bool) -> None:
     try:
-        await pod.statuses(FIRST_ORDINALS)
+        statuses = await pod.statuses(FIRST_ORDINALS)
     except HandshakeFailed as error:
         pod.log.error("handshake_failed", reason=str(error))  # noqa: TRY400 (no traceback)
+        return
+    if knowing := sorted(ordinal for ordinal, status in statuses.items() if status.leader):
+        reason = f"{pod.name_of(knowing[0])} knows a leader, so the cluster works, but this pod does not hear from it"
+        pod.log.warning("leader_unreachable", reason=reason, to_do="If this lasts, check DNS and the network policies")
     else:
         reason = "no pod leads. If pods are only down or starting, wait. If most volumes are lost, choose a way on"
         pod.log.error("cluster_down", reason=reason, to_do=ways_on(pod, is_sharded))
