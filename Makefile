@@ -96,7 +96,7 @@ run: ## start three members on this machine; then: redis-cli -p 7001
 	@"$(VENV)/bin/python" -m raftkv dev --data "$(DATA)" $(ARGS)
 
 # The tiers of the tests (docs/internals/testing.md).
-quick: programs env ## run the quick tests, in about a minute; or some of them: make quick ARGS=tests/raft
+quick: programs env ## run the quick tests; or some of them: make quick ARGS=tests/raft
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "not (slow or processes or long)" $(ARGS)
 
 test: programs env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
