@@ -235,7 +235,7 @@ def test_nothing_remains_on_the_fast_path(monkeypatch):
 
 
 @pytest.mark.deep
-def test_nothing_remains_in_the_form_of_large_databases(monkeypatch):
+def test_nothing_remains_with_hash_tables(monkeypatch):
     use_tables_above(monkeypatch, 0)
     run_seeds(SEEDS)
 

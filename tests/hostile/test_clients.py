@@ -142,7 +142,7 @@ def test_connection_level_commands_that_raise_restart_nothing(member: Member) ->
 
 @pytest.fixture
 def short_of_files(tmp_path: Path) -> Iterator[Member]:
-    """A member with two peers that may have only 100 open files. It lets clients take forever to log in."""
+    """One of three members, with a limit of 100 open files and no login timeout."""
     login = ("--client-requirepass", "s3cret", "--client-login-timeout-ms", "0")
     cluster = Cluster(tmp_path, 3, *login, "--storage-segment-bytes", str(1 << 18))
     member, *_ = cluster

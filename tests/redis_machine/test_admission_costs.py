@@ -18,6 +18,7 @@ from raftkv.testing import Harness
 from tests.hostile.extremes import PREPARATION
 from tests.redis_machine.casework import MachineClient
 from tests.redis_machine.differential import sequences
+from tests.support.limits import use_tables_above
 
 
 def calls_of(client, lines):
@@ -64,7 +65,7 @@ def test_a_dry_run_changes_nothing_and_no_write_exceeds_its_bound(lines):
 
 @pytest.mark.parametrize("dict_keys_max", [4, tables.DICT_KEYS_MAX])
 def test_a_dry_run_on_large_values_during_a_snapshot_costs_what_the_real_run_does(monkeypatch, dict_keys_max):
-    monkeypatch.setattr(tables, "DICT_KEYS_MAX", dict_keys_max)
+    use_tables_above(monkeypatch, dict_keys_max)
     client = MachineClient()
     for argv in (*PREPARATION, b"EXPIRE {k}set 9".split(), b"HEXPIRE {k}hash 9 FIELDS 1 m1".split()):
         client.call(*argv)

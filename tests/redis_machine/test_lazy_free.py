@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.commands.replies import Error
 from raftkv.machine.internal_commands import exec_command
-from raftkv.redis.engine import lazy_free, tables
+from raftkv.redis.engine import lazy_free
 from tests.redis_machine.casework import MachineClient
+from tests.support.limits import use_tables_above
 
 pytestmark = pytest.mark.usefixtures("no_garbage_of_other_tests")
 
@@ -49,8 +50,8 @@ def repeat(client: MachineClient, argv: list[bytes], way: str) -> None:
 @pytest.mark.parametrize("way", ["entries", "transaction", "script"])
 @pytest.mark.parametrize("kind", LOOPS)
 def test_replaced_values_do_not_pile_up(kind, way, monkeypatch) -> None:
-    if kind == "hash" and tables.DICT_KEYS_MAX < 1 << 20:
-        monkeypatch.setattr(tables, "DICT_KEYS_MAX", MEMBERS // 2)
+    if kind == "hash":
+        use_tables_above(monkeypatch, MEMBERS // 2)
     client, (fill, replace) = MachineClient(), LOOPS[kind]
     client.call(*fill)
     repeat(client, replace.split(), way)

@@ -16,6 +16,7 @@ from raftkv.testing.simulator.simulation import run
 from raftkv.testing.simulator.workloads import WORKLOADS
 from tests.simulation.runs import first_run
 from tests.simulation.test_determinism import PROGRAM
+from tests.simulation.text_mutants import put_back
 from tests.support.limits import use_tables_above
 
 IN_CI = WORKLOAD_SEEDS[:9]
@@ -46,7 +47,7 @@ def test_a_run_repeats_itself_in_another_process(seed: int) -> None:
 
 @pytest.fixture
 def mixed_forms(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In each group, one member has the form of large databases, one changes to it, and one keeps its dicts."""
+    """In each group, one member always uses a `HashTable`, one converts to it as it grows, and one keeps its dicts."""
     step = SimulatedMember._step
 
     def step_in_own_form(member: SimulatedMember) -> None:
@@ -61,7 +62,7 @@ def mixed_forms(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.deep
 @pytest.mark.usefixtures("mixed_forms")
 @pytest.mark.parametrize("seed", WORKLOAD_SEEDS[:20])
-def test_the_form_of_a_database_is_no_part_of_the_state(seed: int) -> None:
+def test_members_with_hash_tables_and_with_dicts_agree(seed: int) -> None:
     assert run(seed).checks
 
 
@@ -69,6 +70,6 @@ def test_the_form_of_a_database_is_no_part_of_the_state(seed: int) -> None:
 @pytest.mark.deep
 @pytest.mark.usefixtures("mixed_forms")
 def test_a_comparison_of_values_by_identity_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(is_same, "__code__", (lambda one, other: one is other).__code__)
+    put_back(monkeypatch, is_same, "one == other", "False")
     with pytest.raises(SimulationFailed, match="state machine safety"):
         list(map(run, WORKLOAD_SEEDS[:20]))

@@ -14,8 +14,8 @@ def lower_transaction_limits(monkeypatch):
 
 
 def use_tables_above(monkeypatch, keys):
-    """Give small databases and collections the form of large ones, in which short values have no objects. Return
-    whether that form exists: it needs compiled code."""
+    """Make databases and collections with more keys than this use a `HashTable` instead of a dict. Return whether
+    they do: it needs compiled code."""
     is_compiled = bool(compiled.module("table"))
     if is_compiled:
         monkeypatch.setattr(tables, "DICT_KEYS_MAX", keys)
