@@ -37,7 +37,9 @@ def today() -> set[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"])
+@pytest.mark.parametrize(
+    "version", ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
+)
 def test_nothing_that_users_can_name_is_gone(version: str, today: set[str]) -> None:
     lines = (DATA / version / "surface.txt").read_text("utf-8").splitlines()
     missing = {f"{line.partition('(')[0]}: {what}" for line in lines if line not in today for what in changes(line)}

@@ -30,7 +30,8 @@ from_sharded_releases = pytest.mark.parametrize(
         ("46b5b564", 12),
         pytest.param("255a8354", 13, marks=pytest.mark.deep),
         pytest.param("906ae97a", 14, marks=pytest.mark.deep),
-        pytest.param(LAST_RELEASE, 15, marks=pytest.mark.deep),
+        pytest.param("1b0beb6d", 15, marks=pytest.mark.deep),
+        pytest.param(LAST_RELEASE, 16, marks=pytest.mark.deep),
     ],
 )
 """In CI, the rollback test upgrades the last release."""

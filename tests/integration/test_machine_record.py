@@ -42,7 +42,15 @@ def run(*words):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("release", "version"),
-    [("a23bdbbd", 10), ("74259c79", 11), ("46b5b564", 12), ("255a8354", 13), ("906ae97a", 14), ("1b0beb6d", 15)],
+    [
+        ("a23bdbbd", 10),
+        ("74259c79", 11),
+        ("46b5b564", 12),
+        ("255a8354", 13),
+        ("906ae97a", 14),
+        ("1b0beb6d", 15),
+        ("a7aabdea", 16),
+    ],
 )
 @pytest.mark.parametrize(
     ("writer", "reader"),

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.processes
 DATA = Path(__file__).parent.parent / "data"
 
 
-@pytest.fixture(params=["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"])
+@pytest.fixture(params=["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"])
 def old(request: pytest.FixtureRequest) -> Path:
     """The data of one released version."""
     return DATA / request.param
@@ -82,7 +82,7 @@ def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"])
+@pytest.mark.parametrize("version", ["74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"])
 def test_an_archive_is_restored(version: str, tmp_path: Path) -> None:
     archive = DATA / version / "archive"
     assert "log:fields: HPERSIST" in raftkv("history", archive, "--keys", "*:fields")

@@ -85,10 +85,11 @@ COMMANDS_OF_VERSION: Final = {
     14: {},
     15: {},
     16: {},
+    17: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 15
+RELEASED: Final = 16
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from tests.integration.cluster import Member
 
-LAST_RELEASE = "1b0beb6d"
-EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a"]
+LAST_RELEASE = "a7aabdea"
+EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"]
 """Those that support a rolling upgrade."""
 
 

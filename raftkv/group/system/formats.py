@@ -11,7 +11,8 @@ from typing import Final
 FORMAT_0_6: Final = 1
 FORMAT_0_7: Final = 2
 FORMAT_0_8: Final = 3
-NEWEST_FORMAT: Final = FORMAT_0_8
+FORMAT_0_9: Final = 4
+NEWEST_FORMAT: Final = FORMAT_0_9
 
 
 def needs_finalization(feature: str) -> str:
