@@ -59,7 +59,7 @@ class FrontendPart(Generic[C_contra]):
         return {}
 
     def on_tick(self, now_ms: int) -> bool:  # noqa: ARG002
-        """Time has passed: a quarter of a second at most. Return whether to be awake."""
+        """Time has passed: up to half a second on an idle member. Return whether to be awake."""
         return False
 
     def on_settings(self) -> None:
