@@ -19,10 +19,15 @@ from raftkv.frontend.tls_handshakes import Newcomer, SpeaksPlain, TlsHandshakes
 from raftkv.frontend.view_timers import ViewTimers
 from raftkv.net.event_loop import EVENTS
 from raftkv.net.tls import TlsSocket, why_failed
+from raftkv.runtime import clock
 from raftkv.settings import DEFAULTS
 from raftkv.wire.resp_encode import encode
 
 MEMBER_RULES: Final = b"on +hello +raft.status +raft.node +raft.group"
+
+FIRST_CLIENT_ID_MAX: Final = 2**30
+"""Client IDs begin at a random number, so that an ID from another member, or from before a restart, names nobody here.
+For a billion connections, they still fit libraries that parse a signed 32-bit integer."""
 
 
 class ClientPort:
@@ -34,7 +39,7 @@ class ClientPort:
         frontend.on_tls_client = self._on_tls_client
         frontend.procedures.peers.serve = partial(peer_call_server.serve, frontend)
         frontend.procedures.start_timers = ViewTimers(frontend).start
-        self._last_client_id = 0
+        self._last_client_id = clock.new_random().randrange(FIRST_CLIENT_ID_MAX)
         self._warn_operator()
 
     def _warn_operator(self) -> None:

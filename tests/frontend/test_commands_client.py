@@ -18,6 +18,16 @@ def fields(line: bytes) -> dict[str, str]:
     return dict(part.split("=", 1) for part in line.decode().strip().split(" "))
 
 
+def test_the_id_of_another_members_client_names_nobody(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(voters=3)
+    blocked, operator, foreign = cluster.connect(), cluster.connect(), cluster.connect(member=2).ask("client id")
+    assert 0 < foreign < 2**31
+    blocked.send([b"BLPOP", b"jobs", b"0"])
+    assert operator.pipeline(f"client unblock {foreign}", f"client kill id {foreign}") == [0, 0]
+    refusal = operator.ask(f"client tracking on redirect {foreign}")
+    assert refusal == Error("ERR The client ID you want redirect to does not exist")
+
+
 def test_info_describes_this_connection(client: Client, cluster: Cluster) -> None:
     client.pipeline("client setname me", "client setinfo lib-name redis-py", "client setinfo LIB-VER 5.0", "select 2")
     cluster.advance(3000)
