@@ -89,7 +89,7 @@ programs: ## download the programs that the tests need and this machine lacks, s
 	@$(PROVIDE) cc redis promtool openssl age $(if $(ARGS),|| echo "Continuing: tests that need them will fail." >&2)
 
 programs-long: programs
-	@$(PROVIDE) node helm minio actionlint
+	@$(PROVIDE) node helm minio actionlint haproxy
 
 run: ## start three members on this machine; then: redis-cli -p 7001
 	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)"

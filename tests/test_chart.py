@@ -74,6 +74,14 @@ def test_every_pod_behind_the_service_reports_master_by_default():
     assert settings_of(container(settings={"client.reported_role": "actual"})).client.reported_role == "actual"
 
 
+@pytest.mark.parametrize(("value", "affinity"), [("ClientIP", "ClientIP"), ("None", "None"), (None, "ClientIP")])
+def test_the_affinity_of_the_service(value, affinity):
+    """The value is missing after `helm upgrade --reuse-values`. Kubernetes refuses a timeout without affinity."""
+    service = rendered(sessionAffinity=value)["Service"]["spec"]
+    assert service["sessionAffinity"] == affinity
+    assert ("sessionAffinityConfig" in service) == (affinity == "ClientIP")
+
+
 def test_the_hold_is_part_of_the_pod_so_that_it_leaves_with_the_image():
     assert settings_of(container(holdUpgrade=True)).cluster.upgrade == "manual"
     assert "RAFTKV_CLUSTER_UPGRADE" not in str(container())

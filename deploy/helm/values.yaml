@@ -31,6 +31,9 @@ storage:
   # Empty: the default class.
   className: ""
 
+# ClientIP sends all connections of a client pod to one member, as CLIENT TRACKING with REDIRECT needs. None spreads them.
+sessionAffinity: ClientIP
+
 # A Secret with the key "password". Empty: the pods make a password.
 existingSecret: ""
 

@@ -30,12 +30,12 @@ import trio
 
 from raftkv.forking import close_on_fork
 from raftkv.frontend.frontend import Frontend
-from raftkv.health.problems import STALLED_MS
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.runtime import clock
 from raftkv.settings import join_address
 from raftkv.web.console import Console, Refusal
 from raftkv.web.metrics import metrics_of
+from raftkv.web.readiness import HEADER, Unready, why_unready
 
 
 def _read(name: str) -> bytes:
@@ -72,9 +72,6 @@ without a pause."""
 
 SEND_S: Final = 60.0
 """How long the other side may take nothing of the answer."""
-
-ENTRIES_BEHIND_MAX: Final = 10_000
-"""A member that still has to apply more entries than this is catching up, and its clients would have to wait."""
 
 _CONTENT: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'",
@@ -242,8 +239,8 @@ class HttpPort(HttpServer):
             return Answer(200, pieces, "application/octet-stream", (download,))
         if request.method not in ("GET", "HEAD"):
             return Answer(405, b"only GET and HEAD\n", headers=(("Allow", "GET, HEAD"),))
-        if path == "/readyz" and (problem := problem_of(self._frontend)):
-            return Answer(503, f"{problem}\n".encode())
+        if path == "/readyz" and (unready := why_unready(self._frontend)):
+            return unready_answer(unready)
         if path in ("/livez", "/readyz"):  # a member that hangs gives no answer
             return Answer(200, b"ok\n")
         if path == "/metrics":
@@ -254,39 +251,8 @@ class HttpPort(HttpServer):
         return Answer(404, b"There is / (the dashboard), /metrics, /livez and /readyz.\n")
 
 
-def problem_of(frontend: Frontend) -> str:
-    """Return why clients and the other members cannot count on this member now. Empty: they can, so a rolling update
-    may stop the next member. Whether other groups have a leader does not count: this member's own databases work."""
-    status = frontend.replica.status()
-    if frontend.is_stopping:
-        return "this member is stopping"
-    if not frontend.cluster_id:
-        return frontend.cluster_setup.problem
-    if frontend.replica.groups.fenced:
-        return "this member is fenced"
-    if status.leader_id is None:
-        return "this member knows no leader"
-    if not status.has_caught_up:
-        return "this member has not caught up with the leader yet"
-    if not status.has_compared:
-        return "this member has not compared its data with the other members yet"
-    if status.is_outvoted:
-        return "the data of this member differs from that of a majority"
-    if frontend.is_joining or status.member_id in status.membership.joining:
-        return "this member is still joining"
-    if status.member_id not in status.membership.members:
-        return "this member does not belong to the cluster"
-    if frontend.replica.groups.are_several and frontend.replica.groups.table is None:
-        return "this member's shard has not got the users and settings from shard 1 yet"
-    if not status.has_disk_room and status.leader_id != status.member_id:  # the leader takes DEL if all disks are full
-        return "the disk of this member is full"
-    if status.disk_stalled_ms >= STALLED_MS and status.leader_id != status.member_id:  # shared storage stalls all
-        return "the disk of this member is stalled"
-    if status.commit - status.applied > ENTRIES_BEHIND_MAX:
-        return f"this member is {status.commit - status.applied} entries behind"
-    if not frontend.procedures.has_loaded_views():
-        return "this member is still building its indexes"
-    return ""
+def unready_answer(unready: Unready, headers: tuple[tuple[str, str], ...] = ()) -> Answer:
+    return Answer(503, f"{unready.reason}\n".encode(), headers=((HEADER, unready.connections), *headers))
 
 
 async def _receive(connection: h11.Connection, stream: trio.SocketStream) -> HttpRequest | None:

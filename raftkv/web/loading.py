@@ -14,7 +14,8 @@ from typing import Any, Final
 
 import trio
 
-from raftkv.web.http_port import GRACE_MS, METRICS, Answer, HttpRequest, HttpServer, Place
+from raftkv.web.http_port import GRACE_MS, METRICS, Answer, HttpRequest, HttpServer, Place, unready_answer
+from raftkv.web.readiness import Unready
 
 CLOSE: Final = (("Connection", "close"),)
 
@@ -23,8 +24,9 @@ READY_EXCEPT_SCRIPT: Final = "/readyz?exclude=script"
 
 
 def health_checks(listeners: list[trio.SocketListener], problem: str, log: Any) -> AbstractContextManager[None]:
-    """Answer on `listeners` while the body runs, and then close them. `problem`: why the member is not ready."""
-    return _in_thread(_Loading(problem, log), listeners)
+    """Answer on `listeners` while the body runs, and then close them. `problem`: why the member serves no client
+    meanwhile. That can take minutes, so it is always a reason to close their connections."""
+    return _in_thread(_Loading(Unready("close", problem), log), listeners)
 
 
 def liveness_checks(
@@ -50,9 +52,9 @@ def _in_thread(server: _Loading, listeners: list[trio.SocketListener]) -> Iterat
 
 
 class _Loading(HttpServer):
-    def __init__(self, problem: str, log: Any) -> None:
+    def __init__(self, unready: Unready, log: Any) -> None:
         super().__init__(log)
-        self._problem = problem
+        self._unready = unready
         self._has_ended = trio.Event()
 
     async def run(self, listeners: list[trio.SocketListener], is_over: threading.Event) -> None:
@@ -68,7 +70,7 @@ class _Loading(HttpServer):
     async def _answer(self, request: HttpRequest, _place: Place, _address: str) -> Answer:
         if request.path.partition("?")[0] == "/livez":
             return Answer(200, b"ok\n", headers=CLOSE)
-        return Answer(503, f"{self._problem}\n".encode(), headers=CLOSE)
+        return unready_answer(self._unready, CLOSE)
 
 
 class _Busy(_Loading):
@@ -76,7 +78,7 @@ class _Busy(_Loading):
     members run the same script, so a quick 503 would make a load balancer drop them all within seconds."""
 
     def __init__(self, is_alive: Callable[[], bool], metrics: Callable[[], bytes], log: Any) -> None:
-        super().__init__("this member was busy with a script", log)
+        super().__init__(Unready("drain", "this member was busy with a script"), log)
         self._is_alive = is_alive
         self._metrics = metrics
 

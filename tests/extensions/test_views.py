@@ -14,7 +14,7 @@ from raftkv.redis.extensions.views import keeper
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime.module_loader import ModuleLoader
 from raftkv.testing import Harness
-from raftkv.web.http_port import problem_of
+from raftkv.web.readiness import why_unready
 from tests.support.views import STEERED, steered, use_shortest_slices, views_at
 
 FIND = "LOOKUP.FIND u: red"
@@ -223,13 +223,13 @@ def test_a_restarted_member_is_not_ready_and_gives_no_partial_result(cluster):
     client.send(FIND.encode().split())
     cluster.advance(5200, step_ms=100)
     assert client.receive().text.startswith("LOADING 'u:'")
-    assert "building its indexes" in problem_of(client.connection.frontend)
+    assert "building its indexes" in why_unready(client.connection.frontend).reason
     views.load_modules = lambda _: True
     cluster.advance(100)
-    assert not problem_of(client.connection.frontend)
+    assert not why_unready(client.connection.frontend)
     views.load_modules = lambda _: False
     assert client.pipeline(FIND, "LOOKUP.INDEX v: color") == [[b"u:1"], OK]
-    assert not problem_of(client.connection.frontend)
+    assert not why_unready(client.connection.frontend)
 
 
 def test_writes_wait_for_a_view_that_is_behind(cluster):

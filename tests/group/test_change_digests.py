@@ -9,7 +9,7 @@ from raftkv.group.snapshots.manager import Snapshots
 from raftkv.health.problems import assess
 from raftkv.health.report import KnownGroup, MemberReport, _resources, read_info
 from raftkv.storage.digest_log import DigestLog, DigestRecord
-from raftkv.web.http_port import problem_of
+from raftkv.web.readiness import why_unready
 from raftkv.wire.peer import ChainQuery, ChainReply, ChainSample
 from tests.support.cluster import Cluster
 
@@ -34,7 +34,7 @@ class EditedCluster(Cluster):
         return replica.snapshots.outcome_of(number)
 
     def unready(self):
-        return [member for member in self.replicas if problem_of(self.open(member)._frontend)]
+        return [member for member in self.replicas if why_unready(self.open(member)._frontend)]
 
     def problems(self):
         groups = {1: KnownGroup(tuple(self.replicas), self.replicas[1].leader_id)}
@@ -205,7 +205,7 @@ def test_a_member_that_catches_up_with_edited_code_serves_nothing_from_its_state
     frontend = cluster.open(3)._frontend
     for _ in range(30):
         cluster.step()
-        assert problem_of(frontend)
+        assert why_unready(frontend)
     cluster.settle()
     assert cluster.unready() == [3]
     assert cluster.ask(3, "BALANCE ann") == 90

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests.support import internal_errors
 from tests.support.ports import free_ports
+from tests.support.proxy import unprivileged_configuration
 from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -90,6 +91,7 @@ class Site:
         for placeholder, value in self.replaced.items():
             text = re.sub(rf"(?<![\w-]){re.escape(placeholder)}", value, text)
         text = re.sub(r"(?<=-o |-g )raftkv|(?<=chown )raftkv", _own_id, text)
+        text = text.replace("runuser -u raftkv -- ", "").replace("/opt/raftkv-NEW/bin/", "")
         text = re.sub("/etc/|/var/|/mnt/", lambda top: self._top_directory(top[0], machine), text)
         return text.replace("10.0.0.", self.network)
 
@@ -210,8 +212,7 @@ class Site:
         self.run(production("Start the members").blocks[0], machine)
 
     def start_proxy(self):
-        """The user `haproxy` does not exist here."""
-        lines = re.sub("(?m)^ +(user|group) haproxy\n", "", (ROOT / "deploy/haproxy.cfg").read_text())
+        lines = unprivileged_configuration()
         self.path(PROXY, "deploy").mkdir()
         self.path(PROXY, "deploy/haproxy.cfg").write_text(lines.replace("10.0.0.", self.network))
         self.run(production("Start the proxy").blocks[0], PROXY)

@@ -87,7 +87,11 @@ REQUIREMENTS = {
     ),
     "actionlint": Requirement("actionlint", "actionlint", "actionlint --version", conda="actionlint"),
     "haproxy": Requirement(
-        "HAProxy", "haproxy", "haproxy -v", apt="haproxy", apt_launcher='exec "$root/usr/sbin/haproxy"'
+        "HAProxy (your system's package haproxy)",
+        "haproxy",
+        "haproxy -v",
+        apt="haproxy",
+        apt_launcher='exec "$root/usr/sbin/haproxy"',
     ),
 }
 
@@ -139,7 +143,7 @@ def _advice(failures: dict[Requirement, str]) -> str:
     lines += [f"  {requirement.title} ({reason})" for requirement, reason in failures.items()]
     steps = []
     manager = next(filter(shutil.which, INSTALL_BUILD_TOOLS), None)
-    if manager and not all(requirement.conda for requirement in failures):
+    if manager and failures.keys() & {REQUIREMENTS["pip"], REQUIREMENTS["cc"]}:
         steps.append(INSTALL_BUILD_TOOLS[manager])
     if not shutil.which("micromamba") and any(requirement.conda for requirement in failures):
         steps += [_install_micromamba_command(), "make programs"]

@@ -17,7 +17,7 @@ from raftkv.health.problems import STALLED_MS, assess
 from raftkv.machine.register import RegisterMachine
 from raftkv.sharding.state import shard_state
 from raftkv.storage.memory import MemoryLogStore, MemorySnapshotStore
-from raftkv.web.http_port import problem_of
+from raftkv.web.readiness import why_unready
 from tests.support.cluster import Cluster
 from tests.support.driving import InstantDisk
 from tests.support.ports import free_ports
@@ -31,6 +31,12 @@ def ask(port: int, path: str) -> tuple[int, str]:
         connection.request("GET", path)
         answer = connection.getresponse()
         return answer.status, answer.read().decode().strip()
+
+
+def connections_header(port: int) -> str | None:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
+        connection.request("HEAD", "/readyz?exclude=script")
+        return connection.getresponse().getheader("Raftkv-Connections")
 
 
 async def test_a_member_that_loads_its_snapshot_lives_and_is_not_ready(tmp_path: Path) -> None:
@@ -52,6 +58,7 @@ async def test_a_member_that_loads_its_snapshot_lives_and_is_not_ready(tmp_path:
             return await trio.to_thread.run_sync(ask, port, "/readyz") == (200, "ok")
 
         await let_run_until("it is ready", is_ready)
+        assert await trio.to_thread.run_sync(connections_header, port) is None
 
 
 async def test_a_member_that_looks_for_its_cluster_lives_and_is_not_ready(tmp_path: Path) -> None:
@@ -72,6 +79,7 @@ async def test_a_member_that_looks_for_its_cluster_lives_and_is_not_ready(tmp_pa
         nursery.start_soon(join)
         await let_run_until("it lives", lives)
         assert await trio.to_thread.run_sync(ask, port, "/readyz") == (503, "this member is looking for its cluster")
+        assert await trio.to_thread.run_sync(connections_header, port) == "close"
         nursery.cancel_scope.cancel()
 
 
@@ -82,7 +90,8 @@ def three() -> Iterator[Cluster]:
 
 
 def problem(cluster: Cluster, member: int) -> str:
-    return problem_of(cluster.open(member)._frontend)
+    unready = why_unready(cluster.open(member)._frontend)
+    return unready.reason if unready else ""
 
 
 def test_an_emptied_member_is_ready_when_it_has_the_snapshot(three: Cluster) -> None:

@@ -4,6 +4,12 @@ metadata:
   {{- include "raftkv.metadata" . | nindent 2 }}
 spec:
   ipFamilyPolicy: PreferDualStack
+  {{- $affinity := .Values.sessionAffinity | default "ClientIP" }}
+  sessionAffinity: {{ $affinity }}
+  {{- if eq $affinity "ClientIP" }}
+  # The maximum. It counts from a client's last new connection, even while older ones are open.
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
+  {{- end }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: http, port: 9001, targetPort: http}
