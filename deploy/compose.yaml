@@ -10,6 +10,8 @@
 x-member: &member
   image: raftkv
   restart: unless-stopped
+  # A stop can include a snapshot. By default, Docker kills the member after ten seconds.
+  stop_grace_period: 90s
   depends_on:
     secret:
       condition: service_completed_successfully

@@ -622,7 +622,7 @@ class StorageSettings:
     fsync: Literal["always", "off"] = _setting(
         "always",
         "always: an acknowledged write survives a power failure. off: it survives only a process crash, so use this"
-        " only for tests and caches.",
+        " only for tests and caches. After a power failure, the member may refuse its log and need a rebuild.",
         same_in="shard",
     )
     segment_bytes: int = _setting(

@@ -13,6 +13,9 @@ import pytest
 
 from raftkv import config
 from raftkv.cli.main import EXIT_INPUT, EXIT_UNAVAILABLE
+from raftkv.server.clean_stop import DRAIN_MS_MAX
+from raftkv.web.loading import READY_EXCEPT_SCRIPT
+from raftkv.web.readiness import HEADER
 from tests.integration.cluster import Client, free_ports, wait_until
 
 DEPLOY = Path(__file__).parent.parent / "deploy"
@@ -36,6 +39,8 @@ def test_members_of_the_compose_file() -> None:
         assert settings.client.address == f"raftkv{number}:{settings.client.port}"
         assert settings.client.requirepass
         assert settings.peer.secret_file
+        grace_s = int(re.findall(r"stop_grace_period: (\d+)s", common)[0])
+        assert grace_s * 1000 > DRAIN_MS_MAX + settings.snapshot.stop_timeout_ms
         assert settings.cluster.bootstrap_timeout_ms == 0
         assert f"127.0.0.1:700{number}:{settings.client.port}" in member
 
@@ -81,6 +86,7 @@ def test_systemd_starts_a_member_again_if_that_can_help() -> None:
     assert EXIT_INPUT in codes
     assert EXIT_UNAVAILABLE not in codes
     assert UNIT["ExecReload"] == "/bin/kill -HUP $MAINPID"
+    assert UNIT["RestartForceExitStatus"] == "SIGHUP"
 
 
 def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
@@ -91,6 +97,7 @@ def test_a_service_of_systemd_may_write_the_files_of_the_manual() -> None:
     listed = re.findall(r"^ReadWritePaths=-?(.*)", (DEPLOY / "raftkv.service").read_text(), re.MULTILINE)
     writable = (f"/var/lib/{UNIT['StateDirectory']}", f"/var/log/{UNIT['LogsDirectory']}", *listed)
     assert all(file.startswith(writable) for file in files)
+    assert "/mnt/backups" not in listed, "systemd would wait for its NFS server"
 
 
 def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member() -> None:
@@ -98,7 +105,7 @@ def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member()
         {line for line in (DEPLOY / name).read_text().splitlines() if not line.startswith("#")}
         for name in ("raftkv.service", "raftkv@.service")
     )
-    own = {"Description", "ExecStart", "StateDirectory", "WorkingDirectory", "LogsDirectory"}
+    own = {"Description", "ExecStart", "EnvironmentFile", "StateDirectory", "WorkingDirectory", "LogsDirectory"}
     assert {line.partition("=")[0] for line in plain - template} == own
     assert [line for line in template - plain if "%i" not in line] == ["ExecStart=/opt/raftkv/bin/raftkv serve"]
     assert f"Environment={config.FILE_VARIABLE}=/etc/raftkv/group%i.toml" in template, "installations have this file"
@@ -108,3 +115,10 @@ def test_the_service_for_each_group_differs_only_in_what_belongs_to_one_member()
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_the_example_members_never_bootstrap_without_each_other(number: int) -> None:
     assert config.load(DEPLOY.parent / f"conf/node{number}.toml", {}, {}).cluster.bootstrap_timeout_ms == 0
+
+
+def test_the_proxy_fits_the_health_check_and_its_own_servers() -> None:
+    text = (DEPLOY / "haproxy.cfg").read_text()
+    assert f"option httpchk GET {READY_EXCEPT_SCRIPT}\n" in text
+    assert f"hdr name {HEADER.lower()} value drain\n" in text
+    assert f"nbsrv ge {len(re.findall('(?m)^ +server ', text))} " in text

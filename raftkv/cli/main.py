@@ -26,6 +26,8 @@ def main() -> None:
         # raftkv checks its invariants with assert. An unnoticed broken invariant can lose an acknowledged write.
         _print_error("raftkv checks its invariants with assert: run Python without -O and without PYTHONOPTIMIZE")
         sys.exit(EXIT_INPUT)
+    if sys.argv[1:2] == ["serve"] and hasattr(signal, "SIGHUP"):
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a reload during the imports must not end the member
     is_usual = signal.getsignal(signal.SIGINT) is signal.default_int_handler  # not in a background job of a script
     if is_usual:
         signal.signal(signal.SIGINT, signal.SIG_DFL)

@@ -292,6 +292,14 @@ def test_ctrl_c_during_the_imports_shows_no_traceback(tmp_path: Path) -> None:
         assert not done.stderr
 
 
+@pytest.mark.parametrize(("command", "code"), [("serve", 7), ("status", -signal.SIGHUP)])
+def test_a_reload_during_the_imports_does_not_end_a_member(tmp_path: Path, command: str, code: int) -> None:
+    (tmp_path / "typer.py").write_text("import os, signal\nos.kill(os.getpid(), signal.SIGHUP)\nos._exit(7)\n")
+    without_nohup = "import signal; signal.signal(signal.SIGHUP, signal.SIG_DFL)"
+    argv = [sys.executable, "-c", f"{without_nohup}; from raftkv.cli.main import main; main()", command]
+    assert subprocess.call(argv, env=os.environ | {"PYTHONPATH": f"{tmp_path}:{ROOT}"}) == code
+
+
 def test_a_command_in_the_background_goes_on_after_ctrl_c(tmp_path: Path) -> None:
     (tmp_path / "typer.py").write_text("import os, signal\nos.kill(os.getpid(), signal.SIGINT)\nos._exit(7)\n")
     done = subprocess.run(
