@@ -7,8 +7,9 @@ object is still freed with its last reference, but a frozen cycle is never freed
 
     **What outlives a turn has no reference cycle, or its owner breaks the cycle when it ends.**
 
-`tests/server/test_collector.py` checks this. Cycles that end within a turn, such as the tables of a script, are
-collected as usual. The cycles of an incarnation are collected before the next one begins.
+`tests/server/test_collector.py` and the random tests of clients (`tests/support/cycles.py`) check this. Cycles that end
+within a turn, such as the tables of a script, are collected as usual. The cycles of an incarnation are collected before
+the next one begins.
 
 Nothing is frozen for a user's state machine, because its state may have cycles.
 """

@@ -9,6 +9,7 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.frontend import fast_path
 from raftkv.frontend.transaction import QUEUED
 from tests.support.cluster_nodes import call, call_all, two_shards, words_of
+from tests.support.cycles import no_lasting_cycles
 
 pytestmark = pytest.mark.slow
 
@@ -105,18 +106,19 @@ def test_transactions_are_atomic_during_moves_and_failovers(make_cluster, batche
     def leader_of(*members):
         return next((member for member in members if cluster.replicas[member].leads), members[0])
 
-    for target in (2, 2, 1):
-        first = 4096 * chance.randrange(3)
-        cluster.connect(at=leader_of(1, 2, 3)).post(
-            words_of(f"RAFT.GROUP MOVE 0 {target} SLOTS {first} {first + 8191}")
-        )
-        run(chance.randrange(5, 60))
-        cluster.cut_off_only({leader_of(*chance.choice([(1, 2, 3), (4, 5, 6)]))})
-        run(100)
-        cluster.cut_off_only(set())
-        run(60)
-    cluster.advance(15_000)
-    run(2, may_send=False)
+    with no_lasting_cycles(cluster):
+        for target in (2, 2, 1):
+            first = 4096 * chance.randrange(3)
+            cluster.connect(at=leader_of(1, 2, 3)).post(
+                words_of(f"RAFT.GROUP MOVE 0 {target} SLOTS {first} {first + 8191}")
+            )
+            run(chance.randrange(5, 60))
+            cluster.cut_off_only({leader_of(*chance.choice([(1, 2, 3), (4, 5, 6)]))})
+            run(100)
+            cluster.cut_off_only(set())
+            run(60)
+        cluster.advance(15_000)
+        run(2, may_send=False)
 
     for tag in TAGS:
         reader = cluster.connect(at=1)

@@ -22,9 +22,11 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import WATCH_MS
 from raftkv.redis.extensions.client_handle import ClientHandle
 from raftkv.sharding.groups import Groups
+from raftkv.sharding.transactions.branches import Branches
 from tests.simulation.text_mutants import put_back
 from tests.support import internal_errors
 from tests.support.cluster import Cluster
+from tests.support.cycles import no_lasting_cycles
 from tests.support.leftovers import leftovers
 from tests.support.limits import use_tables_above
 from tests.support.moving import random_moves, use_small_portions
@@ -101,6 +103,11 @@ class Run:
             cluster.open(member)
 
     def run(self):
+        with no_lasting_cycles(self.cluster):
+            self.serve_clients()
+            self.check_end()
+
+    def serve_clients(self):
         self.complete(self.sessions.set_up())
         if self.cluster.groups:
             self.complete(self.move())
@@ -113,7 +120,6 @@ class Run:
             connection.close("abandoned")
         self.connections = []
         self.cluster.cut_off_only(set())
-        self.check_end()
 
     def step(self):
         self.cluster.step_randomly(self.chance, STEP_MS)
@@ -248,6 +254,12 @@ def test_a_contained_exception_is_found(monkeypatch):
     """A slow speculative read is mistaken for a command from another shard."""
     put_back(monkeypatch, Groups.pass_on_slow, "self.routing is None or ", "")
     with pytest.raises(AssertionError, match=r"(?s)contained exception.*_slow_commands"):
+        run_seeds(SEEDS)
+
+
+def test_a_reference_cycle_is_found(monkeypatch):
+    put_back(monkeypatch, Branches._add_on_copies, "self.has_copies = True", "self.has_copies, self.me = True, self")
+    with pytest.raises(AssertionError, match=r"reference cycle.*Branches"):
         run_seeds(SEEDS)
 
 

@@ -23,6 +23,7 @@ from tests.redis_machine.servers import REDIS_7
 from tests.redis_machine.side_by_side import LOOKS, with_preparation
 from tests.simulation.text_mutants import put_back
 from tests.support.cluster import Cluster
+from tests.support.cycles import no_lasting_cycles
 from tests.support.moving import Moving
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -141,9 +142,10 @@ def compare(redis_port: int, family: str, seed_number: int) -> Comparison:
         cluster.now_ms = int(redis.call(b"TIME")[0]) * 1000
         cluster.advance(100)
         comparison = Comparison(cluster, redis, seed_number, prefixes_in(sequences), resp3=resp3)
-        for number, sequence in enumerate(sequences * 5):
-            if number < len(sequences) or comparison.moving.moves < MOVES_MIN:
-                comparison.play(sequence)
+        with no_lasting_cycles(cluster):
+            for number, sequence in enumerate(sequences * 5):
+                if number < len(sequences) or comparison.moving.moves < MOVES_MIN:
+                    comparison.play(sequence)
     return comparison
 
 

@@ -32,6 +32,7 @@ from raftkv.web.http_port import _send
 from tests.integration.cluster import Client, ReplyError
 from tests.redis_machine.casework import MachineClient
 from tests.support.certificates import CertificateAuthority
+from tests.support.cycles import cyclic_garbage
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
@@ -53,11 +54,7 @@ def frozen_garbage() -> Counter[str]:
     """Free the frozen objects that nothing refers to but cycles, and return their types."""
     gc.collect()
     gc.unfreeze()
-    gc.set_debug(gc.DEBUG_SAVEALL)
-    gc.collect()
-    gc.set_debug(0)
-    found = Counter(type(each).__qualname__ for each in gc.garbage)
-    gc.garbage.clear()
+    found = cyclic_garbage()
     freeze()
     return found
 

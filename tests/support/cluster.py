@@ -268,7 +268,7 @@ class Cluster:
         replica = self._make_replica(number, self._settings_of(number), store, self._snapshots[number])
         self.replicas[number] = replica
         if (port := self.ports.pop(number, None)) is not None:
-            self._close_port(port)
+            self.close_port(port)
             for peer, other in self.ports.items():
                 other._frontend.procedures.peers.on_link_down(number)
                 port._frontend.procedures.peers.on_link_down(peer)
@@ -312,6 +312,12 @@ class Cluster:
         if db:
             assert client.ask(f"SELECT {db}") == OK
         return client
+
+    def forget_closed_clients(self) -> None:
+        for client in self.clients:
+            if client.connection.closed:
+                client.close()
+        self.clients = [client for client in self.clients if not client.connection.closed]
 
     def run(self) -> None:
         """Run until no member has anything left to do."""
@@ -419,14 +425,14 @@ class Cluster:
                 self._tell_liveness(number, replica)
             self.run()
 
-    def _close_port(self, port: ClientPort) -> None:
+    def close_port(self, port: ClientPort) -> None:
         for connection in list(port._frontend.clients.values()):
             connection.close("test is over")
         port.close()
 
     def close(self) -> None:
         for port in self.ports.values():
-            self._close_port(port)
+            self.close_port(port)
         for client in self.clients:
             client.close()
         self.event_loop.close()

@@ -18,6 +18,19 @@ TRANSFER = "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])"
 FORBIDDEN = "return redis.call('sort', KEYS[1])"
 RELEASE = "if redis.call('get', KEYS[1]) == 'mine' then return redis.call('del', KEYS[1]) end return 0"
 
+SPANNING = [
+    "MSET {a}:text 1 {b}:text 2",
+    "MSETNX {a}:text 1 {b}:text 2",
+    "DEL {a}:text {b}:text",
+    "COPY {a}:text {b}:text REPLACE",
+    "SUNION {a}:set {b}:set",
+    "SUNIONSTORE {a}:set {b}:set",
+    "XREAD STREAMS {a}:stream {b}:stream 0 0",
+    "EVAL_RO 'return #KEYS' 2 {a} {b}",
+    "PUBLISH {a} {b}",
+]
+"""Commands that reach several shards, each in another way."""
+
 
 class Sessions:
     def __init__(self, chance):
@@ -30,6 +43,7 @@ class Sessions:
             self.transfer_with_script,
             self.run_script_that_only_reads,
             self.audit,
+            self.use_several_shards,
             self.push_job,
             self.pop_job,
             self.move_token,
@@ -84,6 +98,12 @@ class Sessions:
         balances, *_, tokens = yield [f"MGET {' '.join(ACCOUNTS)}", "MULTI", *lengths, "EXEC"]
         assert sum(map(int, balances)) == BALANCE * len(ACCOUNTS), "a transfer was not atomic"
         assert sum(tokens) == 2, "a token was lost or duplicated"
+
+    def use_several_shards(self):
+        first, second = (f"{prefix}spare" for prefix in self._chance.sample(PREFIXES, 2))
+        lines = [line.format(a=first, b=second) for line in self._chance.sample(SPANNING, 3)]
+        replies = yield self._chance.choice([lines, ["MULTI", *lines, "EXEC"]])
+        assert not any(isinstance(reply, Error) for reply in replies), replies
 
     # ---- blocking commands
 

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.replies import Error, Reply
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.group.system.stored_replies import unpack
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.internal_commands import COPY_KEYS, CommandNeeds, KeyNeed, WatchStamp
@@ -138,14 +139,8 @@ class Branches:
         for group, needs in of_groups.items():
             marked = replace(resolved.envelope, needs=msgspec.msgpack.encode(CommandNeeds(position, needs)))
             self._append(group, marked.encode(), needs)
-        self._places.append(_Combined([*of_groups], partial(self._reply_in_effects, command, [*of_groups])))
-
-    def _reply_in_effects(self, command: list[bytes], groups: list[int], replies: list[Reply]) -> Reply:
-        left = {group: iter(elements_of(reply)) for group, reply in zip(groups, replies, strict=True)}
-        reply = unpack(b"".join(value_of(next(own)) for own in left.values()))
-        if isinstance(reply, Error) or not (reads := by_stream(command)):
-            return reply
-        return merge_streams([next(left[self._owner.group_of(key)]) for key, _ in reads], resp3=self._resp3)
+        combine = partial(_reply_in_effects, command, self._owner, [*of_groups], resp3=self._resp3)
+        self._places.append(_Combined([*of_groups], combine))
 
     def joined(self, replies: Mapping[int, Reply], chance: Random) -> list[Reply]:
         """Return one reply for each command. `replies`: group -> the array with the replies to its commands."""
@@ -169,3 +164,14 @@ class Branches:
             return place.combine(replies)
         argv, groups = place
         return merge(self._keys.spec_of(argv), dict(zip(asked, replies, strict=True)), chance, groups)
+
+
+def _reply_in_effects(
+    command: list[bytes], owner: DatabaseOwner, groups: list[int], replies: list[Reply], *, resp3: bool
+) -> Reply:
+    """Return the reply of a write on copies. As a method, it would make a reference cycle (`server/collector.py`)."""
+    left = {group: iter(elements_of(reply)) for group, reply in zip(groups, replies, strict=True)}
+    reply = unpack(b"".join(value_of(next(own)) for own in left.values()))
+    if isinstance(reply, Error) or not (reads := by_stream(command)):
+        return reply
+    return merge_streams([next(left[owner.group_of(key)]) for key, _ in reads], resp3=resp3)
