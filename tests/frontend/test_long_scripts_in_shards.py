@@ -62,3 +62,34 @@ def test_a_refused_transaction_on_copies_is_no_partial_write(cluster):
     client = cluster.connect(at=1)
     assert says(execute(client, *[[b"EVAL", ENDLESS, b"2", b"a", b"b"]] * 2), "too much work")
     assert client.ask("DBSIZE") == partial_writes(cluster) == 0
+
+
+def call_together(cluster, script, line, clients):
+    """Return the replies, and how many entries and read rounds shard 2 has needed for them."""
+    sha, node = cluster.connect().call(b"SCRIPT", b"LOAD", script), cluster.replicas[4].node
+    command = (line % sha).split()
+    cluster.connect().call(*command)
+    before = node.log.last_index + node.round
+    callers = [cluster.connect() for _ in range(clients)]
+    for each in callers:
+        each.post(command)
+    return [each.wait() for each in callers], node.log.last_index + node.round - before
+
+
+@pytest.mark.parametrize(
+    ("call", "line"),
+    [(b"INCR", b"EVALSHA %s 2 a b"), (b"INCR", b"EVALSHA %s 1 a"), (b"EXISTS", b"EVALSHA_RO %s 2 a b")],
+    ids=["write on copies", "other shard", "read on copies"],
+)
+def test_a_script_that_never_runs_in_the_shard_of_its_clients_is_batched(cluster, call, line):
+    replies, commits = call_together(cluster, b"return redis.call('%s', KEYS[1])" % call, line, clients=32)
+    assert all(isinstance(reply, int) for reply in replies)
+    assert commits <= 8
+
+
+def test_long_scripts_on_copies_get_a_round_each_and_run_once(cluster, monkeypatch):
+    monkeypatch.setattr("raftkv.sharding.transactions.executor.ENTRY_COST_MAX", 500)
+    script = b"for _ = 1, 1000 do end return redis.call('INCR', KEYS[1])"
+    replies, commits = call_together(cluster, script, b"EVALSHA %s 2 a b", clients=16)
+    assert sorted(replies) == list(range(2, 18))
+    assert 16 <= commits <= 4 * 16

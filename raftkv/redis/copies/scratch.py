@@ -82,6 +82,7 @@ class Scratch:
         keyspace.extension_settings = model.extension_settings
         keyspace.meter.run_read = model.meter.run_read
         keyspace.scripts.steps_max = model.scripts.steps_max
+        keyspace.host.runner.work = model.host.runner.work  # a script that only runs on copies must not stay untried
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0
         time_ms = keyspace.log_time_ms = now.time_ms

@@ -11,6 +11,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from functools import partial
 from itertools import accumulate
+from operator import attrgetter
 from typing import Final, NamedTuple, TypeVar
 
 from raftkv.commands.command import READ
@@ -158,7 +159,9 @@ class Batches:
 
     def _take_batch(self, lane: _Lane) -> list[SplitRequest]:
         requests = self._lanes.pop(lane)
-        weights = list(accumulate(each.request.weight for each in requests))
+        # Only the sequencer knows what a write on copies costs, and it ends a round that has done enough work.
+        weigh = attrgetter("request.size_bytes" if lane.has_copies else "request.weight")
+        weights = list(accumulate(map(weigh, requests)))
         count = max(1, bisect_right(weights, round_bytes_max(self._group)))
         if count < len(requests):
             self._lanes[lane] = requests[count:]
