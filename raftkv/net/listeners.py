@@ -39,6 +39,8 @@ class Listeners:
         self._clients = clients
         self._peers = peers
         self._http = http
+        self.client_port = _number(clients)
+        self.peer_port = _number(peers)
         for listener in (*clients, *peers, *http):
             close_on_fork(listener.socket.fileno())
 
@@ -60,16 +62,8 @@ class Listeners:
             raise
         return cls(*opened)
 
-    @property
-    def client_port(self) -> int:
-        return _number(self._clients)
-
-    @property
-    def peer_port(self) -> int:
-        return _number(self._peers)
-
     def clients(self) -> list[socket.socket]:
-        """Return the clients' sockets for `accept_clients`, as plain sockets."""
+        """Return the clients' sockets for `accept_clients`, as plain sockets. Empty after `close_clients`."""
         return [socket.socket(fileno=_duplicate(listener).detach()) for listener in self._clients]
 
     def peers(self) -> list[trio.SocketListener]:
@@ -82,6 +76,7 @@ class Listeners:
     def close_clients(self) -> None:
         """Refuse new clients from now on. The incarnation's own duplicates must be closed as well."""
         _close(self._clients)
+        self._clients = []
 
     def close(self) -> None:
         _close(self._clients)

@@ -382,9 +382,8 @@ class Incarnation:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.event_loop.run, self._driver)
             nursery.start_soon(self._link, peers, ports.peers())
-            clients = [] if self.frontend.is_stopping else ports.clients()  # a stop during the replay has closed them
             nursery.start_soon(
-                accept_clients, clients, self.client_port.accept, self._accepting, clock.now_ms, plan.log
+                accept_clients, ports.clients(), self.client_port.accept, self._accepting, clock.now_ms, plan.log
             )
             nursery.start_soon(self._effects.run)
             if listeners := ports.http():

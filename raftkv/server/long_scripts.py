@@ -91,8 +91,7 @@ class LongScripts:
     def _answer_probes(self, script: RunningScript) -> None:
         frontend = self._frontend
         if self._held is None:
-            listening = [] if frontend.is_stopping else self._ports.clients()  # a stop has closed them
-            self._held = HeldClients(listening, clients_max(frontend.settings) - len(frontend.clients))
+            self._held = HeldClients(self._ports.clients(), clients_max(frontend.settings) - len(frontend.clients))
         self._held.poll(script)
 
     def _answer_http(self, script: RunningScript) -> None:

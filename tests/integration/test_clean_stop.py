@@ -63,6 +63,22 @@ def test_a_large_reply_arrives_although_the_client_keeps_sending(tmp_path, is_en
 
 
 @pytest.mark.long
+@pytest.mark.timed
+def test_a_long_script_runs_after_the_client_port_has_closed(tmp_path):
+    script = "for i = 1, 500000 do local name = 'job:' .. i end return redis.call('INCR', 'runs')"
+    with Cluster(tmp_path, 1, "--raft-stall-ms-max", "100") as cluster:
+        member = cluster.wait_leader()
+        with member.client() as worker, member.client() as client:
+            client("RPUSH", "jobs", "job")
+            worker("BRPOP", "jobs", 0)
+            member.process.terminate()
+            wait_until("the port is closed", lambda: member.status() is None)
+            assert client("EVAL", script, 0) == 1
+        assert member.wait_exit() == 0
+        assert "script_running" in member.log_text()
+
+
+@pytest.mark.long
 def test_replies_that_lack_a_quorum_are_given_up_and_counted(tmp_path):
     with Cluster(tmp_path, 3, *PATIENT) as cluster:
         leader = cluster.wait_leader()
