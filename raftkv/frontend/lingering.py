@@ -11,5 +11,7 @@ class LingeringConnection(SheddableConnection):
     def close(self, reason: str) -> None:
         if self.frontend.is_stopping and not self.closed:
             has_input = bool(self.queued) or not self.parser.is_fresh
-            self.frontend.stopping.lingering.add(self.sock.fileno(), has_input=has_input)
+            self.frontend.stopping.lingering.add(
+                self.sock.fileno(), self.frontend.now_ms(), has_input=has_input, last_active_ms=self.last_active_ms
+            )
         super().close(reason)

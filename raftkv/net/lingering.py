@@ -2,7 +2,9 @@
 
 If a socket is closed with unread input, or gets input afterwards, the kernel resets the connection. It then drops what
 it has not sent yet, and a client that is still sending fails before it reads its replies. So such a socket stays open
-for a while, with only its sending side shut down, and its input is discarded.
+until the client closes it, with only its sending side shut down, and its input is discarded.
+
+An idle client does not notice the end of its connection, so nobody waits for it.
 """
 
 from __future__ import annotations
@@ -17,19 +19,26 @@ import msgspec
 from raftkv.forking import close_on_fork
 from raftkv.portable.sockets import unacknowledged_bytes
 
-READ_MS: Final = 1000
-"""A client that had sent further commands gets this long to finish sending, and to read what has arrived."""
+IDLE_MS: Final = 100
+"""A client counts as idle if it has sent nothing for this long, and all its commands are answered."""
 
 _DISCARDED_BYTES_AT_ONCE: Final = 1024 * 1024
 
 
 class _Socket(msgspec.Struct, eq=False):
-    """arrived_ms: since when the other end has all bytes."""
+    """has_input: the client has sent something that will not be answered, so it may not have begun to read yet."""
 
     sock: socket.socket
     has_input: bool
+    last_active_ms: int
     is_shut_down: bool = False
-    arrived_ms: int | None = None
+
+    @property
+    def is_undelivered(self) -> bool:
+        return self.has_input or bool(unacknowledged_bytes(self.sock))
+
+    def must_linger(self, now_ms: int) -> bool:
+        return now_ms - self.last_active_ms < IDLE_MS or self.is_undelivered
 
     def is_done(self, now_ms: int) -> bool:
         """Raises OSError if the connection is broken."""
@@ -40,10 +49,7 @@ class _Socket(msgspec.Struct, eq=False):
             if not self.sock.recv(_DISCARDED_BYTES_AT_ONCE):
                 return True  # no more input can come, so the kernel delivers the rest
             self.has_input = True
-        if unacknowledged_bytes(self.sock):
-            return False
-        self.arrived_ms = self.arrived_ms or now_ms
-        return not self.has_input or now_ms - self.arrived_ms >= READ_MS
+        return not self.must_linger(now_ms)
 
 
 class LingeringSockets:
@@ -55,10 +61,10 @@ class LingeringSockets:
 
     @property
     def undelivered(self) -> int:
-        """How many of the sockets have bytes that have not arrived."""
-        return sum(each.arrived_ms is None for each in self._sockets)
+        """How many of the sockets could lose bytes if they were closed."""
+        return sum(each.is_undelivered for each in self._sockets)
 
-    def add(self, fd: int, *, has_input: bool) -> None:
+    def add(self, fd: int, now_ms: int, *, has_input: bool, last_active_ms: int) -> None:
         """Call this before closing the socket `fd`. If it must linger, a duplicate keeps the connection open.
         `has_input`: the caller has received commands that it will not answer."""
         try:
@@ -68,9 +74,10 @@ class LingeringSockets:
         sock.setblocking(False)
         with suppress(OSError):
             has_input = has_input or bool(sock.recv(1, socket.MSG_PEEK))
-        if has_input or unacknowledged_bytes(sock):
+        candidate = _Socket(sock, has_input, last_active_ms)
+        if candidate.must_linger(now_ms):
             close_on_fork(sock.fileno())
-            self._sockets.append(_Socket(sock, has_input))
+            self._sockets.append(candidate)
         else:
             sock.close()
 

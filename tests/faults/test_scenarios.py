@@ -56,7 +56,9 @@ def test_nothing_is_lost_when_the_leader_dies(tmp_path, workload, counted):
 @pytest.mark.long
 def test_a_clean_stop_answers_all_that_it_executes(tmp_path):
     workloads = [Queues("BRPOP", consumers_each=4, work_ms=50), Lists()]
-    assert run(tmp_path, workloads, Topology(flags=PATIENT), ["restart"])["leaders stopped"]
+    counts = run(tmp_path, workloads, Topology(flags=PATIENT), ["restart"])
+    assert counts["leaders stopped"]
+    assert counts["clean stops"]
 
 
 @deep

@@ -60,6 +60,21 @@ def test_the_leader_passes_over_its_workers_and_it_disconnects_them(make_cluster
     assert producer.ask("LRANGE q 0 -1") == [b"second"]
 
 
+def test_a_follower_that_stays_one_entry_behind_is_not_lagging(make_cluster):
+    cluster = make_cluster(voters=3)
+    client, leader, disk = cluster.connect(), cluster.replicas[1], cluster._driver_of(BAD)._disk
+    sync, unsynced = disk.submit, []
+    disk.submit = lambda *write: unsynced.append(write)
+    for _ in range(30):
+        earlier = len(unsynced)
+        client.ask("INCR traffic")
+        for _ in range(earlier):
+            sync(*unsynced.pop(0))
+        cluster.advance(100)
+        assert leader.node.progress[BAD].match < leader.node.log.commit
+        assert not leader.group.lagging
+
+
 def test_no_job_is_lost_in_a_burst_right_after_the_disk_has_hung(make_cluster):
     cluster = make_cluster(voters=3)
     workers, producer = [block(cluster, "BLPOP q 0") for _ in range(3)], cluster.connect()

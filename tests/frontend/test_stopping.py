@@ -1,12 +1,16 @@
 """A member that stops answers what it has submitted, and submits nothing else (`frontend/parts/stopping.py`)."""
 
+from contextlib import suppress
 from random import Random
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.stopping import HOLD_MS
-from raftkv.net.lingering import READ_MS
+from raftkv.net.lingering import IDLE_MS
+from raftkv.server import clean_stop
 from tests.support.two_groups import groups as groups
 
 AT_BOTH = pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
@@ -25,12 +29,39 @@ def all_replies(client):
     return replies
 
 
-def stop(cluster, at):
-    frontend = cluster.open(at)._frontend
-    frontend.begin_stopping()
-    cluster.advance(HOLD_MS + 100)
-    assert not frontend.has_work_in_flight
-    return frontend
+def stop(cluster, at, step=None):
+    """Run the real steps of a clean stop in simulated time, and end the member. `step` is called whenever they wait.
+    Returns the fields of the event `drained`."""
+    frontend, events = cluster.open(at)._frontend, {}
+    step = step or (lambda: cluster.advance(10))
+
+    async def until(is_done, limit_ms):
+        end_ms = cluster.now_ms + limit_ms
+        while not is_done() and cluster.now_ms < end_ms:
+            step()
+
+    frontend.log.info = frontend.log.warning = lambda event, **fields: events.update({event: fields})
+    with mock.patch.object(clean_stop, "_until", until), suppress(StopIteration):
+        clean_stop.drain(frontend, SimpleNamespace(wake=lambda: None, waiting=0)).send(None)
+    cluster.close_port(cluster.ports.pop(at))
+    cluster.kill(at)
+    return SimpleNamespace(**events["drained"])
+
+
+def acting(cluster, actions):
+    """Return a `step` for `stop` that first runs the generator `actions` up to its next `yield`."""
+
+    def step():
+        next(actions, None)
+        cluster.advance(10)
+
+    return step
+
+
+def pause(cluster, ms):
+    end_ms = cluster.now_ms + ms
+    while cluster.now_ms < end_ms:
+        yield
 
 
 @AT_BOTH
@@ -57,14 +88,44 @@ def test_a_paused_command_is_not_executed_and_unpause_changes_nothing(make_clust
     assert cluster.connect(at=2).ask("GET n") is None
 
 
+def test_a_leader_answers_a_slow_write_before_it_hands_over(make_cluster):
+    cluster = make_cluster(voters=3)
+    client, leader = cluster.connect(), cluster.replicas[1].node
+    cluster.cut_off = {2, 3}
+    client.send(*words("INCR n"))
+
+    def followers():
+        yield from pause(cluster, 100)
+        assert leader.transferring is None
+        cluster.cut_off_only(set())
+
+    stop(cluster, 1, acting(cluster, followers()))
+    assert all_replies(client) == [1]
+
+
 def test_a_leader_keeps_idle_connections_until_it_has_handed_over(make_cluster):
     cluster = make_cluster(voters=3)
     idle = cluster.connect()
-    cluster.frontend.begin_stopping()
-    cluster.advance(HOLD_MS // 2)
-    assert not idle.connection.closed
-    cluster.frontend.stopping.release()
+    cluster.advance(IDLE_MS)
+    cluster.cut_off = {2, 3}
+
+    def followers():
+        yield from pause(cluster, HOLD_MS // 2)
+        assert not idle.connection.closed
+        cluster.cut_off_only(set())
+
+    assert stop(cluster, 1, acting(cluster, followers())).took_ms < HOLD_MS
     assert idle.is_closed
+    assert cluster.replicas[1].leader_id in (2, 3)
+
+
+def test_a_stop_does_not_wait_for_an_idle_client(make_cluster):
+    cluster = make_cluster(voters=3, at=2)
+    assert cluster.connect().ask("INCR n") == 1
+    cluster.advance(IDLE_MS)
+    drained = stop(cluster, 2)
+    assert drained.replies_given_up == 0
+    assert drained.took_ms < IDLE_MS
 
 
 @AT_BOTH
@@ -75,94 +136,98 @@ def test_a_worker_can_record_its_last_job_and_gets_no_other(make_cluster, at):
     idle.send(*words("BRPOP other 0"))
     assert producer.ask("LPUSH jobs a b") == 2
     assert fetcher.ask("BRPOP jobs 1") == [b"jobs", b"a"]
-    frontend.waiting.begin_holding()
-    cluster.advance(100)
-    assert frontend.has_busy_workers
-    assert recorder.ask("SADD unacked a") == 1
-    assert producer.ask("LPUSH other c") == 1
-    fetcher.send(*words("BRPOP jobs 1", "INCR n"))
-    assert not frontend.has_busy_workers
-    assert (fetcher.connection.closed, idle.connection.closed) == (False, False)
-    stop(cluster, at)
+
+    def worker():
+        yield from pause(cluster, 100)
+        assert frontend.has_busy_workers
+        assert recorder.ask("SADD unacked a") == 1
+        assert producer.ask("LPUSH other c") == 1
+        fetcher.send(*words("BRPOP jobs 1", "INCR n"))
+        assert not frontend.has_busy_workers
+        assert (fetcher.connection.closed, idle.connection.closed) == (False, False)
+
+    stop(cluster, at, acting(cluster, worker()))
     assert all_replies(fetcher) == all_replies(idle) == []
-    assert [producer.ask(line) for line in ("LLEN jobs", "LLEN other", "GET n")] == [1, 1, None]
+    assert producer.pipeline("SCARD unacked", "LLEN jobs", "LLEN other", "GET n") == [1, 1, 1, None]
 
 
 def test_a_put_back_is_finished(make_cluster):
     cluster = make_cluster(voters=3)
     gone, producer = cluster.connect(at=2), cluster.connect()
-    frontend = gone.connection.frontend
     gone.send(*words("BLPOP q 0"))
     producer.post(*words("RPUSH q job"))
     while not cluster.replicas[1]._proposer.proposals.waiting:
         cluster.event_loop._pass(0.0)
         cluster.turn(1, quiet=True)
     gone.connection.close("closed by client")
-    frontend.begin_stopping()
-    while frontend.has_work_in_flight:
-        cluster.step()
-    cluster.kill(2)
+    stop(cluster, 2)
     assert producer.wait() == 1
     assert producer.ask("LRANGE q 0 -1") == [b"job"]
 
 
-def test_a_connection_with_unread_input_lingers_until_its_replies_are_read(make_cluster):
+@pytest.mark.parametrize("pauses_ms", [[0, 3000], [IDLE_MS // 2] * 30], ids=["one long pause", "short pauses"])
+def test_a_client_that_is_still_sending_can_read_its_replies(make_cluster, pauses_ms):
+    cluster = make_cluster(voters=3, at=2)
+    client, replies = cluster.connect(), []
+    client.send(*words("INCR n"))
+    assert not client.is_silent  # the client's buffer takes the reply, as its kernel would with TCP
+
+    def sender():
+        for ms in pauses_ms:
+            yield from pause(cluster, ms)
+            client.post(*words("INCR n"))  # a closed socket would refuse it
+        replies.extend(all_replies(client))
+        client.close()
+
+    drained = stop(cluster, 2, acting(cluster, sender()))
+    assert (replies, drained.replies_given_up) == ([1], 0)
+    assert drained.took_ms < sum(pauses_ms) + 100
+
+
+def test_a_client_that_never_finishes_sending_is_given_up(make_cluster):
     cluster = make_cluster(voters=3, at=2)
     client = cluster.connect()
     client.send(*words("INCR n"))
+    assert not client.is_silent
     client.post(*words("INCR n"))
-    frontend = stop(cluster, 2)
-    assert (frontend.is_sending, frontend.stopping.undelivered) == (True, 1)
-    client.post(*words("INCR n"))  # a closed socket would refuse it
-    assert all_replies(client) == [1]
-    cluster.advance(READ_MS + 100)
-    assert not frontend.is_sending
+    drained = stop(cluster, 2)
+    assert (drained.replies_given_up, drained.took_ms) == (1, clean_stop.DRAIN_MS_MAX)
 
 
 def test_unanswered_commands_are_counted_without_a_quorum(make_cluster):
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3, raft_request_timeout_ms="60000", raft_no_leader_wait_ms="60000")
     client = cluster.connect()
     cluster.cut_off = {2, 3}
     client.send(*words("INCR a", "INCR b"))
-    cluster.frontend.begin_stopping()
-    cluster.advance(100)
-    assert cluster.frontend.stopping.unanswered == 2
+    assert stop(cluster, 1).replies_given_up == 2
 
 
 def run_until_a_random_stop(cluster, chance, at, lines_of):
-    """Clients of one member keep sending. It drains as `server/clean_stop.py` does, and then vanishes. Returns each
-    client's commands with their replies."""
-    frontend, replica = cluster.open(at)._frontend, cluster.replicas[at]
-    sent = {cluster.connect(at=at): [] for _ in range(6)}
+    """Clients of one member keep sending until it closes their connections. Returns each client's commands with their
+    replies."""
+    sent, answered = {cluster.connect(at=at): [] for _ in range(6)}, []
+
+    def read_closed_connections():
+        for client in [each for each in sent if each.connection.closed]:
+            client.connection.frontend.stopping.lingering.poll(cluster.now_ms)
+            answered.extend(zip(sent.pop(client), replies_before_reset(client), strict=False))
+            client.close()
 
     def step():
-        client = chance.choice(list(sent))
-        if not client.connection.closed:
-            lines = lines_of(chance)
+        read_closed_connections()
+        if sent:
+            client, lines = chance.choice(list(sent)), lines_of(chance)
             sent[client] += lines
             client.post(*words(*lines))
         cluster.step_randomly(chance)
         cluster.event_loop.send_all()
 
-    def step_until(is_done):
-        assert any(is_done() or step() for _ in range(3000))
-
     for _ in range(chance.randrange(10, 60)):
         step()
-    frontend.waiting.begin_holding()
-    for _ in range(chance.randrange(20)):
-        step()
-    frontend.begin_stopping()
-    step_until(lambda: not frontend.has_work_in_flight)
-    if replica.leads and replica.node.peers:
-        replica.node.transfer_leadership()
-        step_until(lambda: not replica.leads)
-    frontend.stopping.release()
-    step_until(replica.wind_down)
-    frontend.stopping.lingering.close()
-    cluster.kill(at)
+    assert stop(cluster, at, step).replies_given_up == 0
+    read_closed_connections()
     cluster.advance(1000)
-    return [pair for client, lines in sent.items() for pair in zip(lines, replies_before_reset(client), strict=False)]
+    return answered
 
 
 def replies_before_reset(client):
@@ -219,8 +284,9 @@ def test_a_leader_without_a_successor_tells_other_shards_what_it_has_executed(ma
     cluster = make_cluster(voters=3)
     cluster.add_group(2, [4])
     assert cluster.connect().ask("RAFT.GROUP MOVE 1 2") == OK
-    client, stopping = cluster.connect(db=1), cluster.replicas[4]
-    assert stopping.wind_down()
+    client = cluster.connect(db=1)
+    with mock.patch.object(cluster, "kill"):  # its links outlast the steps
+        stop(cluster, 4)
     client.send(*words("INCR n"))
     cluster.advance(100)
     assert client.is_silent
