@@ -20,7 +20,7 @@ def fields(line: bytes) -> dict[str, str]:
 
 def test_the_id_of_another_members_client_names_nobody(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(voters=3)
-    blocked, operator, foreign = cluster.connect(), cluster.connect(), cluster.connect(member=2).ask("client id")
+    blocked, operator, foreign = cluster.connect(), cluster.connect(), cluster.connect(at=2).ask("client id")
     assert 0 < foreign < 2**31
     blocked.send([b"BLPOP", b"jobs", b"0"])
     assert operator.pipeline(f"client unblock {foreign}", f"client kill id {foreign}") == [0, 0]
@@ -193,8 +193,8 @@ def test_help_names_every_subcommand(client: Client) -> None:
         ("not-flags x not-capa r", "me"),
         ("ip 10.0.0.1 user default laddr 127.0.0.1:7001 not-type pubsub", "a b me"),
         ("not-ip 10.0.0.1", ""),
-        ("id 1 2 not-addr 10.0.0.1:50000", "b"),
-        ("not-id 1 2", "me"),
+        ("id {a} {b} not-addr 10.0.0.1:50000", "b"),
+        ("not-id {a} {b}", "me"),
     ],
 )
 def test_list_and_kill_have_the_same_filters(cluster: Cluster, filters: str, names: str) -> None:
@@ -205,6 +205,7 @@ def test_list_and_kill_have_the_same_filters(cluster: Cluster, filters: str, nam
     second.pipeline("client setname b", "select 3", "multi")
     asker = cluster.connect()
     asker.ask("client setname me")
+    filters = filters.format(a=first.connection.id, b=second.connection.id)
     lines = asker.ask(f"client list {filters}").decode().splitlines()
     assert [line.split()[4].removeprefix("name=") for line in lines] == names.split()
     assert asker.ask(f"client kill {filters}") == len(set(names.split()) - {"me"})
