@@ -49,7 +49,6 @@ ALL_LOADS = [
     *(load for load in LOADS if load.kind not in ("mix", "xread", "job")),  # these need preparation
     Load("eval", "eval", CLIENTS, 1, "EVAL of one GET and one SET, 50 clients"),
     QUEUE,
-    Load("set-pause", "set", 1, 1, "SET, 1 client that pauses 3 ms", pause_s=0.003),
     *(
         Load(f"{kind}-{size}k", kind, CLIENTS, 1, f"{kind.upper()} of {size} KB, 50 clients", value_bytes=size * 1000)
         for kind in ("get", "set")
@@ -140,7 +139,7 @@ def _measure(cluster: Peer, leader: int, port: int, generator: Generator, load: 
     run = partial(generator.run, port, pipeline=load.pipeline, seconds=seconds, keyspace=_keys_of(load))
     with ThreadPoolExecutor() as threads:
         pops = threads.submit(run, Workload("BLPOP queue 0"), clients=CLIENTS) if load is QUEUE else None
-        result = run(workload, clients=load.clients, pause_s=load.pause_s)
+        result = generator.run_load(port, workload, load, seconds=seconds, keyspace=_keys_of(load))
         count = (result if pops is None else pops.result()).total_ops
     if result.errors or not count:
         raise GeneratorFailed(f"{load.name} on {cluster.name}: {result.first_error or 'no reply: raise --seconds'}")

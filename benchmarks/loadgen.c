@@ -28,6 +28,8 @@
  * operation. An error or a nil fails the operation. Its latency covers all steps. __number__ becomes the number of a
  * key. With --mix 1, an operation is only one of the steps, drawn at random.
  *
+ * With --reconnect 1, each batch of --request has a new connection, and its latency includes connecting.
+ *
  * --login is a RESP command that each connection sends before the run. Built with -DWITH_TLS, all connections use TLS.
  *
  * With --parse, the program reads a server's bytes from standard input, in pieces of --chunk bytes, and prints what it
@@ -67,7 +69,7 @@ typedef struct {
 } batch_template;
 
 typedef struct {
-    int fd;
+    int fd, port;                       /* fd: -1 while it is not connected */
     struct ssl_st *tls;
     buffer in, out;
     size_t in_at, out_at;
@@ -87,7 +89,7 @@ typedef struct {
 
 static struct {
     int ports[SERVERS_MAX], port_count;
-    int grpc, with_bits, clients, pipeline, sequential, mix, suffix_words, request_words, chunk;
+    int grpc, with_bits, clients, pipeline, sequential, mix, reconnect, suffix_words, request_words, chunk;
     const char *parse, *login, *method, *value, *request[WORDS_MAX], *suffix[WORDS_MAX];
     long long requests;                 /* 0: no limit but the time */
     double seconds, warmup_seconds, pause_seconds, rate;
@@ -184,6 +186,38 @@ static ssize_t receive_bytes(connection *c, char *bytes, size_t n) {
     return recv(c->fd, bytes, n, 0);
 }
 #endif
+
+/* ---- connections ---- */
+
+static void log_in(connection *c) {
+    char reply[5];
+    if (send_bytes(c, options.login, strlen(options.login)) < 0) die("send");
+    if (receive_bytes(c, reply, sizeof reply) != sizeof reply || reply[0] != '+') die("the login was refused");
+}
+
+static void open_connection(connection *c, int epoll) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)c->port)};
+    struct epoll_event event = {.events = EPOLLIN, .data.ptr = c};
+    int on = 1;
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    c->fd = socket(AF_INET, SOCK_STREAM, 0);
+    if (c->fd < 0 || connect(c->fd, (struct sockaddr *)&address, sizeof address)) die("connect");
+    setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    shake_hands(c);
+    if (options.login) log_in(c);
+    fcntl(c->fd, F_SETFL, O_NONBLOCK);
+    if (epoll_ctl(epoll, EPOLL_CTL_ADD, c->fd, &event)) die("epoll_ctl");
+}
+
+/* The server gets a FIN, as from any client. With a negative TCP_LINGER2, Linux answers its acknowledgement with a reset.
+ * That skips TIME_WAIT, in which the sockets of a few seconds would occupy all ephemeral ports. */
+static void close_connection(connection *c) {
+    int never = -1;
+    if (c->tls) die("either TLS or --reconnect");
+    if (setsockopt(c->fd, IPPROTO_TCP, TCP_LINGER2, &never, sizeof never)) die("TCP_LINGER2");
+    close(c->fd);
+    c->fd = -1;
+}
 
 /* ---- requests ---- */
 
@@ -299,6 +333,7 @@ static void put_stream(char *at, uint32_t stream) {
 }
 
 static void flush_out(connection *c, int epoll) {
+    if (c->fd < 0 && c->out.length) open_connection(c, epoll);
     while (c->out_at < c->out.length) {
         ssize_t n = send_bytes(c, c->out.bytes + c->out_at, c->out.length - c->out_at);
         if (n < 0 && errno == EAGAIN) break;
@@ -532,33 +567,19 @@ static void on_readable(connection *c, int epoll) {
     append(&c->in, bytes, (size_t)n);
     consume(c);
     int expected = steps.count ? steps.commands[c->step] : c->operations + (options.suffix_words > 0);
-    if (c->operations && c->replies == expected) on_free(c, (uint64_t)(options.pause_seconds * 1e9));
+    if (c->operations && c->replies == expected) {
+        if (options.reconnect) close_connection(c);
+        on_free(c, (uint64_t)(options.pause_seconds * 1e9));
+    }
     flush_out(c, epoll);
 }
 
 /* ---- one run ---- */
 
-static void log_in(connection *c) {
-    char reply[5];
-    if (send_bytes(c, options.login, strlen(options.login)) < 0) die("send");
-    if (receive_bytes(c, reply, sizeof reply) != sizeof reply || reply[0] != '+') die("the login was refused");
-}
-
-static void connect_all(connection *all, int epoll) {
-    struct sockaddr_in address = {.sin_family = AF_INET};
-    int on = 1;
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+static void prepare_connections(connection *all, int epoll) {
     for (int i = 0; i < options.clients; i++) {
-        struct epoll_event event = {.events = EPOLLIN, .data.ptr = &all[i]};
-        all[i].fd = socket(AF_INET, SOCK_STREAM, 0);
-        all[i].stream_next = 1;
-        address.sin_port = htons((uint16_t)options.ports[i % options.port_count]);
-        if (all[i].fd < 0 || connect(all[i].fd, (struct sockaddr *)&address, sizeof address)) die("connect");
-        setsockopt(all[i].fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-        shake_hands(&all[i]);
-        if (options.login) log_in(&all[i]);
-        fcntl(all[i].fd, F_SETFL, O_NONBLOCK);
-        if (epoll_ctl(epoll, EPOLL_CTL_ADD, all[i].fd, &event)) die("epoll_ctl");
+        all[i] = (connection){.fd = -1, .port = options.ports[i % options.port_count], .stream_next = 1};
+        if (!options.reconnect) open_connection(&all[i], epoll);
     }
 }
 
@@ -680,6 +701,7 @@ static void set_option(const char *name, char *value) {
     else if (!strcmp(name, "--batches")) read_batches(value);
     else if (!strcmp(name, "--step")) add_step(value);
     else if (!strcmp(name, "--mix")) options.mix = atoi(value);
+    else if (!strcmp(name, "--reconnect")) options.reconnect = atoi(value);
     else if (!strcmp(name, "--login")) options.login = value;
     else if (!strcmp(name, "--clients")) options.clients = atoi(value);
     else if (!strcmp(name, "--pipeline")) options.pipeline = atoi(value);
@@ -710,6 +732,7 @@ int main(int count, char **arguments) {
     }
     int has_request = options.request_words || options.grpc || file_batches.count || steps.count;
     if (steps.count && options.pipeline != 1) die("either --step or --pipeline");
+    if (options.reconnect && !options.request_words) die("--reconnect needs --request");
     if (options.ports[0] < 1 || options.clients < 1 || options.pipeline < 1 || options.pipeline > PIPELINE_MAX ||
         !options.keyspace || options.seconds <= 0 || !has_request || strlen(options.value) > 100)
         die("a port, a request and sane numbers are needed");
@@ -722,7 +745,7 @@ int main(int count, char **arguments) {
     run.client_base = (uint64_t)getpid() * 10000;
     build_template(&first_batch, 1);
     build_template(&later_batch, 0);
-    connect_all(all, epoll);
+    prepare_connections(all, epoll);
     drive(all, epoll);
     report();
     return 0;

@@ -13,9 +13,12 @@ import os
 import shutil
 import subprocess
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
+from benchmarks.loads import PING_PAUSE_S, Load
 from benchmarks.resp import pack
 
 SOURCE = Path(__file__).with_name("loadgen.c")
@@ -138,12 +141,14 @@ class Generator:
         seed: int = 1,
         pause_s: float = 0.0,
         rate: float = 0.0,
+        reconnects: bool = False,
         watched_pids: Sequence[int] = (),
     ) -> LoadResult:
         """Run one load for `seconds`, or until `requests` operations are answered. Raises GeneratorFailed.
 
         pause_s: how long each client waits between its replies and its next operations.
         rate: so many operations arrive in a second, at random moments. 0: each client sends when it has its replies.
+        reconnects: each batch has a new connection.
         watched_pids: the processes for `LoadResult.busiest_cpu_seconds`.
         """
         numbers = {
@@ -157,6 +162,7 @@ class Generator:
             "seed": seed,
             "pause": pause_s,
             "rate": rate,
+            "reconnect": int(reconnects),
         }
         options = [word for name, number in numbers.items() for word in (f"--{name}", str(number))]
         for each in [port] if isinstance(port, int) else port:
@@ -165,6 +171,26 @@ class Generator:
             options += ["--watch", str(pid)]
         output = _output([str(self.binary), *options, *workload.arguments()], seconds + warmup_s + 60)
         return LoadResult(**json.loads(output))
+
+    def run_load(
+        self,
+        port: int,
+        workload: Workload,
+        load: Load,
+        *,
+        seconds: float,
+        keyspace: int,
+        warmup_s: float = 0.0,
+        seed: int = 1,
+    ) -> LoadResult:
+        """Like `run`, with the clients that `load` describes."""
+        run = partial(self.run, port, pipeline=load.pipeline, seconds=seconds, warmup_s=warmup_s, keyspace=keyspace)
+        with ThreadPoolExecutor() as threads:
+            pings = threads.submit(run, Workload("PING"), clients=1, pause_s=PING_PAUSE_S) if load.with_pings else None
+            result = run(workload, clients=load.clients, pause_s=load.pause_s, reconnects=load.reconnects, seed=seed)
+        if pings is not None and not pings.result().total_ops:
+            raise GeneratorFailed(f"no PING succeeded: {pings.result().first_error or 'no reply'}")
+        return result
 
 
 def redis_benchmark(

@@ -14,6 +14,9 @@ LONG_STRING_BITS = 700_000_000
 """SETBIT uses positions in this string that have nine digits: 100,000,000 and up."""
 CLIENTS = 50
 PIPELINE = 16
+PAUSE_S = 0.003
+"""With the time for its reply, a client that pauses sends a request about every 4 ms."""
+PING_PAUSE_S = 0.0005
 SCRIPT = "local old = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1]) return old"
 """What the load `script` calls with EVALSHA."""
 ROUNDS_MIN = 5
@@ -41,6 +44,8 @@ class Load:
     value_bytes: int = 3
     pause_s: float = 0.0  # between a reply and the client's next command
     with_tls: bool = False
+    reconnects: bool = False  # for each operation
+    with_pings: bool = False  # from one more client; they are not operations, but add to the servers' CPU time
 
 
 JOB_LOADS = [
@@ -52,6 +57,22 @@ JOB_LOADS = [
     Load("fan-out", "job", CLIENTS, 1, "Message to 10 subscribers"),
 ]
 """These have their own clients, in `benchmarks.jobs`."""
+FEW_CLIENT_LOADS = [
+    Load("set-pause", "set", 1, 1, "SET, 1 client that pauses 3 ms", pause_s=PAUSE_S),
+    Load("get-pause", "get", 1, 1, "GET, 1 client that pauses 3 ms", pause_s=PAUSE_S),
+    Load("connect", "get", 10, 1, "Connect and GET, 10 clients", reconnects=True),
+    Load("connect-idle", "get", 1, 1, "Connect and GET at an idle server", pause_s=PAUSE_S, reconnects=True),
+    Load(
+        "connect-active",
+        "get",
+        1,
+        1,
+        "Connect and GET beside an active client",
+        pause_s=PAUSE_S,
+        reconnects=True,
+        with_pings=True,
+    ),
+]
 LOADS = [
     Load("get", "get", CLIENTS, 1, "GET, 50 clients"),
     Load("get-p16", "get", CLIENTS, PIPELINE, "GET, 50 clients, pipelines of 16"),
@@ -71,6 +92,7 @@ LOADS = [
     Load("dirtyget-p16", "dirtyget", CLIENTS, PIPELINE, "DIRTYGET, 50 clients, pipelines of 16"),
     Load("script", "script", CLIENTS, 1, "EVALSHA of one GET and one SET, 50 clients"),
     *JOB_LOADS,
+    *FEW_CLIENT_LOADS,
     Load("publish-p10", "publish", CLIENTS, 10, "PUBLISH without subscribers, 50 clients, pipelines of 10"),
     Load("xread", "xread", CLIENTS, 1, "XREAD of two streams of five entries, 50 clients"),
     Load("setbit", "setbit", CLIENTS, 1, "SETBIT on a string of 100 MB, 50 clients"),

@@ -23,7 +23,7 @@ from benchmarks.peers.base import CHECKOUT, Peer
 from benchmarks.resp import RespClient, pack
 from benchmarks.samples import Result, Sample
 
-PUBLISHED: Final = Path("benchmarks/published_memory.json")
+PUBLISHED: Final = pages.PUBLISHED_MEMORY
 
 FLAGS: Final = ("--storage-log-cache-bytes-max=100000", f"--snapshot-log-bytes-max={2**40}")
 """The log cache and the buffers of a snapshot do not grow with the data, but would distort so small a measurement."""
@@ -47,7 +47,7 @@ _SIX_FIELDS: Final = " ".join(f"field:{number} value:{number}" for number in ran
 """The load generator takes 16 words at most."""
 
 KEYS: Final = {
-    "String of 3 bytes": (1_000_000, "SET __key__ xxx"),
+    pages.SMALL_KEY: (1_000_000, "SET __key__ xxx"),
     "String of 3 bytes, with a TTL": (1_000_000, "SET __key__ xxx EX 86400"),
     "String of 100 bytes": (1_000_000, f"SET __key__ {'x' * 100}"),
     "Hash of seven fields, one value of 255 bytes": (200_000, f"HSET __key__ {_SIX_FIELDS} data {'x' * 255}"),
@@ -137,8 +137,9 @@ def main(
     if old is not None:
         typer.echo(f"\nOLD:\n\n{keys_table(result, 'old')}\n\n{table(result, 'old')}")
     if update_docs:
-        pages.write_blocks(blocks(result))
         result.write(CHECKOUT / PUBLISHED)
+        overview = pages.blocks(Result.read(CHECKOUT / pages.PUBLISHED))["overview"]  # reads that file
+        pages.write_blocks(blocks(result) | {"overview": overview})
 
 
 if __name__ == "__main__":

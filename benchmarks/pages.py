@@ -14,13 +14,16 @@ from typing import Annotated
 import typer
 
 from benchmarks.conditions import OPTIMIZED
-from benchmarks.loads import JOB_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
+from benchmarks.loads import FEW_CLIENT_LOADS, JOB_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.plot import Chart, write_svg
 from benchmarks.samples import Result, Samples, Summary, rounded
 from benchmarks.targets import OURS, RATE
 
 PUBLISHED = Path("benchmarks/published.json")
+PUBLISHED_MEMORY = Path("benchmarks/published_memory.json")
+SMALL_KEY = "String of 3 bytes"
+"""The row of `memory_table` that the README shows."""
 PAGES = (Path("README.md"), Path("docs/reference/performance.md"))
 BLOCK = re.compile(r"(?s)<!-- benchmark: (\w+) -->.*?<!-- end -->")
 
@@ -30,6 +33,8 @@ ONE_CLIENT = ("set-c1", "get-c1")
 UNPIPELINED = ("set", "get", *ONE_CLIENT)
 APPLICATION_LOADS = ("queue", "limiter", "lock", "transaction", "watch", "watch-new", "mix", "mix-tls")
 JOBS = tuple(load.name for load in JOB_LOADS)
+FEW_CLIENTS = tuple(load.name for load in FEW_CLIENT_LOADS)
+"""A published run may lack these loads. The manual shows those that it has."""
 OVERVIEW = ("set", "get", "bullmq", "celery", "limits")
 MEMORY = "memory"
 LEADER_CPU = "leader_cpu_us"
@@ -39,14 +44,14 @@ SYSTEMS = {OURS: "raftkv", REDIS: "Redis", "redis-wait": "Redis with WAIT", "etc
 VARIANTS = {OURS: "raftkv", "raftkv-leases": "raftkv with leases", "raftkv follower": "raftkv via a follower"}
 LABELS = VARIANTS | SYSTEMS
 SHOWN = {
-    OURS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS, *APPLICATION_LOADS),
+    OURS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS, *APPLICATION_LOADS, *FEW_CLIENTS),
     "raftkv-leases": ("get", "get-c1"),
     "raftkv follower": UNPIPELINED,
-    REDIS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS),
-    "redis-wait": ("set", "set-p16", "set-c1", *APPLICATION_LOADS),
+    REDIS: (MEMORY, *BASIC, *ONE_CLIENT, *JOBS, *FEW_CLIENTS),
+    "redis-wait": ("set", "set-p16", "set-c1", "set-pause", *APPLICATION_LOADS),
     "etcd": UNPIPELINED,
 }
-"""Row -> the loads that the manual shows for it."""
+"""Row -> the loads that the manual shows for it, and MEMORY, which only a target needs."""
 
 SOFTWARE = ("Kernel", "raftkv", "Python", "Python build", "Redis", "etcd", "Libraries")
 CONDITIONS = ("CPU", "Disk", *SOFTWARE, "Rounds", "Steal time")
@@ -62,7 +67,7 @@ def check_method(python_build: str, round_s: float, loads: Collection[str]) -> N
         raise Unpublishable("published runs need a CPython that was configured with --enable-optimizations")
     if round_s < ROUND_S_MIN:
         raise Unpublishable(f"published rounds last at least {ROUND_S_MIN:g} seconds")
-    if missing := [load for load in SHOWN[OURS] if load not in loads]:
+    if missing := [load for load in SHOWN[OURS] if load not in (*loads, *FEW_CLIENTS)]:
         raise Unpublishable(f"published runs also need {', '.join(missing)}")
 
 
@@ -79,6 +84,8 @@ def publishable(result: Result) -> Result:
     shown = []
     for row, loads in SHOWN.items():
         for load in loads:
+            if load in FEW_CLIENTS and not samples.rows(load):
+                continue
             rounds = samples.of(row, load)
             rounds_min, figure = (1, "keys") if load == MEMORY else (ROUNDS_MIN, RATE)
             if len(rounds) < rounds_min:
@@ -96,13 +103,14 @@ def blocks(result: Result) -> dict[str, str]:
     samples = Samples(result.samples)
     machine = f"All servers and clients share one machine: {result.conditions['CPU']}."
     return {
-        "conditions": condition_list(result, CONDITIONS),
-        "overview": f"{_overview_table(samples)}\n\n{machine}",
+        "conditions": f"{condition_list(result, CONDITIONS)}\n\n{samples.steal_note()}",
+        "overview": f"{_overview_table(samples)}\n\n{machine}\n{samples.steal_note()}",
         "jobs": _table(samples, SYSTEMS, JOBS, RATE),
         "throughput": _table(samples, SYSTEMS, BASIC, RATE),
         "variants": _table(samples, VARIANTS, ("set", "get"), RATE),
         "applications": _table(samples, SYSTEMS, APPLICATION_LOADS, RATE),
         "latency": _latency_table(samples),
+        "few_clients": _few_clients_section(samples),
         "cpu": _table(samples, SYSTEMS, (*BASIC, *JOBS, *APPLICATION_LOADS), LEADER_CPU),
         "batches": _batches_table(samples),
     }
@@ -123,13 +131,20 @@ def _overview_table(samples: Samples) -> str:
         [TITLES[load], *_beside_redis(samples, load, RATE), *_beside_redis(samples, load, LEADER_CPU, " µs")]
         for load in OVERVIEW
     ]
-    lines.append(["Memory per small key", "", "", "", *_beside_redis(samples, MEMORY, "bytes_per_key", " bytes")])
+    [memory] = Samples(Result.read(CHECKOUT / PUBLISHED_MEMORY).samples).of(SMALL_KEY, "key")
+    key_bytes = [round(memory.values[name]) for name in ("raftkv", "redis")]
+    lines.append(["Memory per small key", "", "", "", *_with_ratio(key_bytes, " bytes")])
     return markdown(["", "Per second: raftkv", "Redis", "Ratio", "Cost: raftkv", "Redis", "Ratio"], lines)
 
 
 def _beside_redis(samples: Samples, load: str, value: str, unit: str = "") -> list[str]:
-    """Return both medians and their ratio. It is that of the rounded figures, so that a reader gets the same."""
-    figures = [rounded(median(each.values[value] for each in samples.of(row, load))) for row in (OURS, REDIS)]
+    medians = [median(each.values[value] for each in samples.counted(row, load)) for row in (OURS, REDIS)]
+    return _with_ratio(medians, unit)
+
+
+def _with_ratio(pair: Sequence[float], unit: str) -> list[str]:
+    """Return both figures and their ratio. It is that of the rounded figures, so that a reader gets the same."""
+    figures = [rounded(number) for number in pair]
     ours, theirs = (float(figure.replace(",", "")) for figure in figures)
     return [*(figure + unit for figure in figures), f"{ours / theirs:.2f}"]
 
@@ -143,6 +158,23 @@ def _latency_table(samples: Samples) -> str:
     }
     lines = [[LABELS[row], *(_cell(samples.summary(row, *column)) for column in columns.values())] for row in LABELS]
     return markdown(["System", *columns], lines)
+
+
+def _few_clients_section(samples: Samples) -> str:
+    figures = {
+        "p50 latency, µs": ("p50_us", ("set-pause", "get-pause", "connect-idle", "connect-active")),
+        "CPU time of all three servers, µs": ("cpu_us", ("set-pause", "get-pause")),
+        "per second": (RATE, ("connect",)),
+    }
+    rows = [row for row in SYSTEMS if set(FEW_CLIENTS) & set(SHOWN[row])]
+    lines = [
+        [f"{TITLES[load]}: {figure}", *(_cell(samples.summary(row, load, value)) for row in rows)]
+        for figure, (value, loads) in figures.items()
+        for load in loads
+        if samples.rows(load)
+    ]
+    table = markdown(["Workload", *(SYSTEMS[row] for row in rows)], lines)
+    return f"### Pauses and new connections\n\n{table}" if lines else ""
 
 
 def _batches_table(samples: Samples) -> str:

@@ -172,6 +172,7 @@ def print_report(
     for label, text in conditions.items():
         about.add_row(label, text)
     console.print(about)
+    console.print(samples.steal_note(), highlight=False)
     for name, reason in failures.items():
         console.print(f"{name}: not (fully) measured: {reason}", style="red", markup=False)
     for warning in warnings:

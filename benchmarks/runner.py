@@ -5,6 +5,8 @@ inherits keys, watches or a snapshot from another, and no idle server uses CPU t
 the peers A, B, C, then the second one, and so on. A slow minute of the machine then affects both sides of a ratio.
 Failovers are spread over the rounds. Memory and restart are measured once, at the end.
 
+A load with high steal time is repeated, also on new servers.
+
 When a part of a peer fails, the reason is recorded, and this part is left out in the following rounds. Everything else
 goes on.
 """
@@ -27,6 +29,7 @@ from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_ben
 from benchmarks.loads import (
     CLIENTS,
     COMMANDS,
+    FEW_CLIENT_LOADS,
     KEYSPACE,
     LOADS,
     LONG_STRING_BITS,
@@ -45,6 +48,7 @@ from tests.support.certificates import CertificateAuthority
 
 Progress = Callable[[str], None]
 LOADS_BY_NAME = {load.name: load for load in LOADS}
+ATTEMPTS_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -95,6 +99,7 @@ class Runner:
     directory: Path
     plan: Plan
     only: set[str]
+    new_meter: Callable[[Peer], Meter] = Meter
     samples: Samples = field(default_factory=Samples)
     failures: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
@@ -109,11 +114,10 @@ class Runner:
         progress(f"round {visit.round + 1}: {visit.peer.name}, starting")
         try:
             visit.peer.check_available()
-            load = LOADS_BY_NAME.get(visit.part)
-            with self._started(visit.peer, with_tls=load is not None and load.with_tls) as peer:
-                if load is not None:
-                    self._load(peer, load, visit.round, progress)
-                else:
+            if load := LOADS_BY_NAME.get(visit.part):
+                self._load(visit.peer, load, visit.round, progress)
+            else:
+                with self._started(visit.peer, with_tls=False) as peer:
                     parts = {COMMANDS: self._commands, "failover": self._failovers, "footprint": self._footprint}
                     parts[visit.part](peer, visit.round, progress)
         except (PeerFailed, GeneratorFailed, Unavailable, OSError) as failure:
@@ -136,13 +140,27 @@ class Runner:
 
     # ---- loads
 
-    def _load(self, peer: Peer, load: Load, at: int, progress: Progress) -> None:
-        progress(f"round {at + 1}: {peer.name}, {load.name}")
+    def _load(self, kind: type[Peer], load: Load, at: int, progress: Progress) -> None:
+        """Add one sample for each row. A sample with errors is final, because a repetition would hide them."""
+        final_rows: set[str] = set()
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            progress(f"round {at + 1}: {kind.name}, {load.name}")
+            with self._started(kind, with_tls=load.with_tls) as peer:
+                samples = list(self._attempt(peer, load, at, final_rows))
+            for sample in samples:
+                if not sample.has_high_steal or sample.errors or attempt == ATTEMPTS_MAX:
+                    self.samples.add(sample)
+                    final_rows.add(sample.row)
+            if all(sample.row in final_rows for sample in samples):
+                return
+
+    def _attempt(self, peer: Peer, load: Load, at: int, final_rows: set[str]) -> Iterator[Sample]:
         keyspace = self._prepare(peer, load)
         rows = peer.rows()
+        with_follower = load.kind in ("set", "get", "script") and load not in FEW_CLIENT_LOADS  # to keep a run short
         for row, port in rows.items():
-            if row == peer.main_row or load.kind in ("set", "get", "script"):  # to keep a run short
-                meter = Meter(peer)
+            if row not in final_rows and (row == peer.main_row or with_follower):
+                meter = self.new_meter(peer)
                 round_ = Round(peer.tls_port if load.with_tls else port, self.plan, self.generator, meter.start)
                 if load.name in JOBS:
                     result = JOBS[load.name](round_)
@@ -150,7 +168,7 @@ class Runner:
                     result = self._generate(peer, load, round_, keyspace, seed=at + 1)
                 sample = sample_of(row, load.name, at, result, meter.spent())
                 sample.values.update(seconds=self.plan.load_s, steal_share=meter.steal_share())
-                self.samples.add(sample)
+                yield sample
         if peer.rows() != rows:
             # Then some figures in the leader's row are those of a follower.
             self.warnings.append(f"{peer.name}, round {at + 1}: the leader changed during {load.name}")
@@ -178,11 +196,10 @@ class Runner:
         # raftkv treats a script as expensive until it has run, and would throttle 50 first calls.
         generator.run(round_.port, workload, clients=1, pipeline=1, seconds=10, keyspace=keyspace, requests=5)
         round_.start_meter()
-        return generator.run(
+        return generator.run_load(
             round_.port,
             workload,
-            clients=load.clients,
-            pipeline=load.pipeline,
+            load,
             seconds=self.plan.load_s,
             warmup_s=self.plan.warmup_s,
             keyspace=keyspace,
@@ -240,7 +257,10 @@ class Runner:
 def has_load(peer: type[Peer], load: Load) -> bool:
     if peer.only_reads:
         return load.kind == "get"
-    return peer.with_jobs if load.name in JOBS else peer(Path()).workload(load.kind) is not None
+    if load.name in JOBS:
+        return peer.with_jobs
+    workload = peer(Path()).workload(load.kind)
+    return workload is not None and not (load.reconnects and workload.grpc_method)
 
 
 def write_long_string(port: int) -> None:

@@ -13,6 +13,8 @@ from pathlib import Path
 
 import msgspec
 
+STEAL_SHARE_MAX = 0.05
+
 
 @dataclass(frozen=True)
 class Sample:
@@ -24,6 +26,10 @@ class Sample:
     values: dict[str, float] = field(default_factory=dict)
     errors: int = 0
     note: str = ""
+
+    @property
+    def has_high_steal(self) -> bool:
+        return self.values.get("steal_share", 0) > STEAL_SHARE_MAX
 
 
 @dataclass(frozen=True)
@@ -78,6 +84,20 @@ class Samples:
     def of(self, row: str, load: str) -> list[Sample]:
         return [sample for sample in self.all if sample.row == row and sample.load == load]
 
+    def counted(self, row: str, load: str) -> list[Sample]:
+        """Return the samples that make up the figures: those without high steal time, or all if there are none."""
+        samples = self.of(row, load)
+        return [sample for sample in samples if not sample.has_high_steal] or samples
+
+    def steal_note(self) -> str:
+        """Return a sentence on how many samples have high steal time, and whether they count."""
+        metered = sum("steal_share" in sample.values for sample in self.all)
+        high = [sample for sample in self.all if sample.has_high_steal]
+        note = f"{len(high)} of {metered} samples have over {STEAL_SHARE_MAX:.0%} steal time"
+        if kept := [f"{each.row} {each.load}" for each in high if each in self.counted(each.row, each.load)]:
+            return f"{note}. They are left out, except where there are no others: {', '.join(dict.fromkeys(kept))}."
+        return f"{note}, and are left out." if high else f"{note}."
+
     def rows(self, load: str) -> list[str]:
         """Return the rows that have this load, in the order of their first samples."""
         return list(dict.fromkeys(sample.row for sample in self.all if sample.load == load))
@@ -89,7 +109,7 @@ class Samples:
         return sum(sample.errors for sample in self.of(row, load))
 
     def summary(self, row: str, load: str, value: str) -> Summary | None:
-        return summarize(sample.values[value] for sample in self.of(row, load) if value in sample.values)
+        return summarize(sample.values[value] for sample in self.counted(row, load) if value in sample.values)
 
     def ratio(self, row: str, other: str, load: str, value: str) -> Summary | None:
         """Return how many times larger the value of `row` is than that of `other`.
@@ -108,7 +128,7 @@ class Samples:
         """Return one number for each round: the median of its samples. (The load failover has several samples in a
         round.)"""
         rounds: dict[int, list[float]] = {}
-        for sample in self.of(row, load):
+        for sample in self.counted(row, load):
             if value in sample.values:
                 rounds.setdefault(sample.round, []).append(sample.values[value])
         return {at: statistics.median(numbers) for at, numbers in rounds.items()}

@@ -17,6 +17,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 from rich.console import Console
@@ -40,7 +41,7 @@ from benchmarks.loads import NAMES, QUICK, Plan
 from benchmarks.peers import DEFAULT_PEERS, PEERS
 from benchmarks.report import load_rows, print_report, with_spread
 from benchmarks.resp import RespClient, as_mapping, ask, pack
-from benchmarks.runner import chosen_peers, sample_of, schedule, share
+from benchmarks.runner import LOADS_BY_NAME, Runner, chosen_peers, sample_of, schedule, share
 from benchmarks.samples import Result, Sample, Samples, Summary, rounded, summarize
 from benchmarks.targets import Target, judge
 from tests.support.redis_server import start_redis_server
@@ -93,6 +94,45 @@ class TestSamples:
         assert values["cpu_us"] == pytest.approx(500.0)
         assert values["nil_share"] == pytest.approx(0.1)
         assert values["generator_cpu_share"] == pytest.approx(0.25)
+
+
+def with_steal(row: str, *shares: float) -> list[Sample]:
+    """Samples with the rates 1, 2, 3 and so on."""
+    return [Sample(row, "set", at, {RATE: at + 1, "steal_share": steal}) for at, steal in enumerate(shares)]
+
+
+class TestStealTime:
+    @pytest.mark.parametrize(
+        ("readings", "errors", "starts", "kept"),
+        [
+            ([0.05, 0], 0, 1, {"leader": 0.05, "follower": 0}),
+            ([0.06, 0.01, 0.02], 0, 2, {"leader": 0.02, "follower": 0.01}),
+            ([0, 0.2, 0.3, 0.4], 0, 3, {"leader": 0, "follower": 0.4}),
+            ([0.2, 0.3], 1, 1, {"leader": 0.2, "follower": 0.3}),
+        ],
+        ids=["low", "high once", "always high", "errors are kept"],
+    )
+    def test_a_high_sample_is_repeated_on_new_servers(self, tmp_path, readings, errors, starts, kept) -> None:
+        peer = Mock(processes=[], rows=lambda: {"leader": 1, "follower": 2})
+        kind = Mock(return_value=peer, only_reads=False)
+        kind.name = "any"
+        generator = Mock(run_load=Mock(return_value=LoadResult(1, errors=errors)))
+        meter = Mock(steal_share=Mock(side_effect=readings))
+        runner = Runner(generator, tmp_path, QUICK, {"set"}, new_meter=lambda _: meter)
+        runner.run(schedule([kind], {"set"}, QUICK), Mock(), Mock())
+        assert sorted((each.row, each.values["steal_share"]) for each in runner.samples.all) == sorted(kept.items())
+        assert peer.start.call_count == starts
+
+    def test_high_samples_are_left_out(self) -> None:
+        samples = Samples([*with_steal("raftkv", 0, 0.05, 0.06), *rates("redis", 1, 1, 1)])
+        assert samples.summary("raftkv", "set", RATE) == Summary(1.5, 1, 2, 2)
+        assert samples.ratio("raftkv", "redis", "set", RATE) == Summary(1.5, 1, 2, 2)
+        assert samples.steal_note() == "1 of 3 samples have over 5% steal time, and are left out."
+
+    def test_a_row_with_only_high_samples_keeps_them_and_is_named(self) -> None:
+        samples = Samples([*with_steal("raftkv", 0, 0.2), *with_steal("redis", 0.2, 0.2)])
+        assert samples.summary("redis", "set", RATE) == Summary(1.5, 1, 2, 2)
+        assert re.fullmatch(r"3 of 4 .* no others: redis set\.", samples.steal_note())
 
 
 class TestTargets:
@@ -148,6 +188,10 @@ class TestSchedule:
         visits = schedule(chosen_peers(["redis", "etcd", "raftkv-leases"]), {"set", "watch"}, QUICK)
         assert [visit.name for visit in visits] == ["redis set", "etcd set", "redis watch"]
 
+    def test_etcd_gets_pauses_but_no_new_connections(self) -> None:
+        visits = schedule(chosen_peers(["redis", "etcd"]), {"get-pause", "connect"}, QUICK)
+        assert [visit.name for visit in visits] == ["redis get-pause", "etcd get-pause", "redis connect"]
+
     def test_only_what_was_asked_for(self) -> None:
         visits = schedule(chosen_peers(["redis", "etcd"]), {"failover"}, QUICK)
         assert [(visit.peer.name, visit.part) for visit in visits] == [("etcd", "failover")]
@@ -182,7 +226,7 @@ class TestReport:
         print_report(console, self.SAMPLES, judge(self.SAMPLES), {"kernel": "Tux 1.0"}, {"etcd": "not on [PATH]"})
         assert isinstance(console.file, io.StringIO)
         text = console.file.getvalue()
-        for part in ("SET, 50 clients", "400 (300 - 500)", "Tux 1.0", "not on [PATH]", "not measured"):
+        for part in ("SET, 50 clients", "400 (300 - 500)", "Tux 1.0", "not on [PATH]", "not measured", "5% steal"):
             assert part in text
 
     def test_json_has_every_sample(self, tmp_path: Path) -> None:
@@ -215,6 +259,15 @@ class TestPages:
     def test_another_checkout_and_its_paths_are_not_published(self, result: Result) -> None:
         with_old = Result(result.conditions, result.samples + rates("raftkv-old", 1), {"raftkv-old": "/a/path ended"})
         assert pages.publishable(with_old) == result
+
+    def test_few_clients_are_shown_if_the_run_has_them(self, result: Result) -> None:
+        for sample in result.samples:
+            sample.values.update(p50_us=7, cpu_us=8)
+        section = pages.blocks(pages.publishable(result))["few_clients"]
+        assert all(pages.TITLES[load] in section for load in pages.FEW_CLIENTS)
+        assert Counter(re.findall(r"\*\*(\S+)\*\*", section)) == {"7": 9, "8": 5, "2,350": 2}
+        without = Result(result.conditions, [each for each in result.samples if each.load not in pages.FEW_CLIENTS])
+        assert pages.blocks(pages.publishable(without))["few_clients"] == ""
 
     def test_four_rounds_are_refused(self, result: Result) -> None:
         result.samples.pop()
@@ -441,6 +494,30 @@ def test_the_applications_finish_what_they_count(loadgen: Path) -> None:
         assert b"cmdstat_exec:calls=60," in client.command("INFO", "commandstats")
         left = Counter(key.partition(b":")[0] for key in client.command("KEYS", "*"))
         assert left == {b"jobs": 2, b"requests": 4, b"visits": 4, b"account": 4, b"order": 4, b"cache": 1, b"feed": 2}
+
+
+def in_time_wait(port: int) -> set[str]:
+    """Return the addresses of the clients of `port` that are in TIME_WAIT."""
+    return set(re.findall(rf"(\S+) \w+:{port:04X} 06 ", Path("/proc/net/tcp").read_text()))
+
+
+@pytest.mark.redis
+@pytest.mark.parametrize("pause_s", [0, 0.001])
+def test_each_request_can_have_its_own_connection(loadgen: Path, pause_s: float) -> None:
+    with start_redis_server() as port, RespClient(port, 60) as client:
+        client.command("CONFIG", "RESETSTAT")
+        before = in_time_wait(port)
+        result = Generator(loadgen).run(port, Workload("PING"), reconnects=True, pause_s=pause_s, **TWENTY_OPERATIONS)
+        assert result.ops == 20
+        assert b"total_connections_received:20\r" in client.command("INFO", "stats")
+        assert len(in_time_wait(port) - before) < 10  # the probes of the server's start may still arrive
+
+
+def test_the_active_client_keeps_its_connection(monkeypatch) -> None:
+    monkeypatch.setattr(Generator, "run", run := Mock())
+    Generator(Path()).run_load(1, Workload("GET a"), LOADS_BY_NAME["connect-active"], seconds=1, keyspace=1)
+    calls = {(call.args[1].request, call.kwargs["pause_s"], call.kwargs.get("reconnects")) for call in run.mock_calls}
+    assert calls == {("GET a", 0.003, True), ("PING", 0.0005, None)}
 
 
 @pytest.mark.redis
