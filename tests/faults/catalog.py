@@ -11,6 +11,7 @@ from tests.faults.topology import Need
 from tests.faults.workloads.availability import NoErrors, Stable
 from tests.faults.workloads.bulk import Bulk
 from tests.faults.workloads.change_stream import ChangeStream
+from tests.faults.workloads.churn import Churn
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.counters import Counters
 from tests.faults.workloads.dataset import Dataset
@@ -36,6 +37,7 @@ WORKLOADS = {
     "documents": Documents,
     "journal": Journal,
     "bulk": Bulk,
+    "churn": Churn,
     "migration": Migration,
     "no-errors": NoErrors,
     "stable": Stable,

@@ -69,6 +69,13 @@ def test_a_workload_finds_the_bug(tmp_path, workload, right, wrong, finding):
         run(tmp_path, [parse_workload(workload)], topology, [], seconds=3, requests=200)
 
 
+def test_churn_finds_a_leak(tmp_path):
+    leak = "sys.__dict__.setdefault('leaked', []).append(b'x' * 200_000)"
+    topology = Topology(members=1, release=copy_with_bug(tmp_path / "copy", b"", b"", when=leak))
+    with pytest.raises(AssertionError, match="RSS keeps growing"):
+        run(tmp_path, [parse_workload("churn:pause_ms=20")], topology, [])
+
+
 SERVED = "self._end(client, ClientServed(client.ticket, _decoded(reply)))"
 EFFECTS = "msgspec.msgpack.encode(effects[group])"
 
