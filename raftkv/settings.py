@@ -14,6 +14,7 @@ import re
 import typing
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Annotated, Any, Final, Literal, TypeVar, cast, get_origin
 
 import msgspec
@@ -1266,6 +1267,7 @@ def is_ip_address(host: str) -> bool:
     return _ip(host) is not None
 
 
+@lru_cache(maxsize=256)  # each new connection asks
 def is_on_this_machine(host: str) -> bool:
     """Whether only this machine can reach `host` (a loopback address)."""
     address = _ip(host)

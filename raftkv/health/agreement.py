@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from itertools import pairwise
 from typing import Final
 
 from raftkv.settings import DEFAULTS, NO_ENCRYPTION, SETTINGS, Setting, Settings, milliseconds
@@ -60,6 +61,8 @@ def _canonical(setting: Setting, settings: Settings) -> str:
 
 def differences(shard: Mapping[int, Values], first_shard: Mapping[int, Values]) -> Iterator[tuple[str, Holders]]:
     """Yield the settings that differ within a shard, or from those of all members of shard 1."""
+    if all(first == second for first, second in pairwise([*shard.values(), *first_shard.values()])):
+        return  # nearly always, and each member asks once a second
     for name, setting in _COMPARED.items():
         holders = _holders(name, shard)
         if len(holders) == 1 and setting.same_in == "cluster":

@@ -192,8 +192,15 @@ def _write(line: str) -> None:
         sys.stderr.flush()
 
 
+class _ProcessLogger(logging.Logger):
+    def isEnabledFor(self, level: int) -> bool:
+        """A record that nobody reads would cost a tenth of a short connection. `setLevel` cannot prevent it, because it
+        clears only the caches of the loggers of `logging.getLogger`."""
+        return level >= _output.level
+
+
 _output = _ErrorOutput()
-_process_logger = logging.Logger(LIBRARY_LOGGER, logging.DEBUG)
+_process_logger = _ProcessLogger(LIBRARY_LOGGER)
 """The logger of ``raftkv serve``. A member inside another program uses the one of `logging.getLogger` instead."""
 
 _process_logger.addHandler(_output)

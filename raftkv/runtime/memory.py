@@ -214,7 +214,7 @@ class MemoryGauge:
         if limit_bytes != self._limit_bytes:
             self._tolerated_bytes, self._peak_slack_bytes = resident_bytes(), 0
         self._limit_bytes, self._looked_ms = limit_bytes, now_ms
-        resident = used = resident_bytes()
+        resident = used = self._resident_bytes = resident_bytes()
         if 0 < limit_bytes * NEARLY_FULL < resident or (_live_bytes is None and self._estimate.is_new_peak(resident)):
             used = self.used_bytes()
         if resident < limit_bytes * NEARLY_FULL:
@@ -222,7 +222,6 @@ class MemoryGauge:
         self._peak_slack_bytes = max(self._peak_slack_bytes, self._slack_bytes())
         self._bound_bytes = self._resident_bound(resident, used - self._exempt_bytes())
         self._withhold(self._bound_bytes + self._peak_slack_bytes, now_ms)
-        self._resident_bytes = resident_bytes()
         self.excess_bytes = used - self._exempt_bytes() + self.withheld_bytes - limit_bytes if limit_bytes else 0
         self._note_full(now_ms)
         return True
@@ -253,13 +252,14 @@ class MemoryGauge:
             interval_ms = max(TRIM_INTERVAL_MS, 100 * self._trim_took_ms)
         if (wanted_bytes or estimate_may_be_stale) and now_ms >= self._trimmed_ms + interval_ms:
             self._trim(now_ms)
+            self._resident_bytes = resident_bytes()
             self.withheld_bytes = self._bytes_to_withhold(bound_bytes)
 
     def _bytes_to_withhold(self, bound_bytes: int) -> int:
         room_bytes = self._limit_bytes - PROGRAM.size_bytes
         if room_bytes <= 0:
             return 0
-        above_bytes = resident_bytes() - bound_bytes
+        above_bytes = self._resident_bytes - bound_bytes
         if above_bytes > self._limit_bytes * FAR_ABOVE_SHARE:
             return room_bytes
         return min(max(0, above_bytes) * WITHHELD_PER_BYTE, int(room_bytes * WITHHELD_SHARE_MAX))
