@@ -83,7 +83,7 @@ REPLICA_NAMES = {
     " applier effects recorder trigger_election groups wind_down",
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups"
-    " machine_config housekeeping status consistency write_pace recorder awake_parts",
+    " machine_config housekeeping status consistency write_pace recorder awake_parts batches",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
     " status state groups users admission eviction moment_snapshots on_script_messages",
 }

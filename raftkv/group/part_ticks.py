@@ -8,30 +8,34 @@ from raftkv.group.part import Part, ReplicaContext
 
 IDLE_INTERVAL_MS: Final = 500
 BUSY_INTERVAL_MS: Final = 40
-"""How often sleeping parts get a tick while nobody waits, and while requests do."""
+"""How often sleeping parts get a tick while nobody waits, and while requests do or the log grows. Quick writes
+cause no ticks, but the parts must still notice soon that a follower does not keep up with them."""
 
 
 class PartTicks:
     def __init__(self, group: ReplicaContext) -> None:
         self._group = group
-        self._last_ms: int | None = None
+        self.is_forced = True
+        """Whether all parts need a tick soon, however recent their last one is."""
 
-    def make_due(self) -> None:
-        self._last_ms = None
+        self._last_ms = 0
+        self._last_index = 0
+        """Where the log ended at `_last_ms`."""
 
     def take_due(self, *, somebody_waits: bool) -> list[Part]:
         """Return the parts that get this tick."""
         group = self._group
         if self._are_all_due(somebody_waits=somebody_waits):
-            self._last_ms = group.node.now_ms
+            self._last_ms, self._last_index = group.node.now_ms, group.node.log.last_index
+            self.is_forced = False
             return group.parts
         return [part for part in group.parts if part in group.awake] if group.awake else []
 
     def _are_all_due(self, *, somebody_waits: bool) -> bool:
         group = self._group
-        if self._last_ms is None or group.state.time.deadline_due() is not None:
+        if self.is_forced or group.state.time.deadline_due() is not None:
             return True
         elapsed_ms = group.node.now_ms - self._last_ms
-        if not somebody_waits:
+        if not somebody_waits and group.node.log.last_index == self._last_index:
             return elapsed_ms >= IDLE_INTERVAL_MS
         return group.node.leader_id is None or elapsed_ms >= BUSY_INTERVAL_MS

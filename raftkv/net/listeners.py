@@ -16,8 +16,10 @@ import trio
 
 from raftkv.errors import ConfigError, Unavailable
 from raftkv.forking import close_on_fork
+from raftkv.net.event_loop import EventLoop
 from raftkv.net.rate_limit import RateLimit
 from raftkv.portable import require_supported_system
+from raftkv.portable.polling import ARRIVED
 from raftkv.portable.sockets import set_keepalive, set_no_delay
 from raftkv.settings import Settings, join_address
 
@@ -112,7 +114,7 @@ async def accept_clients(
     listening: list[socket.socket],
     add: Callable[[socket.socket, str, str], None],
     accepting: trio.CancelScope,
-    now_ms: Callable[[], int],
+    event_loop: EventLoop,
     log: Any,
 ) -> None:
     """Pass each new connection to `add` with its two addresses until `accepting` is cancelled. Closes `listening` at
@@ -121,34 +123,54 @@ async def accept_clients(
         with accepting:
             async with trio.open_nursery() as nursery:
                 for sock in listening:
-                    nursery.start_soon(_accept_from, sock, add, now_ms, log)
+                    nursery.start_soon(_Acceptor(sock, add, event_loop, log).run)
     finally:
         for sock in listening:
             sock.close()
 
 
-async def _accept_from(
-    listening: socket.socket, add: Callable[[socket.socket, str, str], None], now_ms: Callable[[], int], log: Any
-) -> NoReturn:
-    """Accept all waiting clients at once. A busy event loop gives trio a turn only every 10 ms: with one client per
-    turn, the fiftieth would wait for half a second."""
-    listening.setblocking(False)
-    failures = RateLimit()
-    while True:
-        await trio.lowlevel.wait_readable(listening)
+class _Acceptor:
+    """Accepts the clients of one socket in the passes of the event loop, which saves each a wake-up of trio."""
+
+    def __init__(
+        self, listening: socket.socket, add: Callable[[socket.socket, str, str], None], event_loop: EventLoop, log: Any
+    ) -> None:
+        self._listening = listening
+        self._add = add
+        self._event_loop = event_loop
+        self._log = log
+        self._failures = RateLimit()
+        self._out_of_resources = trio.Event()
+
+    async def run(self) -> NoReturn:
+        self._listening.setblocking(False)
+        while True:
+            self._event_loop.add(self._listening.fileno(), self, ARRIVED)
+            try:
+                await self._out_of_resources.wait()
+            finally:
+                self._event_loop.remove(self._listening.fileno())
+            await trio.sleep(OUT_OF_RESOURCES_WAIT_S)
+            self._out_of_resources = trio.Event()
+
+    def on_event(self, events: int) -> None:  # noqa: ARG002
+        # A new socket may reuse the descriptor of one that this pass has closed, and must not get its events.
+        self._event_loop.call_soon(self)
+
+    def go_on(self) -> None:
         for _ in range(ACCEPTS_AT_ONCE_MAX):
             try:
-                connection, _address = listening.accept()
+                connection, _address = self._listening.accept()
             except BlockingIOError:
-                break
+                return
             except OSError as error:
-                if error.errno in OUT_OF_RESOURCES:
-                    if count := failures.count(now_ms()):
-                        log.warning("cannot_accept", reason=error.strerror, failures=count)
-                    await trio.sleep(OUT_OF_RESOURCES_WAIT_S)
-                    break
-                continue  # the client has closed its connection already
-            admit(connection, add)
+                if error.errno not in OUT_OF_RESOURCES:
+                    continue  # the client has closed its connection already
+                if count := self._failures.count(self._event_loop.pass_ms):
+                    self._log.warning("cannot_accept", reason=error.strerror, failures=count)
+                self._out_of_resources.set()
+                return
+            admit(connection, self._add)
 
 
 def admit(connection: socket.socket, add: Callable[[socket.socket, str, str], None]) -> None:

@@ -264,6 +264,11 @@ class Node(RaftState):
         notices, self._now = self._now, waiting
         return notices
 
+    @property
+    def awaits_quiet(self) -> bool:
+        """Whether `on_quiet` may have a commit index to send."""
+        return self.has_commit_to_tell and self.log.commit == self.log.last_index and self.role is Role.LEADER
+
     def on_quiet(self) -> bool:
         """Nothing has arrived for a moment. Returns whether there is something to send now."""
         if self.role is not Role.LEADER or not self.has_commit_to_tell:

@@ -36,6 +36,10 @@ def wall_us() -> int:
     return time.time_ns() // 1000
 
 
+now_s = time.monotonic
+"""For waits of about a millisecond, which `now_ms` is too coarse to measure."""
+
+
 def iso_date(unix_s: float) -> str:
     """Unix time in seconds as a date such as 2026-01-31T23:59:59.123456Z."""
     return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")

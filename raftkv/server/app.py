@@ -26,6 +26,7 @@ import trio
 
 from raftkv.errors import ConfigError, Fatal, Unavailable
 from raftkv.net.event_loop import EventLoop
+from raftkv.portable.polling import trio_epoll_fd
 from raftkv.portable.resources import raise_open_files_limit
 from raftkv.runtime.logs import open_log
 from raftkv.runtime.memory import PROGRAM
@@ -65,6 +66,9 @@ def run(
 
 async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> None:
     _tune_process()
+    if trio_epoll_fd() is None:
+        reason = f"the epoll set of trio {trio.__version__} is not available, so each request takes more CPU time"
+        log.warning("slow_event_loop", reason=reason, to_do="in production, use Linux and trio 0.27 to 0.35")
     collector = Collector(freezes=settings.machine.class_ == "redis")
     PROGRAM.measure()
     PROGRAM.is_member = True
@@ -76,7 +80,7 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
             settings,
             lambda: collector.begin(make_machine(settings)),
             log=log,
-            make_event_loop=lambda: EventLoop(before_yield=collector.collect_if_due),
+            make_event_loop=lambda: EventLoop(between_turns=collector.collect_if_due),
         ) as server:
             if beside is not None:
                 trio.lowlevel.spawn_system_task(beside, server, log)

@@ -380,10 +380,10 @@ class Incarnation:
             self.client_port.accept_member,
         )
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.event_loop.run, self._driver)
+            nursery.start_soon(self.event_loop.run, self._driver, clock.now_s)
             nursery.start_soon(self._link, peers, ports.peers())
             nursery.start_soon(
-                accept_clients, ports.clients(), self.client_port.accept, self._accepting, clock.now_ms, plan.log
+                accept_clients, ports.clients(), self.client_port.accept, self._accepting, self.event_loop, plan.log
             )
             nursery.start_soon(self._effects.run)
             if listeners := ports.http():

@@ -252,7 +252,7 @@ async def test_run_serves_events_and_turns_until_cancelled(event_loop: EventLoop
     handler = WakeHandler()
 
     class Turns:
-        somebody_waits = False
+        awaits_quiet = False
         pause_ms = 1000
 
         def read_clock(self) -> int:
@@ -268,7 +268,7 @@ async def test_run_serves_events_and_turns_until_cancelled(event_loop: EventLoop
 
     event_loop.add(waker, handler, select.EPOLLIN)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(event_loop.run, Turns())
+        nursery.start_soon(event_loop.run, Turns(), trio.current_time)
         os.eventfd_write(waker, 1)
         with trio.fail_after(10):
             await done.wait()
@@ -283,7 +283,7 @@ async def test_a_long_turn_is_followed_by_a_quiet_one_without_a_tick(event_loop:
     waker.wake()
 
     class Turns:
-        somebody_waits = True
+        awaits_quiet = True
         pause_ms = 60_000
         read_clock = clock.__next__
         turns = 0
@@ -297,7 +297,7 @@ async def test_a_long_turn_is_followed_by_a_quiet_one_without_a_tick(event_loop:
             return False
 
     with trio.fail_after(10), trio.CancelScope() as done:
-        await event_loop.run(Turns())
+        await event_loop.run(Turns(), trio.current_time)
     waker.close()
 
 

@@ -6,12 +6,13 @@ import errno
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
 import trio
 
+from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import accept_clients, listen
 from raftkv.runtime.logs import library_log
 from tests.support.waiting import let_run_until
@@ -54,14 +55,18 @@ async def let_in(listener: FailingListener, clients: int) -> list[str]:
     accepting = trio.CancelScope()
     connected = connect(listener, clients)
     listening: list[socket.socket] = [listener]
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(accept_clients, listening, add, accepting, lambda: 0, library_log(1))
-        for _ in range(3):
+    with closing(EventLoop()) as event_loop:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(accept_clients, listening, add, accepting, event_loop, library_log(1))
             await trio.testing.wait_all_tasks_blocked()
-            await trio.lowlevel.checkpoint()
-        immediately = list(admitted)
-        await let_run_until("all clients are let in", lambda: len(admitted) >= clients)
-        accepting.cancel()
+            event_loop._pass(0.0)
+            await trio.testing.wait_all_tasks_blocked()
+            immediately = list(admitted)
+            assert not event_loop._pass(0.0), "the event loop would spin"
+            await let_run_until(
+                "all clients are let in", lambda: not event_loop._pass(0.0) and len(admitted) >= clients
+            )
+            accepting.cancel()
     assert sorted(admitted) == sorted("{}:{}".format(*client.getsockname()) for client in connected)
     for client in connected:
         client.close()

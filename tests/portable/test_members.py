@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from raftkv.portable import IS_LINUX
 from raftkv.portable.polling import MULTIPLEXING_API
 from tests.faults.runner import run
 from tests.faults.topology import Topology
@@ -28,6 +29,7 @@ def test_a_member_with_waiting_clients_does_not_spin(tmp_path):
         leader = cluster.wait_leader()
         with leader.client() as client, leader.client() as blocked, leader.client() as not_reading:
             assert info_of(client)["multiplexing_api"] == MULTIPLEXING_API
+            assert leader.log_text().count("slow_event_loop") == (0 if IS_LINUX else 1)
             client("SETRANGE", "large", 20_000_000, "x")
             not_reading.send("GET", "large")
             blocked.send("BLPOP", "jobs", 0)

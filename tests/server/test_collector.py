@@ -97,12 +97,12 @@ def test_a_snapshot_is_loaded_without_a_visit() -> None:
 def test_survivors_are_frozen_and_garbage_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collector, "INTERVAL_MS", 1)
     monkeypatch.setattr(collector, "FREEZE_MS", 0)
-    event_loop = EventLoop(before_yield=Collector(freezes=True).collect_if_due)
-    idle = SimpleNamespace(read_clock=lambda: 0, turn=lambda quiet: False, pause_ms=1, somebody_waits=False)
+    event_loop = EventLoop(between_turns=Collector(freezes=True).collect_if_due)
+    idle = SimpleNamespace(read_clock=lambda: 0, turn=lambda quiet: False, pause_ms=1, awaits_quiet=False)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(event_loop.run, idle)
+            nursery.start_soon(event_loop.run, idle, trio.current_time)
             for _ in range(2):
                 data, garbage = [b"element"], weakref.ref(Cycle())
                 while any(each is data for each in gc.get_objects()):

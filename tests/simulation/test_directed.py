@@ -348,7 +348,10 @@ def test_a_member_that_pauses_again_and_again_may_let_a_client_wait() -> None:
 def test_closed_links_show_that_a_leader_is_dead() -> None:
     simulation = directed(5, RaftSettings())
     old = leader_of(simulation)
+    links = {peer: old._links.to(peer) for peer in old._links}
     old.crash()
+    for peer, link in links.items():  # the simulated network may report that late
+        simulation.members[peer].on_link_down(old.id, link)
     within_ms = RaftSettings().election_timeout_ms_min // 4
     simulation.run_until(lambda: any(member.leads for member in simulation.members.values()), within_ms, "another")
 

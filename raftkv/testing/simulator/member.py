@@ -29,7 +29,7 @@ from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, Setti
 from raftkv.group.parts.effects import Due
 from raftkv.group.request import INTERNAL, Request, Responder
 from raftkv.machine.interface import StateMachine
-from raftkv.net.event_loop import LINGER_S
+from raftkv.net.event_loop import QUIET_S
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
@@ -58,7 +58,7 @@ from raftkv.testing.simulator.threads import (
 )
 from raftkv.wire.peer import BACKUPS_PROTOCOL, PROTOCOL_VERSION, FrameParser, LivenessHeartbeat, PeerMessage
 
-LINGER_US = round(LINGER_S * 1_000_000)
+QUIET_US = round(QUIET_S * 1_000_000)
 
 ACTIONS_MAX = 4000
 """A turn of the driver with more actions than this is considered endless."""
@@ -196,7 +196,7 @@ class SimulatedMember:
         self._pauses_after: tuple[int, int] | None = None
         """After how many more actions the process is paused, and for how many microseconds."""
         self._woken = False
-        self._lingers = False
+        self._awaits_quiet = False
         """Whether the member waits a moment for input, and is quiet if none comes."""
         self._slept_us = self._sleeps_until_us = 0
 
@@ -310,7 +310,7 @@ class SimulatedMember:
         self._links.clear()
         self._rest_of_step = self._pauses_after = None
         self._busy_until_us = 0
-        self._woken = self._lingers = False
+        self._woken = self._awaits_quiet = False
         self._network.on_crash(self.id)
         broken = [*self.open_requests.values(), *self.open_waits.values()]
         self.open_requests, self.open_waits = {}, {}
@@ -439,13 +439,13 @@ class SimulatedMember:
         self.awake_ms += min(self._schedule.now_us, self._sleeps_until_us) // 1000 - self._slept_us // 1000
         driver.read_clock()
         yield False
-        quiet = self._lingers and not (self._inbox or self._submitted)
+        quiet = self._awaits_quiet and not (self._inbox or self._submitted)
         while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
             inbox.popleft()()
             yield False
         yield from self._turn(replica, quiet)
-        self._lingers = driver.somebody_waits and not (quiet or driver.has_more)
-        self._sleep(LINGER_US if self._lingers else 1000 * max(driver.pause_ms, self._scenario.tick_ms))
+        self._awaits_quiet = driver.awaits_quiet and not (quiet or driver.has_more)
+        self._sleep(QUIET_US if self._awaits_quiet else 1000 * max(driver.pause_ms, self._scenario.tick_ms))
         if driver.has_more or self._inbox or self._submitted:
             self._wake()
 
