@@ -1,13 +1,16 @@
 """``python -m benchmarks.ledger``: a custom state machine (`ledger_machine.py`) under load, and with much data.
 
 First, three members of raftkv, of Redis with a Lua script, and of PySyncObj each execute `--compared` transfers among
-10,000 accounts. One client sends pipelines of 200. Then one member of raftkv gets `--transfers`, and is restarted.
-A *pause* is the longest time that a second client waits for PING, as in `much_data.py`. A count of 0 omits its part.
+10,000 accounts. One client sends pipelines of 200. Then one member of raftkv gets `--transfers`, takes one snapshot
+without other work, stops, and starts again. A *pause* is the longest time that a second client waits for PING during
+the transfers and their snapshots, as in `much_data.py`. A count of 0 omits its part.
 """
 
 from __future__ import annotations
 
 import multiprocessing
+import os
+import signal
 import tempfile
 import time
 from collections.abc import Iterator
@@ -66,9 +69,9 @@ def started(kind: type[Peer], directory: Path) -> Iterator[Peer]:
             peer.stop()
 
 
-def transfer(peer: Peer, count: int) -> int:
-    """Print the throughput, and return the number of the last transfer."""
-    chance, number = Random(1), 0
+def transfer(peer: Peer, count: int) -> None:
+    """Print the throughput."""
+    chance = Random(1)
     with RespClient(peer.main_port, TIMEOUT_S) as client:
         is_redis = isinstance(peer, RedisReplicas)
         head = ("EVALSHA", client.command("SCRIPT", "LOAD", TRANSFER_IN_LUA), 0) if is_redis else ("TRANSFER",)
@@ -85,7 +88,16 @@ def transfer(peer: Peer, count: int) -> int:
         f"{peer.name:16}{count / took_s:,.0f} transfers/s; CPU time per transfer: {max(used_s) / count * 1e6:.0f} us"
         f" at the busiest member, {sum(used_s) / count * 1e6:.0f} us at all {len(used_s)}"
     )
-    return number
+
+
+def transfer_once(port: int) -> Any:
+    """Make the newest snapshot outdated. Return the number of transfers."""
+    return ask(port, "TRANSFER", "a", "b", 0, timeout_s=TIMEOUT_S)
+
+
+def save(port: int) -> None:
+    if (reply := ask(port, "SAVE", timeout_s=TIMEOUT_S)) != b"OK":
+        raise PeerFailed(f"SAVE has replied {reply!r}")
 
 
 def grow_and_restart(peer: Peer, count: int) -> None:
@@ -93,15 +105,24 @@ def grow_and_restart(peer: Peer, count: int) -> None:
     longest_s: Any = multiprocessing.RawValue("d")
     pinger = multiprocessing.Process(target=_ping, args=(port, longest_s, multiprocessing.RawValue("q")), daemon=True)
     pinger.start()
-    last = transfer(peer, count)
+    transfer(peer, count)
     typer.echo(f"memory: {server.rss_bytes() / 1e6:,.0f} MB")
-    began, cpu_s = time.monotonic(), server.cpu_seconds()
-    if (reply := ask(port, "SAVE", timeout_s=TIMEOUT_S)) != b"OK":
-        raise PeerFailed(f"SAVE has replied {reply!r}")
-    typer.echo(f"snapshot: {time.monotonic() - began:.1f} s, {server.cpu_seconds() - cpu_s:.1f} s of CPU time")
+    save(port)  # this also waits for a snapshot that is running
     typer.echo(f"longest pause: {longest_s.value * 1000:,.0f} ms")
     pinger.kill()
-    server.kill()
+
+    transfer_once(port)
+    began, cpu_s = time.monotonic(), server.cpu_seconds()
+    save(port)
+    typer.echo(f"snapshot: {time.monotonic() - began:.1f} s, {server.cpu_seconds() - cpu_s:.1f} s of CPU time")
+
+    last = transfer_once(port)
+    began = time.monotonic()
+    os.kill(server.pid, signal.SIGTERM)
+    wait_until(lambda: not server.alive, [], "the member has stopped", TIMEOUT_S)
+    outcome = "without" if "stop_snapshot_skipped" in server.log.read_text() else "with"
+    typer.echo(f"stop: {time.monotonic() - began:.1f} s, {outcome} a snapshot")
+
     began = time.monotonic()
     server.start()
     wait_until(lambda: ask(port, "SIZE", timeout_s=TIMEOUT_S) == last, [server], "the transfers are back", TIMEOUT_S)
