@@ -109,6 +109,9 @@ SEEDED = {"raftkv/machine/interface.py", "raftkv/redis/engine/database.py"}
 CLOCKS = {"time", "datetime", "random", "secrets", "uuid"}
 ARCHIVE_WITH_CONNECTIONS = {"raftkv/archive/take_back.py"}
 ARCHIVE_WITH_TEMPORARY_FILES = {"raftkv/archive/take_back.py", "raftkv/archive/backup.py"}
+WITH_USERS_DATES = {f"raftkv/machine/declared/{name}.py" for name in ("standard_types", "losses", "pydantic_models")}
+"""These only name the types of users' values."""
+
 ARCHIVE_WITH_DATES = {"raftkv/archive/moments.py"}
 """archive/ is no part of a member, but only these files need more than a member's core may use."""
 
@@ -314,8 +317,8 @@ def clock_and_chance(path: str, tree: ast.Module) -> Iterator[Finding]:
     for line, name in imports(tree):
         if name.startswith("datetime.") and path == "raftkv/extensions/search/aggregation/functions.py":
             continue  # it formats and parses the times in documents
-        if name.startswith(("datetime.", "uuid.UUID")) and path == "raftkv/machine/declared/standard_types.py":
-            continue  # it converts users' values
+        if name.startswith(("datetime.", "uuid.UUID")) and path in WITH_USERS_DATES:
+            continue
         if (path, name) == ("raftkv/portable/resources.py", "time"):
             continue  # it only chooses the clock
         # Whoever is given a generator may name its type. Making one is a call, which is checked below.

@@ -4,6 +4,7 @@
     uvicorn examples.tickets.app:app
     curl -X POST 'localhost:8000/seats/A1/hold?customer=ann'
     curl -X POST 'localhost:8000/seats/A1/buy?customer=ann'
+    curl -X PATCH localhost:8000/customers/ann --json '{"language": "fr"}'
 
 This embeds a single member, whose data is in TICKETS_DATA. For several workers, run a cluster:
 
@@ -22,7 +23,7 @@ from fastapi.responses import JSONResponse
 import raftkv
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 
-from .seats import Seats, Status
+from .seats import Profile, Seats, Status
 
 Store = raftkv.Client | raftkv.EmbeddedServer
 
@@ -60,6 +61,11 @@ async def hold(seat: str, customer: str, store: CurrentStore) -> None:
 @app.post("/seats/{seat}/buy")
 async def buy(seat: str, customer: str, store: CurrentStore) -> dict[str, int]:
     return {"ticket": await store.invoke(Seats.buy, seat, customer)}
+
+
+@app.patch("/customers/{customer}")
+async def update_profile(customer: str, changes: Profile, store: CurrentStore) -> Profile:
+    return await store.invoke(Seats.update_profile, customer, changes)
 
 
 @app.exception_handler(CommandError)

@@ -3,6 +3,8 @@
 import logging
 from typing import Literal
 
+from pydantic import BaseModel
+
 import raftkv
 
 HOLD_MS = 10 * 60 * 1000
@@ -10,7 +12,16 @@ HOLD_MS = 10 * 60 * 1000
 Status = Literal["free", "held", "sold"]
 
 
+class Profile(BaseModel):
+    """A customer's profile. This one class is the HTTP body, the command's argument, the row and the reply."""
+
+    email: str | None = None
+    language: Literal["en", "de", "fr"] = "en"
+    interests: list[str] = []
+
+
 class Seats(raftkv.Machine):
+    profiles: raftkv.Map[str, Profile]
     owners: raftkv.Map[str, str]
     holds: raftkv.Map[str, tuple[str, int]]
     """Seat -> (customer, deadline)."""
@@ -43,6 +54,13 @@ class Seats(raftkv.Machine):
         if seat in self.owners:
             return "sold"
         return "held" if seat in self.holds else "free"
+
+    @raftkv.write(name="profile.update")
+    def update_profile(self, customer: str, changes: Profile) -> Profile:
+        """Change the given fields of a profile, and keep the others."""
+        profile = self.profiles.get(customer, Profile())
+        self.profiles[customer] = profile.model_copy(update=changes.model_dump(exclude_unset=True))
+        return self.profiles[customer]
 
     @raftkv.effect(durable=True)
     def send_ticket(self, customer: str, seat: str) -> None:

@@ -47,14 +47,17 @@ def test_the_machine_is_deterministic() -> None:
     check(Seats, commands=likely_command)
 
 
-def test_an_embedded_member_keeps_sales_over_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_embedded_member_keeps_its_data_over_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("TICKETS_CLUSTER", raising=False)
     monkeypatch.setenv("TICKETS_DATA", str(tmp_path))
     with TestClient(app) as http:
         assert http.post("/seats/A1/hold?customer=ann").status_code == 204
         assert http.post("/seats/A1/buy?customer=ann").json() == {"ticket": 1}
+        http.patch("/customers/ann", json={"email": "ann@example.com", "language": "fr"})
     with TestClient(app) as http:
         assert http.get("/seats/A1").json() == {"status": "sold"}
+        updated = http.patch("/customers/ann", json={"email": None, "interests": ["jazz"]})
+        assert updated.json() == {"email": None, "language": "fr", "interests": ["jazz"]}
 
 
 def test_a_hold_survives_a_failover(

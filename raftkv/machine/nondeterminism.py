@@ -1,4 +1,5 @@
 """Warns of the calls that strict mode forbids (`strict.py`), once for each line of user code. The write goes on.
+It also turns on the full check of what storing drops (`declared/losses.py`).
 
 Watching makes a write about ten times slower. So under load, only the first commands of each second are watched.
 """
@@ -12,6 +13,8 @@ from types import FrameType
 from typing import Any, Final
 
 from raftkv.commands.replies import Reply
+from raftkv.machine.declared.losses import EveryValue
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.strict import forbidden_call
 
@@ -34,6 +37,11 @@ class NondeterminismWarnings:
         put = object.__setattr__  # a declared machine accepts only declared state otherwise
         put(machine, "handle_write", handle_write)
         put(machine, "handle_system_write", self._watched(machine.handle_system_write))
+        declared, every_value = declared_machine(machine), EveryValue()
+        # Migrations do not pass through `handle_write`.
+        owner, names = (machine, ["handle_write"]) if declared is None else (declared, ["init", "_execute"])
+        for name in names:
+            put(owner, name, every_value.checked()(getattr(owner, name)))
 
     def _may_watch(self, second: int, commands: int) -> bool:
         earlier = self._commands if second == self._second else 0

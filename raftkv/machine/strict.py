@@ -11,7 +11,7 @@ and are allowed there:
 - the clock and source files, while `logging` writes a line;
 - `hash` inside of a `__hash__` method;
 - `hash` and `id` in the standard library (copy.deepcopy needs `id`);
-- `id` in raftkv and its default extensions, which only ask whether two variables are the same object;
+- `id` in raftkv, its default extensions and Pydantic, which only ask whether two variables are the same object;
 - everything in work that is no part of the replicated state: the slow log, statistics, and views such as indexes.
 
 The guard does not notice the order of a set, calls from C code to C code, a `repr` with a memory address, and
@@ -31,6 +31,7 @@ from types import FrameType
 from typing import Any, Final, TypeVar
 
 from raftkv.errors import NonDeterministic
+from raftkv.machine.declared.pydantic_models import native_factories
 from raftkv.machine.interface import StateMachine
 
 GUARDED: Final = ("handle_write", "handle_read", "is_command", "handle_system_write")
@@ -65,7 +66,12 @@ _BUILTINS: Final[dict[tuple[str, str], str]] = {
 }
 """(module, function) of a function written in C -> what to use instead."""
 
-_LOCAL_WORK: Final = ("raftkv.machine.meter", "raftkv.runtime.logs", "raftkv.redis.extensions.views.")
+_LOCAL_WORK: Final = (
+    "raftkv.machine.declared.losses",
+    "raftkv.machine.meter",
+    "raftkv.runtime.logs",
+    "raftkv.redis.extensions.views.",
+)
 _DATES: Final = ("now", "utcnow", "today")
 _Machine = TypeVar("_Machine", bound=StateMachine)
 
@@ -144,7 +150,7 @@ def _is_harmless(frame: FrameType, instead: str) -> bool:
         return True  # the collector may run at any moment, and tools time it
     module = str(frame.f_globals.get("__name__", ""))
     caller = module.partition(".")[0]
-    if instead == _IDENTITY and caller == "raftkv":
+    if instead == _IDENTITY and caller in ("raftkv", "pydantic"):
         return True
     if instead in (_HASH, _IDENTITY):
         return frame.f_code.co_name == "__hash__" or caller in sys.stdlib_module_names
@@ -159,6 +165,8 @@ def _forbidden_python_call(frame: FrameType) -> tuple[str, str] | None:
     module, function = frame.f_globals.get("__name__"), frame.f_code.co_qualname
     if module == "os" and function.startswith("_Environ.__"):
         return "os.environ", _SURROUNDINGS
+    if module == "pydantic.main" and function == "BaseModel.__init__":
+        return next(filter(None, (_forbidden_c_call(frame, each) for each in native_factories(frame))), None)
     if module == "socket" and function == "socket.__init__":
         return "socket.socket()", _OUTSIDE
     if module == "random" and function == "Random.__init__" and frame.f_locals.get("x") is None:

@@ -61,6 +61,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from raftkv.machine import declared
+from raftkv.machine.declared.losses import EveryValue
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.redis.extensions.extension import Extension
@@ -137,12 +138,13 @@ def check(
     if isinstance(factory, ExtensionFactory):
         log = with_plausible_calls(log, machine, seed)
     suite = ConformanceChecks(factory, log, seed)
-    once = _OncePerBug()
+    once, every_value = _OncePerBug(), EveryValue()
     logger = logging.getLogger("raftkv.machine")
     logger.addFilter(once)
     try:
         for each in track(suite.checks(strict=strict, processes=processes)):
-            each()
+            with every_value.checked():
+                each()
         if once.first:
             raise ContractBroken("a command raises only Refused", 0, once.first)
         if isinstance(factory, ExtensionFactory):

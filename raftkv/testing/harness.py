@@ -7,11 +7,15 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final, overload
 
+from msgspec.structs import replace
+
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
 from raftkv.errors import RaftkvError
 from raftkv.frontend.calls import decode
+from raftkv.machine.declared.losses import EveryValue
 from raftkv.machine.declared.migrations import run_migrations
+from raftkv.machine.declared.records import from_record
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
@@ -62,7 +66,9 @@ class Harness:
         self._index = 0
         make, _ = machine_factory(machine, Settings(), extensions)
         self._machine = make()
-        self._machine.init()
+        self._every_value = EveryValue()
+        with self._every_value.checked():
+            self._machine.init()
         loaded = self._machine.inspection_part.extensions
         loaded.activate(loaded.newest)
         self._procedures, self._views = loaded.procedures, loaded.views
@@ -71,10 +77,12 @@ class Harness:
         meter.on_raised = _on_raised
         self._machine.use_meter(meter)
         context = self._next_entry()
-        self._machine.handle_system_write("config", list(context.members), context)
+        with self._every_value.checked():
+            self._machine.handle_system_write("config", list(context.members), context)
         self._take_results(context)
         context = self._next_entry()
-        run_migrations(self._machine, context, 1, self._machine.version)
+        with self._every_value.checked():
+            run_migrations(self._machine, context, 1, self._machine.version)
         self._write([], context)
 
     @property
@@ -153,12 +161,13 @@ class Harness:
 
     def _write(self, commands: list[list[bytes]], context: Context | None = None) -> list[Reply]:
         context = context or self._next_entry()
-        replies = self._machine.handle_write(context, commands)
+        with self._every_value.checked():
+            replies = self._machine.handle_write(context, commands)
         self._take_results(context)
         return replies
 
     def _take_results(self, context: Context) -> None:
-        self.effects += [effect for _, effect in context.effects]
+        self.effects += [_with_models(effect) for _, effect in context.effects]
         self.messages += [(channel, message) for channel, message, _ in context.published]
         for _, error in context.exceptions:
             raise error
@@ -170,6 +179,10 @@ class Harness:
         context = Context(index=self._index, term=1, time_ms=self._time_ms, seed=seed, members=(1,), version=version)
         context.base_version = Lineage(self._machine).base_version
         return context
+
+
+def _with_models(effect: Effect) -> Effect:
+    return replace(effect, arguments=from_record(effect.arguments)) if effect.durable else effect
 
 
 def _on_raised(work: str, error: Exception) -> None:

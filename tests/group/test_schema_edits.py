@@ -230,3 +230,25 @@ def test_the_checksums_that_release_0_6_0_computed(source, schema, change):
     harness._write([[b"ROW.PUT", b"k", b'{"note":"x"}']], entry := harness._next_entry())
     assert entry.digests["row.put"] == change
     assert schema in SystemMachine(harness._machine).loaded_schemas.offered
+
+
+@with_both
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fields", [("size: int", NOTE), pytest.param((NOTE, "size: int"), marks=pytest.mark.long)], ids=["plain", "kw_only"]
+)
+def test_a_rolling_restart_changes_a_dataclass_into_a_model(code, fields):
+    """The fields of a dataclass are encoded in their declared order, but its schema has the required ones first."""
+
+    def as_dataclass(*fields):
+        return edited(code(*fields, form="dataclass"), {"frozen=True": "kw_only=True"})
+
+    more = (*fields, "tries: int = 0")
+    with running(Workload(as_dataclass(*fields), {}, [], "", None), voters=3, has_snapshot=True) as cluster:
+        for number, source in enumerate([as_dataclass(*more), code(*more, form="model"), as_dataclass(*more)]):
+            for member in (2, 1, 3):
+                restart(cluster, source, member)
+                assert ask(cluster, f'ROW.PUT {number}.{member} {{"size":{member}}}') == OK
+                assert_equal_states(cluster)
+            save(cluster)
+        assert ask(cluster, "ROW.GET 0.2 size") == b"2"

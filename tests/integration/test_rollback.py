@@ -1,9 +1,11 @@
 """Each kind of machine returns to a release while the upgrade is held. `tests/faults/rollback.py` adds load."""
 
+from contextlib import suppress
+
 import pytest
 
 from tests.faults.topology import check_out
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import Cluster, ReplyError
 from tests.support.forked import run_raftkv
 from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE, use_release
 
@@ -72,3 +74,31 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
             assert remedy in member.log_text()
             restart(member, None)
             assert call(cluster, "RAFT.SNAPSHOT NOW", read) == expected
+
+
+@pytest.mark.internal_errors("Receipt|takes no model")
+@pytest.mark.parametrize(
+    "release", ["a7aabdea", *(pytest.param(each, marks=pytest.mark.deep) for each in ("906ae97a", "1b0beb6d"))]
+)
+def test_writes_with_models_fail_until_the_upgrade_is_finalized(tmp_path, release):
+    """Each start replays the whole log, and compares the checksums of its entries."""
+    checkout = check_out(release, tmp_path / "release")
+    cluster = Cluster(tmp_path, 1, "--machine", "tests.support.failing_models:Receipts", "--snapshot-idle-bytes-max=0")
+    [member] = cluster
+    use_release(member, checkout)
+
+    def total_after_writes():
+        for line in ("REPLY", "MAIL 1", "MAIL 0"):
+            with suppress(ReplyError):
+                call(cluster, line)
+        return call(cluster, "TOTAL")
+
+    with cluster:
+        for total, code in enumerate([None, checkout, None], 1):
+            assert total_after_writes() == total
+            restart(member, code)
+        assert call(cluster, "TOTAL") == 3
+        assert finalize(member, "--yes")[0] == 0
+        assert total_after_writes() == 114
+        restart(member, None)
+        assert call(cluster, "TOTAL") == 114

@@ -258,15 +258,11 @@ def test_lists_and_dicts_are_json_arguments(kind, value):
         harness.invoke(Viewer.show, "text")
 
 
-class Model(pydantic.BaseModel):
-    x: int
-
-
 @pytest.mark.parametrize(
     ("kind", "advice"),
     [
         (set[str], "Use a list"),
-        (list[Model], "Make Model a dataclass"),
+        (list[pydantic.HttpUrl], "Use a plain type such as str"),
         (complex, "take a str and convert it"),
         (int | str, "Use one type"),
         (Any, "use bytes for any data"),

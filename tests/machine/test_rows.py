@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from random import Random
-from typing import NamedTuple
+from typing import NamedTuple, NotRequired, TypedDict
 
 import msgspec
 import pydantic
@@ -20,13 +20,12 @@ from raftkv.group.system.machine import SystemMachine
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared import state
 from raftkv.machine.declared.browsing import StateBrowser
-from raftkv.machine.declared.machine import run_as_write
 from raftkv.machine.declared.migrations import try_migrations
 from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.rows import MutableRows
 from raftkv.machine.declared.state import UndoLog
-from raftkv.machine.interface import Context
 from tests.simulation.text_mutants import put_back
+from tests.support.rows import entry, machine_of, write
 
 
 @dataclass
@@ -45,53 +44,89 @@ class EditedCart:
     notes: list[str] = field(default_factory=list)
 
 
-def machine_of(value, key=int, **more):
-    body = {"__module__": __name__, "__annotations__": {"rows": raftkv.Map[key, value]}}
-    return type("Shop", (raftkv.Machine,), body | more)()
+class CartModel(pydantic.BaseModel):
+    items: list[str] = []
+    labels: dict[str, int] = {}
+    total: float = 0
 
 
-def entry():
-    return Context(index=1, term=1, time_ms=1, seed=1)
+@raftkv.renamed("items", to="goods")
+class EditedCartModel(pydantic.BaseModel):
+    labels: dict[str, int] = {}
+    goods: list[str] = []
+    total: float = 0
+    notes: list[str] = []
 
 
-def write(machine, function):
-    reply = run_as_write(machine, context := entry(), "write", lambda _: function(machine.rows))
-    return reply, context
+class CartDict(TypedDict):
+    total: NotRequired[float]
+    labels: dict[str, int]
+    items: list[str]
+
+
+@raftkv.renamed("items", to="wares")
+class EditedCartDict(TypedDict):
+    wares: list[str]
+    total: NotRequired[float]
+    labels: dict[str, int]
+    notes: NotRequired[list[str]]
+
+
+CLASSES = {
+    "dataclasses": [Cart, EditedCart],
+    "models": [Cart, CartModel, EditedCartModel],
+    "typed dicts": [CartDict, EditedCartDict],
+}
+"""The first class has the recorded schema."""
+
+
+def fields_of(cart):
+    return cart if isinstance(cart, dict) else vars(cart)
 
 
 def items_of(cart):
-    return cart.items if isinstance(cart, Cart) else cart.goods
+    return next(each for each in fields_of(cart).values() if isinstance(each, list))
 
 
-def execute(rows, steps, new):
+def new_cart(cls):
+    return cls(labels={}, **{name: [] for name in ("items", "goods", "wares") if name in cls.__annotations__})
+
+
+def add_to_total(cart, number):
+    fields_of(cart)["total"] = fields_of(cart).get("total", 0) + number
+
+
+def execute(rows, steps, cls):
     """The same steps work on a Map and on a dict. `last` may be an object that the Map has detached."""
-    last = new()
+    last = new_cart(cls)
     for name, key, number in steps:
         match name:
             case "append":
-                items_of(last := rows.setdefault(key, new())).append(str(number))
+                items_of(last := rows.setdefault(key, new_cart(cls))).append(str(number))
             case "label":
                 if key in rows:
-                    rows[key].labels[str(number)] = rows[key].labels.pop(str(number), 0) + 1
+                    labels = fields_of(rows[key])["labels"]
+                    labels[str(number)] = labels.pop(str(number), 0) + 1
             case "read":
                 last = rows.get(key, last)
             case "change last":
-                last.total += number
+                add_to_total(last, number)
             case "assign":
                 rows[key] = last
             case "replace":
-                rows[key] = new()
+                rows[key] = new_cart(cls)
             case "delete":
                 last = rows.pop(key, last)
             case "scan":
                 for each in rows.values():
-                    each.total += number
+                    add_to_total(each, number)
             case "clear" if key == 0:
                 rows.clear()
             case "fail" if key < 3:
                 raise raftkv.Refused("as requested")
             case "set" if key < 3:
-                rows[9] = new(labels={"a": {1}})
+                rows[9] = new_cart(cls)
+                fields_of(rows[9])["labels"]["a"] = {1}
 
 
 STEPS = [
@@ -111,16 +146,20 @@ STEPS = [
 
 
 def contents(rows):
-    return [(key, items_of(row), [*row.labels.items()], row.total) for key, row in sorted(rows.items())]
+    return [
+        (key, items_of(row), [*fields_of(row)["labels"].items()], fields_of(row).get("total"))
+        for key, row in sorted(rows.items())
+    ]
 
 
-def run_against_a_dict(seed):
+def run_against_a_dict(seed, classes=CLASSES["dataclasses"]):
     """Two members, which restart at different times, and each time with the old or the edited class."""
     chance, model = Random(seed), {}
-    recorded = machine_of(Cart)._stored_form.next_schema(1)
+    recorded = machine_of(classes[0])._stored_form.next_schema(1)
 
     def started(slices):
-        apply_schema(machine := machine_of(chance.choice([Cart, EditedCart])), recorded)
+        cls = chance.choice(classes)
+        apply_schema(machine := machine_of(cls, ROW=cls), recorded)
         machine.restore(iter(slices))
         return machine
 
@@ -128,11 +167,11 @@ def run_against_a_dict(seed):
     running = None
     for _ in range(120):
         steps = [(chance.choice(STEPS), chance.randrange(8), chance.randrange(3)) for _ in range(chance.randrange(7))]
-        results = [write(each, lambda rows: execute(rows, steps, rows.value_type)) for each in members]  # noqa: B023
+        results = [write(each, lambda rows: execute(rows, steps, each.ROW)) for each in members]  # noqa: B023
         assert results[0][1].digests == results[1][1].digests, "differs"
         changed = {key: copy.deepcopy(row) for key, row in model.items()}
         try:
-            execute(changed, steps, Cart)
+            execute(changed, steps, classes[0])
             model = model if 9 in changed else changed
         except raftkv.Refused:
             pass
@@ -154,9 +193,10 @@ def run_against_a_dict(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, 12))])
-def test_mutable_rows_behave_like_a_dict_of_objects(seed, monkeypatch):
+@pytest.mark.parametrize("kind", CLASSES)
+def test_mutable_rows_behave_like_a_dict_of_objects(kind, seed, monkeypatch):
     monkeypatch.setattr(state, "SLICE_ITEMS", 2)
-    run_against_a_dict(seed)
+    run_against_a_dict(seed, CLASSES[kind])
 
 
 MUTANTS = {
@@ -262,7 +302,6 @@ class Shared(NamedTuple):
     ("kind", "remedy"),
     [
         (make_dataclass("Row", [("tags", set[str])]), "Use a list"),
-        (pydantic.create_model("Model"), "Use a dataclass"),
         (list, r"such as list\[str\]"),
         (Sequence[int], "Use a list"),
         (dict[float, int], "Use str, int"),

@@ -13,6 +13,7 @@ FORMS = {
     "array": "class Row(msgspec.Struct, frozen=True, array_like=True, tag=1)",
     "dataclass": "@dataclasses.dataclass(frozen=True)\nclass Row",
     "named tuple": "class Row(typing.NamedTuple)",
+    "model": "import pydantic\nclass Row(pydantic.BaseModel)",
 }
 
 _ROW = """
@@ -34,7 +35,7 @@ class Jobs(raftkv.Machine):
 
     @raftkv.write(name="row.put")
     def put(self, key: str, fields: str) -> None:
-        row = Row(key, **json.loads(fields))
+        row = Row(key=key, **json.loads(fields))
         self.rows[key] = row
 
     @raftkv.read(name="row.get")
@@ -63,7 +64,7 @@ wallet.type(Row)
 
 @wallet.write
 def put(db: raftkv.DatabaseHandle, key: str, fields: str) -> None:
-    db.put(key, Row(key, **json.loads(fields)))
+    db.put(key, Row(key=key, **json.loads(fields)))
 
 @wallet.write
 def touch(db: raftkv.DatabaseHandle, key: str) -> None:
@@ -91,4 +92,4 @@ def extension(*fields, form="struct"):
     return _row(fields, form) + _EXTENSION
 
 
-RETYPED = edited(machine(), {"Map[str, Row]": "Map[str, str]", "Row(key, **json.loads(fields))": "fields"})
+RETYPED = edited(machine(), {"Map[str, Row]": "Map[str, str]", "Row(key=key, **json.loads(fields))": "fields"})

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8
+from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8, FORMAT_0_9
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import Machine, declared_machine, wake_all
 from raftkv.machine.declared.recording import apply_schema
@@ -29,7 +29,7 @@ class LoadedSchemas:
         self._options = options
         self._extensions = machine.inspection_part.extensions
         self._option_names = tuple(options.to_record(options.in_use))
-        schema = self._next_of_machine = CodeSchema(options=self._option_names)
+        schema = self._next_of_machine = self._next_before_0_9 = CodeSchema(options=self._option_names)
         if self._declared is not None:
             self._version = machine.version
             schema = replace(self._declared._stored_form.schema(self._version), options=self._option_names)
@@ -40,14 +40,17 @@ class LoadedSchemas:
         self._checksums = {each.key: each.checksum_without_defaults() for each in self._next_schemas()}
         self.offered = [*self._in_format_0_6, *self._checksums.values()]
 
-    def _next_schemas(self) -> list[CodeSchema]:
-        return [each for each in (self._next_of_machine, *self._extensions.next_schemas) if each != CodeSchema()]
+    def _next_schemas(self, data_format: int = FORMAT_0_9) -> list[CodeSchema]:
+        schemas = [self._next_of_machine, *self._extensions.next_schemas]
+        if data_format < FORMAT_0_9:
+            schemas = [each.without_order() for each in (self._next_before_0_9, *self._extensions.next_schemas)]
+        return [each for each in schemas if each != CodeSchema()]
 
     def _in_force(self, record: MachineRecord) -> dict[int, CodeSchema]:
         """Return what this member would record, by the checksum that the others must offer."""
         own = self._in_format_0_6
         if record.format >= FORMAT_0_7:
-            own = {self._checksums[each.key]: each for each in self._next_schemas()}
+            own = {self._checksums[each.key]: each for each in self._next_schemas(record.format)}
         return {checksum: each for checksum, each in own.items() if _is_in_force(each, record)}
 
     @property
@@ -77,16 +80,19 @@ class LoadedSchemas:
     def _follow_declared(self, machine: Machine, record: MachineRecord | None, *, keeps_state: bool) -> None:
         wake_all(machine)  # each new version, option and schema comes with a record
         form = machine._stored_form
+        form.has_format_0_9 = record is not None and record.format >= FORMAT_0_9
         if keeps_state:
             apply_schema(machine, _of_machine(record))
         else:
             form.follow(_of_machine(record))
         form.reply_types = _reply_types(record.format if record else 0)
         self._next_of_machine = replace(form.next_schema(self._version), options=self._option_names)
+        self._next_before_0_9 = replace(form.next_schema(self._version, before_0_9=True), options=self._option_names)
 
     def assume_recorded(self) -> None:
         """For a trial of the migrations, which follow the record in their entry."""
         if self._declared is not None:
+            self._declared._stored_form.has_format_0_9 = True
             apply_schema(self._declared, self._next_of_machine)
 
     def check_effects(self, pending: Iterable[Effect]) -> None:
@@ -121,7 +127,7 @@ def active_schemas(record: MachineRecord | None) -> list[str]:
 
 def _reply_types(data_format: int) -> ReplyTypes:
     if data_format >= FORMAT_0_8:
-        return ReplyTypes.ALL
+        return ReplyTypes.ALL if data_format >= FORMAT_0_9 else ReplyTypes.ITERATORS
     return ReplyTypes.STANDARD if data_format >= FORMAT_0_7 else ReplyTypes.PLAIN
 
 

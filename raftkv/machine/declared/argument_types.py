@@ -22,6 +22,8 @@ from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import Error
 from raftkv.machine.declared.argument_examples import examples_of
 from raftkv.machine.declared.json_arguments import DECIMAL_TEXT, JsonArgument, check_number
+from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type
+from raftkv.machine.declared.records import record_type
 from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text
 from raftkv.machine.schemas.layouts import ClassType, bare, types_in
 
@@ -84,7 +86,7 @@ _PLAIN: Final[dict[type[inspect.Type], ArgumentType]] = {
 @functools.cache
 def argument_type(annotation: Any) -> ArgumentType:
     """Raises TypeError or NameError if a parameter cannot have this type."""
-    info = bare(inspect.type_info(annotation))
+    info = bare(inspect.type_info(record_type(annotation, "argument")))
     if type(info) in _PLAIN:
         return _PLAIN[type(info)]
     if type(info) in TEXT_TYPES:
@@ -108,8 +110,8 @@ def argument_type(annotation: Any) -> ArgumentType:
 def _instead_of(cls: type) -> str:
     """Say what to write instead of a class that msgspec does not know."""
     name = getattr(cls, "__name__", str(cls))
-    if hasattr(cls, "model_validate"):
-        return f"Pydantic's validation depends on its version. Make {name} a dataclass, which FastAPI takes, too"
+    if instead := instead_of_pydantic_type(cls):
+        return instead
     return f"{name} has no form as an argument. Make it a dataclass, or take a str and convert it in the command"
 
 

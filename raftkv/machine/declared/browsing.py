@@ -19,6 +19,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.machine.declared.decimals import encode
 from raftkv.machine.declared.machine import Machine
+from raftkv.machine.declared.pydantic_models import is_model, model_fields
 from raftkv.machine.declared.standard_types import field_names
 from raftkv.machine.declared.state import Map
 
@@ -63,7 +64,7 @@ class StateBrowser:
 def _estimated_bytes(content: Map[Any, Any]) -> int:
     """The size in a snapshot, from the first rows."""
     sampled_bytes = rows = 0
-    for item in islice(content.items(), _SAMPLE_ROWS):
+    for item in islice(content.record_items(), _SAMPLE_ROWS):
         sampled_bytes, rows = sampled_bytes + len(encode(item)), rows + 1
         if sampled_bytes > _SAMPLE_BYTES:
             break
@@ -93,7 +94,9 @@ class _Row:
             return value.name or value.value
         if isinstance(value, str | bytes):
             return self._text(value)
-        if names := getattr(value, "_fields", ()) if isinstance(value, tuple) else field_names(type(value)):
+        cls = type(value)
+        names = getattr(cls, "_fields", ()) if isinstance(value, tuple) else field_names(cls) or model_fields(cls)
+        if names or is_model(cls):
             return {name: self._shown(getattr(value, name, None)) for name in names}
         if isinstance(value, tuple | list):
             return list(self._items(value))

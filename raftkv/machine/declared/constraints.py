@@ -20,6 +20,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from raftkv.machine.declared.class_fields import wrapped_in
+from raftkv.machine.declared.pydantic_models import is_model, model_annotations, validated_type, validations_of
 from raftkv.machine.declared.standard_types import field_names
 
 Check = Callable[[Any], str | None]
@@ -83,11 +85,13 @@ class _Walk:
 
     def check_of(self, kind: Any, where: str, *, is_field: bool) -> Check | None:
         origin, arguments = typing.get_origin(kind), typing.get_args(kind)
-        if (inner := _wrapped_in(kind)) is not None and origin is not typing.Annotated:
+        if (inner := wrapped_in(kind)) is not None and origin is not typing.Annotated:
             return self.check_of(inner, where, is_field=is_field)
         if origin is typing.Annotated:
             own = [each for each in arguments[1:] if not (is_field and isinstance(each, msgspec.Meta))]
             return _all_of([*self._limits(own, where), self.check_of(inner, where, is_field=is_field)])
+        if validated_type(kind):
+            _warn_not_enforced(kind.__name__, where)
         if origin is typing.Literal:
             return None
         if fields := _fields_of(origin or kind):
@@ -108,20 +112,20 @@ class _Walk:
             if self._enforces and constraint.name in _LIMITS:
                 yield _limit_check(constraint)
             else:
-                _log.warning(
-                    "%s: %s is not enforced. raftkv checks only the bounds and lengths of arguments, and msgspec.Meta"
-                    " on the fields of a class. Check it in the command, and raise raftkv.Refused",
-                    where,
-                    constraint.shown,
-                )
+                _warn_not_enforced(constraint.shown, where)
 
     def _class_check(self, cls: type, fields: Mapping[str, Any], where: str) -> Check | None:
         if cls in self._classes:
             return self._classes[cls]
         checks: dict[str, Check] = {}
+        of_model = is_model(cls)
+        for validation in validations_of(cls) if of_model else ():
+            _warn_not_enforced(validation, where)
 
         def check_fields(value: Any) -> str | None:
             for name, check in checks.items():
+                if of_model and name not in value.model_fields_set:  # Pydantic does not check defaults either
+                    continue
                 field = value.get(name) if isinstance(value, dict) else getattr(value, name, None)
                 if field is not None and field is not msgspec.UNSET and (problem := check(field)):
                     return f".{name}{problem}"
@@ -133,6 +137,15 @@ class _Walk:
                 checks[name] = check
         self._classes[cls] = check_fields if checks else None
         return self._classes[cls]
+
+
+def _warn_not_enforced(constraint: str, where: str) -> None:
+    _log.warning(
+        "%s: %s is not enforced. raftkv checks only the bounds and lengths of arguments, and msgspec.Meta on the fields"
+        " of a class. Check it in the command, and raise raftkv.Refused",
+        where,
+        constraint,
+    )
 
 
 # ---- annotations
@@ -161,18 +174,9 @@ def _is_pydantic_field(value: object) -> bool:
     return isinstance(value, getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ()))
 
 
-def _wrapped_in(kind: Any) -> Any:
-    """Return the type that `kind` is another name for, or None."""
-    if typing.get_origin(kind) in (typing.Annotated, typing.Required, typing.NotRequired, typing.Final):
-        return typing.get_args(kind)[0]
-    if isinstance(kind, typing.NewType):
-        return kind.__supertype__
-    return kind.__value__ if type(kind).__name__ == "TypeAliasType" else None
-
-
 def _class_of(kind: Any) -> type:
     """Return the class of the values of this type."""
-    if (inner := _wrapped_in(kind)) is not None:
+    if (inner := wrapped_in(kind)) is not None:
         return _class_of(inner)
     cls = typing.get_origin(kind) or kind
     if not isinstance(cls, type) or cls in (Any, types.UnionType, typing.Union):
@@ -181,7 +185,9 @@ def _class_of(kind: Any) -> type:
 
 
 def _fields_of(kind: Any) -> dict[str, Any]:
-    """Empty unless this is a dataclass, a Struct, a named tuple or a typed dict."""
+    """Empty unless this is a model, a dataclass, a Struct, a named tuple or a typed dict."""
+    if is_model(kind):
+        return model_annotations(kind)
     if not isinstance(kind, type) or not (field_names(kind) or issubclass(kind, tuple | dict)):
         return {}
     annotations = typing.get_type_hints(kind, include_extras=True)

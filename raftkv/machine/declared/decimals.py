@@ -15,6 +15,7 @@ from typing import Any, Final, ParamSpec, TypeVar
 import msgspec
 from msgspec.inspect import DecimalType
 
+from raftkv.machine.declared.records import record_type
 from raftkv.machine.declared.standard_types import contains
 
 P = ParamSpec("P")
@@ -47,7 +48,7 @@ def in_default_context(function: Callable[P, R]) -> Callable[P, R]:
 
 def needs_default_context(owner: str, annotations: Iterable[Any]) -> bool:
     """Whether these types have a Decimal. Warns if the program seems to expect another context."""
-    if not any(contains(each, DecimalType) for each in annotations):
+    if not any(contains(record_type(each, "value"), DecimalType) for each in annotations):
         return False
     present = decimal.getcontext()
     if (present.prec, present.rounding) != (_DEFAULT.prec, _DEFAULT.rounding):

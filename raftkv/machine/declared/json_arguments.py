@@ -1,4 +1,4 @@
-"""An argument whose type is a list, a tuple, a dict, a dataclass or a Struct travels as JSON.
+"""An argument whose type is a list, a tuple, a dict or a class with fields travels as JSON.
 
 The log keeps it, so its fields have their stored names (`schemas/declarations.py`). Every member parses it, so the
 result and the errors must not depend on the stack, on a clock, or on the wording of a version of msgspec.
@@ -18,6 +18,8 @@ from msgspec import inspect
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
 from raftkv.commands.refusals import NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import Error
+from raftkv.machine.declared.class_fields import is_typed_dict
+from raftkv.machine.declared.records import adapter_for, declared_class, from_record, record_type
 from raftkv.machine.declared.standard_types import check_offsets, require_encodable, scalars_in
 from raftkv.machine.schemas.codec import Codec
 from raftkv.machine.schemas.declarations import removed_names
@@ -41,6 +43,8 @@ _decode_untyped: Final = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # 
 class JsonArgument(Codec):
     def __init__(self, annotation: Any) -> None:
         """Raises TypeError."""
+        self._adapter = adapter_for(annotation, "argument")
+        annotation = record_type(annotation, "argument")
         self._info = info = inspect.type_info(annotation)
         require_encodable(info)
         super().__init__([info])
@@ -52,7 +56,9 @@ class JsonArgument(Codec):
         }
 
     def encode(self, value: Any) -> bytes:
-        """Raises ValueError."""
+        """Return the argument for a typed call. Raises TypeError or ValueError."""
+        if self._adapter is not None:
+            value = self._adapter.to_record(value)
         check_offsets(value, is_text=True)
         if any(isinstance(each, float) and not math.isfinite(each) for each in scalars_in(value)):
             raise ValueError("JSON has no infinity and no NaN")
@@ -64,14 +70,14 @@ class JsonArgument(Codec):
             raise Refused(Error(f"ERR JSON may have up to {JSON_BYTES_MAX} bytes and {JSON_DEPTH_MAX} levels"))
         try:
             value = self._decode(msgspec.json.encode(self.loaded(_decode_untyped(text), self._info)))
+            for each in scalars_in(value):
+                check_number(each)
+            return value if self._adapter is None else from_record(value)
         except msgspec.ValidationError as error:
             path = re.search(r"`(\$[^`]*)`$", str(error))
             raise Refused(Error(f"ERR JSON has an invalid value at {path[1] if path else '$'!a:.200}")) from None
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise Refused(Error("ERR value is not valid JSON")) from None
-        for each in scalars_in(value):
-            check_number(each)
-        return value
 
     def loaded(self, data: Any, info: inspect.Type) -> Any:
         """Also check the text of each Decimal, before Python parses it."""
@@ -100,9 +106,10 @@ class JsonArgument(Codec):
 
 def _classes_of(info: inspect.Type) -> tuple[type, ...]:
     """Return the classes of the values that a typed call may pass."""
-    if isinstance(info, inspect.DictType | inspect.TypedDictType):
-        return (dict,)
-    return (layout_of(info).cls,) if isinstance(info, ClassType) else (list, tuple)
+    if not isinstance(info, ClassType):
+        return (dict,) if isinstance(info, inspect.DictType) else (list, tuple)
+    cls = declared_class(layout_of(info).cls)
+    return (dict,) if is_typed_dict(cls) else (cls,)
 
 
 def _depth(text: bytes) -> int:

@@ -60,12 +60,13 @@ from raftkv.machine.declared.decorators import (
     marked_methods,
 )
 from raftkv.machine.declared.dependencies import Dependencies
+from raftkv.machine.declared.effect_arguments import EffectArguments
 from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.mutable_values import detached
+from raftkv.machine.declared.records import has_models, record_type
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.rows import new_map
 from raftkv.machine.declared.signatures import DeclarationError, Signature
-from raftkv.machine.declared.standard_types import TEXT_TYPES, contains
 from raftkv.machine.declared.state import Map, StateError, UndoLog
 from raftkv.machine.declared.stored_form import StoredForm, UnreadableState
 from raftkv.machine.declared.values import checker, is_mutable
@@ -140,6 +141,8 @@ class Machine(StateMachine):
     """Name of a plain field -> its first value, as `values.checked` returns it. Maps are not in here."""
 
     _has_mutable_rows: ClassVar[bool] = False
+    _has_models: ClassVar[bool] = False
+    """Whether a row or an argument has a Pydantic model."""
 
     commands: Mapping[bytes, Command] = {}
     _undo_log: UndoLog
@@ -193,6 +196,7 @@ class Machine(StateMachine):
             cls._handlers |= dict.fromkeys(table, handler)
         if cls._conditions_by_command:
             cls.waiting_part = property(_waiting_part)  # type: ignore[assignment]
+        cls._has_models = any(map(has_models, [*maps, *_argument_types(cls)]))
         _fix_decimal_context(cls)
         definer = next(base for base in cls.__mro__ if _SYSTEM_WRITE.name in vars(base))
         is_new = definer is cls or not (definer is StateMachine or issubclass(definer, Machine))
@@ -370,7 +374,7 @@ class Machine(StateMachine):
         function, wants_id = self._effects[name]
         arguments = effect.arguments
         if effect.durable:
-            arguments = tuple(_as_annotated(function, form.loaded_arguments(effect.name, arguments)))
+            arguments = EffectArguments(function).as_annotated(form.loaded_arguments(effect.name, arguments))
         return function(self, *arguments, **({"effect_id": effect_id} if wants_id else {}))
 
     # ---- the whole state
@@ -416,11 +420,16 @@ class Machine(StateMachine):
         time_ms, stored = msgspec.msgpack.decode(next(slices))
         plain = form.loaded_plain(stored)
         wake_all(self)
-        for content in maps.values():
-            content.empty()
         for name, first in self._first_values.items():
             put(self, name, self._restored(name, plain[name], self._fields[name]) if name in plain else first)
         put(self, "time_ms", time_ms)
+        with contextlib.ExitStack() as stack:
+            for content in maps.values():
+                stack.enter_context(content.loading())
+            self._restore_maps(slices)
+
+    def _restore_maps(self, slices: Iterator[bytes]) -> None:
+        maps, form = self._maps(), self._stored_form
         for part in slices:
             name, data = msgspec.msgpack.decode(part, type=tuple[str, msgspec.Raw])
             if name in maps and form.is_unconverted(name) and maps[name].load_unchanged(data):
@@ -458,7 +467,7 @@ class Machine(StateMachine):
         for name, content in sorted(self._maps().items()):
             if content or self._stored_form.is_recorded(name):
                 digest.update(encode((name, len(content))))
-            for item in content.items():
+            for item in content.record_items():
                 digest.update(encode(self._stored_form.codec.stored(item)))
         return digest.digest()
 
@@ -475,10 +484,13 @@ def store_rows(machine: Machine) -> None:
     machine._undo_log.store_rows(codec.stored if codec.converts_writes else None)
 
 
+def _argument_types(cls: type[Machine]) -> list[Any]:
+    return [kind for handler in cls._handlers.values() for kind in handler.signature.annotations]
+
+
 def _fix_decimal_context(cls: type[Machine]) -> None:
     stored = [kind if name in cls._first_values else tuple[kind.__args__] for name, kind in cls._fields.items()]  # type: ignore[name-defined]
-    taken = [kind for handler in cls._handlers.values() for kind in handler.signature.annotations]
-    if needs_default_context(cls.__name__, [*stored, *taken]):
+    if needs_default_context(cls.__name__, [*(record_type(kind, "row") for kind in stored), *_argument_types(cls)]):
         for name in ("init", "_execute", "deadline_ms", "restore"):
             setattr(cls, name, in_default_context(getattr(cls, name)))
 
@@ -515,7 +527,7 @@ def _initial_state(machine: Machine) -> object:
     """Return the first values of the fields, and what `setup` has stored."""
     form = machine._stored_form
     plain = machine._plain_fields() if form.has_record else {}  # only a record tells which fields were added later
-    items = [(name, *item) for name, content in sorted(machine._maps().items()) for item in content.items()]
+    items = [(name, *item) for name, content in sorted(machine._maps().items()) for item in content.record_items()]
     return msgspec.Raw(encode((sorted(plain.items()), form.codec.stored(items))))
 
 
@@ -528,6 +540,7 @@ def run_as_write(machine: Machine, context: Context, name: str, function: Callab
 
 def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Callable[..., None]:
     """Return the function that replaces an effect's method: it only requests the effect."""
+    parameters = functools.cache(lambda: EffectArguments(function))  # its annotations may name later classes
 
     def ask(self: Machine, *arguments: Any) -> None:
         if not self._undo_log.is_open or not isinstance(self.context, Context):
@@ -536,10 +549,10 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
             raise StateError(f"the effect {name!r} has before_reply, which a blocking command does not support")
         self.context.has_declared_effects = True
         form = self._stored_form
-        if self._has_mutable_rows:  # other machines keep the results of their old entries
-            arguments = detached(arguments)
+        if self._has_mutable_rows or self._has_models:  # other machines keep the results of their old entries
+            arguments = detached(arguments, self._has_models)
         if mark.durable:
-            arguments = tuple(form.codec.stored(arguments))
+            arguments = tuple(form.codec.stored(parameters().to_records(arguments, form.has_format_0_9)))
         wanted = Effect(
             name=form.names.get(name, name), arguments=arguments, durable=mark.durable, before_reply=mark.before_reply
         )
@@ -551,7 +564,8 @@ def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Ca
 
 
 def _record_effects(context: Context, command: str, first: int) -> None:
-    effects = sorted(_canonical(effect) for _, effect in context.effects[first:] if effect.durable)
+    effects = [_canonical(effect) for _, effect in context.effects[first:] if effect.durable]
+    effects.sort()
     context.record_change(EFFECTS_OF + command, effects or None)
 
 
@@ -561,25 +575,6 @@ def _canonical(effect: Effect) -> bytes:
         return msgspec.msgpack.encode((effect.name, effect.arguments), order="sorted")
     except TypeError:
         return effect.name.encode()
-
-
-def _as_annotated(function: Callable[..., Any], arguments: tuple[Any, ...]) -> list[Any]:
-    """Return the arguments of a durable effect with their annotated types. After a restart, the effect comes from a
-    snapshot, which has lists for tuples, dicts for Structs, and datetimes in UTC."""
-    converted = list(arguments)
-    try:
-        kinds = typing.get_type_hints(function)
-    except NameError:  # an annotation that only type checkers can read
-        return converted
-    names = list(inspect.signature(function).parameters)[1 : len(arguments) + 1]
-    for position, name in enumerate(names):
-        # An argument that does not fit its annotation stays as it is.
-        with contextlib.suppress(msgspec.ValidationError, NameError, TypeError):
-            argument, kind = arguments[position], kinds.get(name, Any)
-            if contains(kind, *TEXT_TYPES):
-                argument = msgspec.msgpack.decode(encode(argument))
-            converted[position] = msgspec.convert(argument, kind, builtin_types=(bytes,))
-    return converted
 
 
 def _flags(mark: CommandMark, *, can_free: bool) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from raftkv.commands.replies import Error
 from raftkv.errors import MigrationFailed
 from raftkv.machine.declared.decorators import declared_migrations
 from raftkv.machine.declared.machine import Machine, declared_machine, run_as_write, store_rows
-from raftkv.machine.declared.returned_values import reply_of
+from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.user_code import class_of
 
@@ -78,7 +78,7 @@ def _migrate(version: int, method: Migration, machine: Machine) -> Error | None:
     """A failure never becomes a replicated result, so this may also catch what only one member raises."""
     machine.context.version = version
     try:
-        reply = reply_of(method(machine))
+        reply = reply_of(method(machine), 0, ReplyTypes.ITERATORS)
         if not isinstance(reply, Error):
             store_rows(machine)  # a trial runs all migrations in one write, which then fails on purpose
     except Refused as refusal:

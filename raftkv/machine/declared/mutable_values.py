@@ -1,13 +1,9 @@
-"""Checks and copies values that a command may have changed in any way: the mutable rows of a Map (`rows.py`).
-
-Each function limits its depth. A list that contains itself would otherwise raise RecursionError on every member.
-"""
+"""Checks and copies values that a command may have changed in any way: the mutable rows of a Map (`rows.py`)."""
 
 from __future__ import annotations
 
 import copy
 import enum
-import functools
 from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Any, Final
@@ -15,48 +11,69 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.machine.declared.decimals import encode
-from raftkv.machine.declared.standard_types import TEXT_TYPES, cached_by_class, field_names
+from raftkv.machine.declared.losses import WARNINGS_MAX
+from raftkv.machine.declared.pydantic_models import is_model, model_fields
+from raftkv.machine.declared.records import is_record
+from raftkv.machine.declared.standard_types import (
+    SCALAR_TYPES,
+    cached_by_class,
+    cached_properties,
+    check_depth,
+    field_names,
+)
 
-DEPTH_MAX: Final = 64
-
-_SCALARS: Final = frozenset({bytes, str, int, float, bool, type(None), *TEXT_TYPES.values()})
-_LIKE_SCALARS: Final[tuple[Any, ...]] = (*_SCALARS, enum.Enum, bytearray, msgspec.UnsetType)
-
-
-def check_unambiguous(value: Any, depth: int = 0) -> None:
-    """Raise TypeError or ValueError if the encoding of `value` could differ between members, or would lose a part."""
-    parts = _parts_getter(type(value))(value)
-    if not _SCALARS.issuperset(map(type, parts)):
-        _check_depth(depth)
-        for each in parts:
-            if type(each) not in _SCALARS:
-                check_unambiguous(each, depth + 1)
+_LIKE_SCALARS: Final[tuple[Any, ...]] = (*SCALAR_TYPES, enum.Enum, bytearray, msgspec.UnsetType)
 
 
-@cached_by_class
-def _parts_getter(cls: type) -> Callable[[Any], Collection[Any]]:
-    if issubclass(cls, _LIKE_SCALARS):
-        return lambda _: ()
-    if issubclass(cls, list | tuple):
-        return lambda items: items
-    if issubclass(cls, dict):
-        return lambda items: [*items, *items.values()]
-    if issubclass(cls, set | frozenset):
-        raise TypeError("the order of a set differs between members. Store sorted() of it")
-    if not (hasattr(cls, "__dataclass_fields__") or issubclass(cls, msgspec.Struct)):
-        raise TypeError(f"a {cls.__name__} is not a type of the state")
-    names = field_names(cls)
-    fields = attrgetter(*names) if len(names) > 1 else lambda value: [getattr(value, name) for name in names]
-    if not cls.__dictoffset__ or hasattr(cls, "__post_init__"):  # which sets its other attributes again
-        return fields
-    known = {*names, *(name for name in dir(cls) if isinstance(getattr(cls, name, None), functools.cached_property))}
+class RowCheck:
+    """The check of the classes and attributes in the rows of one Map.
 
-    def only_fields(value: Any) -> Collection[Any]:
-        if not known.issuperset(vars(value)):
-            raise TypeError(f"{cls.__name__} has no field {min(vars(value).keys() - known)!r}")
-        return fields(value)
+    on_unseen: called for each class, and each tolerated attribute, that no earlier row had. Storing may drop it.
+    """
 
-    return only_fields
+    def __init__(self, on_unseen: Callable[[], None]) -> None:
+        self._on_unseen = on_unseen
+        self._parts_getter = cached_by_class(self._new_parts_getter)
+
+    def check(self, value: Any, depth: int = 0) -> None:
+        """Raise TypeError or ValueError if the encoding could differ between members, or would lose a part."""
+        parts = self._parts_getter(type(value))(value)
+        if not SCALAR_TYPES.issuperset(map(type, parts)):
+            check_depth(depth)
+            for each in parts:
+                kind = type(each)
+                if kind not in SCALAR_TYPES and not (kind is list and SCALAR_TYPES.issuperset(map(type, each))):
+                    self.check(each, depth + 1)
+
+    def _new_parts_getter(self, cls: type) -> Callable[[Any], Collection[Any]]:
+        self._on_unseen()
+        if issubclass(cls, _LIKE_SCALARS):
+            return lambda _: ()
+        if issubclass(cls, list | tuple):
+            return lambda items: items
+        if issubclass(cls, dict):
+            return lambda items: [*items, *items.values()]
+        if issubclass(cls, set | frozenset):
+            raise TypeError("the order of a set differs between members. Store sorted() of it")
+        if not (hasattr(cls, "__dataclass_fields__") or issubclass(cls, msgspec.Struct)):
+            raise TypeError(f"a {cls.__name__} is not the declared type")
+        return self._fields_getter(cls)
+
+    def _fields_getter(self, cls: type) -> Callable[[Any], Collection[Any]]:
+        names = field_names(cls)
+        fields = attrgetter(*names) if len(names) > 1 else lambda value: [getattr(value, name) for name in names]
+        known = {*names, *cached_properties(cls)}
+
+        def only_fields(value: Any) -> Collection[Any]:
+            if not known.issuperset(value.__dict__):
+                if not hasattr(cls, "__post_init__"):  # which may set its other attributes again
+                    raise TypeError(f"{cls.__name__} has no field {min(vars(value).keys() - known)!r}")
+                if len(known) < WARNINGS_MAX:
+                    known.update(vars(value))
+                    self._on_unseen()
+            return fields(value)
+
+        return only_fields if cls.__dictoffset__ else fields
 
 
 def check_same(given: Any, decoded: Any) -> None:
@@ -64,6 +81,8 @@ def check_same(given: Any, decoded: Any) -> None:
     if names := field_names(type(given)):
         fits = type(decoded) is type(given)
         pairs = [(getattr(given, name), getattr(decoded, name)) for name in names] if fits else []
+        if is_record(type(given)):
+            pairs = [pair for pair in pairs if pair[0] is not msgspec.UNSET]
     elif isinstance(given, list | tuple):
         fits = isinstance(decoded, list | tuple) and len(decoded) == len(given)
         pairs = [*zip(given, decoded, strict=True)] if fits else []
@@ -78,24 +97,22 @@ def check_same(given: Any, decoded: Any) -> None:
         check_same(*pair)
 
 
-def detached(value: Any, depth: int = 0) -> Any:
+def detached(value: Any, copies_models: bool, depth: int = 0) -> Any:
     """Return a copy that shares nothing with a row. Objects that cannot be in a row stay as they are."""
-    kind, names = type(value), field_names(type(value))
+    kind = type(value)
+    names = field_names(kind) or (model_fields(kind) if copies_models else ())
     if not names and kind not in (list, dict) and not isinstance(value, tuple):
         return value
-    _check_depth(depth)
+    check_depth(depth)
     if kind is dict:
-        return {key: detached(each, depth + 1) for key, each in value.items()}
+        return {key: detached(each, copies_models, depth + 1) for key, each in value.items()}
     if not names:
-        items = [detached(each, depth + 1) for each in value]
+        items = [detached(each, copies_models, depth + 1) for each in value]
         return kind._make(items) if hasattr(kind, "_make") else kind(items)
     record = copy.copy(value)
     put = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
     for name in names:
-        put(record, name, detached(getattr(value, name), depth + 1))
+        put(record, name, detached(getattr(value, name), copies_models, depth + 1))
+    if copies_models and is_model(kind):
+        record.model_fields_set.update(names)  # as in a durable effect after a restart
     return record
-
-
-def _check_depth(depth: int) -> None:
-    if depth == DEPTH_MAX:
-        raise ValueError(f"it contains itself, or has more than {DEPTH_MAX} levels")

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
 from raftkv.commands.replies import OK, ByProtocol, Error, NullArray, Reply, SetReply, Simple, Verbatim
+from raftkv.machine.declared.pydantic_models import is_model, reply_fields
 from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text, cached_by_class, field_names
 from raftkv.machine.user_code import is_user_module
 
@@ -41,11 +42,14 @@ class ReplyTypes(enum.IntEnum):
     """A dataclass or a Struct becomes a map of its fields."""
     STANDARD = 2
     """Enums and the types of `standard_types.py`."""
-    ALL = 3
+    ITERATORS = 3
     """A Map becomes a map. Its keys, values and items, and any iterator, become a list."""
+    ALL = 4
+    """A Pydantic model becomes a map of its fields."""
 
 
 _WITH_STANDARD: Final = ReplyTypes.STANDARD
+_WITH_ITERATORS: Final = ReplyTypes.ITERATORS
 
 
 def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) -> Reply:
@@ -61,7 +65,9 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
         result.encode()  # raises for lone surrogates
         return result  # type: ignore[no-any-return]
     if allowed >= _WITH_STANDARD and issubclass(kind, _STANDARD):
-        return reply_of(result.value, depth) if issubclass(kind, enum.Enum) else as_text(result)
+        if issubclass(kind, enum.Enum):
+            return reply_of(result.value, depth, _WITH_ITERATORS)
+        return as_text(result)
     if depth == DEPTH_MAX:
         raise ValueError(f"a reply must not be nested more than {DEPTH_MAX} deep")
     if allowed and (fields := _record_fields(kind)):
@@ -83,9 +89,19 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
     for plain, convert in _PLAIN.items():
         if isinstance(result, plain):
             return reply_of(convert(result), depth)
-    if allowed is ReplyTypes.ALL and isinstance(result, Mapping | KeysView | ValuesView | ItemsView | Iterator):
-        return reply_of(dict(result.items()) if isinstance(result, Mapping) else list(result), depth)
+    if allowed >= _WITH_ITERATORS and isinstance(result, Mapping | KeysView | ValuesView | ItemsView | Iterator):
+        return reply_of(dict(result.items()) if isinstance(result, Mapping) else list(result), depth, allowed)
+    if is_model(kind):
+        return _reply_of_model(result, depth, allowed)
     raise TypeError(f"a {kind.__name__} cannot be a reply: return a list, a dict, or a single value")
+
+
+def _reply_of_model(model: Any, depth: int, allowed: ReplyTypes) -> Reply:
+    if allowed < ReplyTypes.ALL:
+        raise TypeError(f"a {type(model).__name__} cannot be a reply until the upgrade of raftkv is finalized")
+    if model.model_extra:
+        raise TypeError(f"a reply would lose the extra fields of {type(model).__name__}: declare them")
+    return {name.encode(): reply_of(getattr(model, name), depth + 1, allowed) for name in reply_fields(type(model))}
 
 
 @cached_by_class

@@ -8,14 +8,17 @@ See docs/decisions/0009-two-ways-to-declare.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
 from msgspec import Raw, inspect
 
 from raftkv.machine.declared import decimals
-from raftkv.machine.declared.mutable_values import check_same, check_unambiguous
+from raftkv.machine.declared.class_fields import annotations_in
+from raftkv.machine.declared.losses import LossCheck, Outline, checks_every_value, outline_of
+from raftkv.machine.declared.mutable_values import RowCheck, check_same
+from raftkv.machine.declared.records import adapter_for, from_record
 from raftkv.machine.declared.standard_types import check_offsets, check_sortable, contains
 from raftkv.machine.declared.state import MISSING, K, Map, Stored, UndoLog, V
 from raftkv.machine.declared.values import is_mutable, storing_error
@@ -39,6 +42,7 @@ class EncodedRows(Map[K, V]):
         self._decode: Callable[[Any], V] = msgspec.msgpack.Decoder(value_type).decode
         self._encode = decimals.encode if contains(value_type, inspect.DecimalType) else _encode
         self._has_times = contains(value_type, inspect.TimeType)
+        self._losses = LossCheck(self._value_label)
 
     def _encodable(self, kept: Any) -> Any:
         return Raw(kept) if type(kept) is bytes else kept
@@ -48,7 +52,10 @@ class EncodedRows(Map[K, V]):
 
     def _kept_items(self, items: list[tuple[K, V]], encoded: Raw) -> list[tuple[K, Any]]:
         pairs = zip(items, _split_items(encoded), strict=True)
-        return [(key, self._kept(row, data)) for (key, row), (_, data) in pairs]
+        kept = self._kept
+        return [
+            (key, bytes(data) if len(data) <= ENCODED_BYTES_MAX else kept(row, data)) for (key, row), (_, data) in pairs
+        ]
 
     def _kept(self, row: Any, encoded: bytes | Raw) -> Any:
         return bytes(memoryview(encoded))  # without the encoder's spare room
@@ -98,7 +105,11 @@ class FrozenRows(EncodedRows[K, V]):
             row = self._decode(given := _encode(value))
         except (msgspec.ValidationError, OverflowError, TypeError, ValueError):
             return None
-        return self._kept(row, given) if self._encode(row) == given else None
+        if self._encode(row) != given:
+            return None
+        if self._losses.is_due():
+            self._losses.compare(value, row)
+        return bytes(memoryview(given)) if len(given) <= ENCODED_BYTES_MAX else self._kept(row, given)
 
     def _kept_as_it_is(self, row: Any) -> Any:
         """A row with the default 0 in a float field stays decoded, because decoding would give it 0.0."""
@@ -116,13 +127,25 @@ class MutableRows(EncodedRows[K, V]):
     def __init__(self, undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> None:
         super().__init__(undo_log, name, key_type, value_type)
         self._held: dict[K, V] = {}
+        self._outlines: dict[K, Outline | None] = {}
+        """Those of some held rows, from when they were decoded. Empty unless `_has_post_init`."""
+
+        self._read = self._decode
+        """Decodes a row for a command."""
+
+        self._check_row = RowCheck(self._losses.check_next_values).check
+        self._has_post_init = _has_post_init(value_type)
 
     def __getitem__(self, key: K) -> V:
         if not self._undo_log.is_open:
-            return self._decode(self._values[key])
-        if key not in self._held:
-            self._hold_row(key, self._decode(self._values[key]))
-        return self._held[key]
+            return self._read(self._values[key])
+        if key in self._held:
+            return self._held[key]
+        row = self._held[key] = self._read(self._values[key])
+        self._undo_log.holders[self._name] = self
+        if self._has_post_init and self._losses.is_due():
+            self._outlines[key] = outline_of(row)
+        return row
 
     def get(self, key: K, default: Any = None) -> Any:
         return self[key] if key in self._values else default
@@ -135,7 +158,8 @@ class MutableRows(EncodedRows[K, V]):
         self._undo_log.add_undo((self._put, key, self._values.get(key, MISSING)))
         if key not in self._values:
             self._put(key, _NEW)
-        self._hold_row(key, value)
+        self._held[key] = value
+        self._undo_log.holders[self._name] = self
 
     def __delitem__(self, key: K) -> None:
         super().__delitem__(key)
@@ -146,42 +170,58 @@ class MutableRows(EncodedRows[K, V]):
         self._held.clear()
 
     def _encodable(self, kept: Any) -> Any:
-        return MISSING if kept is _NEW else super()._encodable(kept)
-
-    def _hold_row(self, key: K, row: V) -> None:
-        self._held[key] = row
-        self._undo_log.holders[self._name] = self
+        return MISSING if kept is _NEW else Raw(kept)
 
     def store_held(self, stored: Stored | None) -> None:
         for key, row in self._held.items():
             before = self._values[key]
-            after = self._checked_bytes(row, before)
+            after, copy = self._checked(row, before)
+            if key in self._outlines or self._losses.is_due():
+                self._report_losses(key, after, copy)
             if after == before or (stored and before is not _NEW and self._is_same(before, after, stored)):
                 continue
             exact = key if type(key) is self.key_type else self._checked_key(key)
             kept = self._kept(row, after)
             self._undo_log.record((self._name, exact), self._encodable(before), Raw(kept), (self._put, exact, before))
-            self._put(exact, kept)
+            if self._walks:
+                self._put(exact, kept)
+            else:
+                self._values[exact] = kept
 
     def release_held(self) -> None:
         self._held.clear()
+        self._outlines.clear()
+
+    def _report_losses(self, key: K, encoded: bytes, copy: V | None) -> None:
+        """Compare a held row with what the next command will get. Only the full check runs user code for this."""
+
+        def decoded() -> Outline | None:
+            if copy is not None:
+                return outline_of(copy)
+            if checks_every_value() or not self._has_post_init:
+                return outline_of(self._read(encoded))
+            return self._outlines.get(key) if encoded == self._values[key] else None
+
+        self._losses.compare_with(self._held[key], decoded)
 
     def _is_same(self, first: Any, second: bytes, stored: Stored) -> bool:
         """Members with different classes have different bytes, and agree only on the recorded form."""
         return self._encode(stored(self._decode(first))) == self._encode(stored(self._decode(second)))
 
-    def _checked_bytes(self, row: V, before: Any) -> bytes:
+    def _checked(self, row: V, before: Any) -> tuple[bytes, V | None]:
+        """Return the bytes to keep, and the row as a command would get it, if the check has decoded it."""
+        copy: Any = None
         try:
-            check_unambiguous(row)
+            self._check_row(row)
             if self._has_times:
                 check_offsets(row)
             given = self._encode(row)
             if given != before and self._encode(copy := self._decode(given)) != given:
                 check_same(row, copy)
-                return self._stable_bytes(copy)
+                return self._stable_bytes(copy), copy
         except (msgspec.ValidationError, OverflowError, TypeError, ValueError) as error:
             raise storing_error(self._value_label, error) from error
-        return given
+        return given, copy
 
     def _stable_bytes(self, row: V) -> bytes:
         """A conversion, such as that of a default, may take a second step to reach its final form."""
@@ -192,6 +232,34 @@ class MutableRows(EncodedRows[K, V]):
 
     def load(self, items: list[tuple[K, V]]) -> None:
         self._add([(key, self._kept(row, self._stable_bytes(row))) for key, row in items])
+
+
+class AdaptedRows(MutableRows[K, V]):
+    """Rows that have models or typed dicts. Commands get the user's classes, and all else works on their records."""
+
+    def __init__(self, undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> None:
+        adapter = adapter_for(value_type, "row")
+        assert adapter is not None
+        super().__init__(undo_log, name, key_type, adapter.record_type)
+        decode = self._decode
+        self._to_record = adapter.to_record
+        self._read = lambda encoded: from_record(decode(encoded))
+        self._has_post_init = _has_post_init(value_type)
+        if self._has_post_init:  # a record has none, but the checks must see its result
+            self._decode = lambda encoded: adapter.to_record(from_record(decode(encoded)))
+
+    def _checked(self, row: V, before: Any) -> tuple[bytes, None]:
+        try:
+            record = self._to_record(row)
+        except (TypeError, ValueError) as error:
+            raise storing_error(self._value_label, error) from error
+        return super()._checked(record, before)[0], None
+
+    def record_items(self) -> Iterable[tuple[K, Any]]:
+        return ((key, self._to_record(row)) for key, row in self.items())
+
+    def load_unchanged(self, data: Raw) -> bool:
+        return not self._has_post_init and super().load_unchanged(data)
 
 
 class _NormalizingKeys(Map[K, V]):
@@ -223,15 +291,21 @@ class _NormalizingKeys(Map[K, V]):
 
 
 _NORMALIZING: Final[dict[type, type]] = {
-    cls: type(cls.__name__, (_NormalizingKeys, cls), {}) for cls in (Map, FrozenRows, MutableRows)
+    cls: type(cls.__name__, (_NormalizingKeys, cls), {}) for cls in (Map, FrozenRows, MutableRows, AdaptedRows)
 }
 
 
 def new_map(undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> Map[Any, Any]:
     cls: type = MutableRows if is_mutable(value_type) else FrozenRows if _can_be_encoded(value_type) else Map
+    if adapter_for(value_type, "row") is not None:
+        cls = AdaptedRows
     if contains(key_type, inspect.DecimalType, inspect.DateTimeType, inspect.TimeType):
         cls = _NORMALIZING[cls]
     return cls(undo_log, name, key_type, value_type)  # type: ignore[no-any-return]
+
+
+def _has_post_init(kind: Any) -> bool:
+    return any(hasattr(each, "__post_init__") for each in annotations_in(kind))
 
 
 def _can_be_encoded(frozen: Any) -> bool:

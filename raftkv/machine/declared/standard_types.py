@@ -31,6 +31,10 @@ TEXT_TYPES: Final[dict[type[inspect.Type], type]] = {
     inspect.UUIDType: UUID,
 }
 STANDARD_TYPES: Final = (*TEXT_TYPES, inspect.EnumType, inspect.NamedTupleType, inspect.DataclassType)
+SCALAR_TYPES: Final = frozenset({bytes, str, int, float, bool, type(None), *TEXT_TYPES.values()})
+
+DEPTH_MAX: Final = 64
+"""A list that contains itself would otherwise raise RecursionError on every member."""
 
 _MINUTE: Final = timedelta(minutes=1)
 
@@ -80,6 +84,17 @@ def field_names(cls: type) -> Sequence[str]:
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
     return getattr(cls, "__struct_fields__", ())
+
+
+@cached_by_class
+def cached_properties(cls: type) -> frozenset[str]:
+    members = {name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()}
+    return frozenset(name for name, each in members.items() if isinstance(each, functools.cached_property))
+
+
+def check_depth(depth: int) -> None:
+    if depth >= DEPTH_MAX:
+        raise ValueError(f"it contains itself, or has more than {DEPTH_MAX} levels")
 
 
 def scalars_in(value: Any) -> Iterator[Any]:

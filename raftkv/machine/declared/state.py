@@ -20,7 +20,9 @@ deleted, undone or restored before.
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MutableMapping, ValuesView
+from contextlib import contextmanager
 from itertools import islice, tee
 from typing import Any, Final, Generic, Protocol, TypeVar, overload
 
@@ -170,24 +172,26 @@ class MapWalk:
 
     def slices(self) -> Iterator[list[tuple[Any, Any]]]:
         """Yield all items in slices. A slice is empty if it met only new keys."""
-        while ahead := self._ahead():
-            self._passed = ahead[-1]
-            if self._kept:
-                yield [(key, value) for key in ahead if (value := self._take(key)) is not MISSING]
-            else:
-                yield [(key, self._values[key]) for key in ahead]
+        while True:
+            present, changed = self._ahead()
+            if not (present or changed):
+                return
+            self._passed = max(present[-1:] + changed[-1:])
+            items = [*zip(present, map(self._values.__getitem__, present), strict=True)]
+            for key in reversed(changed):  # so the positions of lower keys stay valid
+                value, at = self._kept.pop(key), bisect_left(present, key)
+                items[at : at + (key in self._values)] = [] if value is MISSING else [(key, value)]
+            yield items
 
-    def _ahead(self) -> list[Any]:
-        """Return the next keys of both sequences together, each key once."""
+    def _ahead(self) -> tuple[list[Any], list[Any]]:
+        """Return the next keys of the Map, and the next keys with kept values. Both cover the same range."""
         first = None if self._passed is MISSING else self._passed
-        present = islice(self._keys.irange(first, None, (self._passed is MISSING, True)), SLICE_ITEMS)
-        if not self._kept:
-            return list(present)
-        # Of two equal keys, such as the decimals 1.0 and 1.00, the dict takes the first.
-        return sorted(dict.fromkeys([*islice(self._kept, SLICE_ITEMS), *present]))[:SLICE_ITEMS]
-
-    def _take(self, key: Any) -> Any:
-        return self._kept.pop(key) if key in self._kept else self._values[key]
+        present = list(islice(self._keys.irange(first, None, (self._passed is MISSING, True)), SLICE_ITEMS))
+        last = present[-1] if len(present) == SLICE_ITEMS else None
+        changed = list(islice(self._kept.irange(None, last), SLICE_ITEMS))
+        if len(changed) == SLICE_ITEMS:
+            del present[bisect_right(present, changed[-1]) :]
+        return present, changed
 
 
 class Map(MutableMapping[K, V], Generic[K, V]):
@@ -197,12 +201,14 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     All keys have one type that can be sorted (`values.require_key`). Iteration follows the order of the keys. A new or
     deleted key costs O(log n), and so does the start of a range. Raises TypeError for a key or value of the wrong type.
 
-    A write may change a dataclass, a Struct, a list or a dict in place: ``self.carts[user].items.append(item)``. Such a
-    row is checked and stored when the write ends.
+    A write may change a dataclass, a model, a Struct, a list or a dict in place:
+    ``self.carts[user].items.append(item)``. Such a row is checked and stored when the write ends.
     """
 
     def __init__(self, undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> None:
         self.value_type = value_type
+        """The type that is encoded. It has records in place of models and typed dicts (`records.py`)."""
+
         self.key_type = key_type
         self._undo_log = undo_log
         self._name = name
@@ -211,6 +217,9 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self._check_value = checker(value_type, self._value_label)
         self._values: dict[K, V] = {}
         self._keys: Any = SortedList()
+        self._is_loading = False
+        """Whether `_keys` may lack keys of `_values`."""
+
         self._changes = 0
         self._walks: list[MapWalk] = []
 
@@ -345,6 +354,10 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         if walk in self._walks:
             self._walks.remove(walk)
 
+    def record_items(self) -> Iterable[tuple[K, Any]]:
+        """Like `items`, with values of `value_type`."""
+        return self.items()
+
     def encodable_items(self, items: list[tuple[K, Any]]) -> list[tuple[K, Any]]:
         """Like `_encodable`, for a slice of a walk."""
         return items
@@ -369,7 +382,19 @@ class Map(MutableMapping[K, V], Generic[K, V]):
 
     def _add(self, items: list[tuple[K, Any]]) -> None:
         self._values.update(items)
-        self._keys.update(key for key, _ in items)
+        if not self._is_loading:
+            self._keys.update(key for key, _ in items)
+
+    @contextmanager
+    def loading(self) -> Iterator[None]:
+        """Empty the Map for a snapshot, and sort the keys once, at the end. They come in order, so that is quick."""
+        self.empty()
+        self._is_loading = True
+        try:
+            yield
+        finally:
+            self._is_loading = False
+            self._keys.update(self._values)
 
     def empty(self) -> None:
         """Remove everything, without a way to undo it. Only for `restore`."""

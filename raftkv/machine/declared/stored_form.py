@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -18,6 +17,8 @@ from raftkv.errors import SchemaChanged
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.decimals import encode
 from raftkv.machine.declared.decorators import EffectMark, marked_methods
+from raftkv.machine.declared.effect_arguments import EffectArguments
+from raftkv.machine.declared.records import record_type
 from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Item
@@ -49,7 +50,7 @@ class StoredForm:
         self.removed = removed_names(cls)
         self._effects = sorted(self.names[name] for name in effects)
         self._plain = ClassLayout(cls, {})
-        self._types: dict[str, Type] = {}
+        self._newest_types: dict[str, Type] = {}
         """Those of Maps and of the arguments of effects."""
 
         self._row_decoders: dict[str, Callable[[Raw], Any]] = {}
@@ -58,32 +59,43 @@ class StoredForm:
                 field = FieldInfo(name, name, type_info(kind), required=False, default=first_values[name])
                 self._plain.fields[self.names[name]] = field
             else:
-                self._types[self.names[name]] = type_info(dict[typing.get_args(kind)])  # type: ignore[misc]
-                self._row_decoders[self.names[name]] = Decoder(typing.get_args(kind)[1]).decode
-        self._maps = set(self._types)
+                key, row = (record_type(each, "row") for each in typing.get_args(kind))
+                self._newest_types[self.names[name]] = type_info(dict[key, row])  # type: ignore[valid-type]
+                self._row_decoders[self.names[name]] = Decoder(row).decode
+        self._maps = set(self._newest_types)
+        self._types_before_0_9 = dict(self._newest_types)
+        """In these, a model in the argument of an effect is an unknown class. The previous release can follow them."""
+
         for name, method in effects.items():
-            self._types |= {_argument(self.names[name], at): info for at, info in _class_arguments(method)}
+            arguments = EffectArguments(method)
+            self._newest_types |= _class_arguments(self.names[name], arguments.record_types)
+            self._types_before_0_9 |= _class_arguments(self.names[name], arguments.annotations)
         self.reply_types = ReplyTypes.ALL
+        self.has_format_0_9 = True
+        """Whether a durable effect may take a model. Call `follow` after a change."""
+
         self.follow(None)
 
     def schema(self, version: int) -> CodeSchema:
         """In format 0.6."""
-        names = [name for name, info in self._types.items() if name in self._maps or any(classes_in(info))]
-        return self._schema(version, names, None)
+        types = self._types_before_0_9
+        names = [name for name, info in types.items() if name in self._maps or any(classes_in(info))]
+        return self._schema(version, {name: types[name] for name in names}, None)
 
-    def next_schema(self, version: int) -> CodeSchema:
+    def next_schema(self, version: int, *, before_0_9: bool = False) -> CodeSchema:
         """Return what replaces the recorded schema. It forgets unused fields, because the next snapshot does."""
         inherited = {cls: ClassChange(each.recorded, each.defaults) for cls, each in self._changed.items()}
-        return self._schema(version, list(self._types), inherited)
+        return self._schema(version, self._types_before_0_9 if before_0_9 else self._newest_types, inherited)
 
-    def _schema(self, version: int, names: list[str], changed: ClassChanges | None) -> CodeSchema:
-        types = tuple(FieldShape(name, shape_of(self._types[name], changed)) for name in sorted(names))
-        return CodeSchema("", version, class_shape(self._plain, changed), types, effects=tuple(self._effects))
+    def _schema(self, version: int, types: dict[str, Type], changed: ClassChanges | None) -> CodeSchema:
+        shapes = tuple(FieldShape(name, shape_of(types[name], changed)) for name in sorted(types))
+        return CodeSchema("", version, class_shape(self._plain, changed), shapes, effects=tuple(self._effects))
 
     def follow(self, recorded: CodeSchema | None) -> None:
         """Encode by this schema from now on. Raises SchemaChanged.
 
         A missing Map is left to `Machine.restore`, which sees whether it is empty."""
+        self._types = self._newest_types if self.has_format_0_9 else self._types_before_0_9
         comparison = Comparison(recorded.version if recorded else 0, may_drop_unused=True)
         self.retyped: dict[str, SchemaChanged] = {}
         """The Maps that cannot read rows of their recorded types, and why. They must stay empty."""
@@ -215,10 +227,10 @@ def _argument(effect: str, position: int) -> str:
     return f"{effect}, argument {position + 1}"
 
 
-def _class_arguments(method: Callable[..., Any]) -> Iterator[tuple[int, Type]]:
-    """Yield the position and type of each parameter whose annotation has an enum or a class with fields."""
-    for position, name in enumerate(list(inspect.signature(method).parameters)[1:]):
+def _class_arguments(effect: str, annotations: list[Any]) -> Iterator[tuple[str, Type]]:
+    """Yield the name and type of each argument whose annotation has an enum or a class with fields."""
+    for position, annotation in enumerate(annotations):
         with suppress(NameError, TypeError):  # an annotation that only type checkers can read
-            info = type_info(typing.get_type_hints(method).get(name, Any))
+            info = type_info(annotation)
             if any(isinstance(each, ClassType | EnumType) for each in types_in(info)):
-                yield position, info
+                yield _argument(effect, position), info

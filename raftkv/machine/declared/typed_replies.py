@@ -11,12 +11,26 @@ import msgspec
 from msgspec import inspect as kinds
 
 from raftkv.commands.replies import Simple, Verbatim
+from raftkv.machine.declared.pydantic_models import is_model
+from raftkv.machine.declared.records import adapter_for, declared_class, declared_name, from_record, is_record
 from raftkv.machine.declared.standard_types import TEXT_TYPES
 
 
 def typed_reply(reply: Any, annotation: Any) -> Any:
     """Raises ValueError if the reply does not fit."""
+    if (with_records := _with_records(annotation)) is not None:
+        with suppress(ValueError, msgspec.ValidationError):  # a command may return another dict in place of a model
+            return from_record(_converted(reply, with_records))
     return _converted(reply, _kind_of(annotation))
+
+
+@functools.cache
+def _with_records(annotation: Any) -> kinds.Type | None:
+    """Return the type with records in place of its models, if it has any."""
+    with suppress(NameError, RecursionError, TypeError):
+        if (adapter := adapter_for(annotation, "reply")) is not None:
+            return kinds.type_info(adapter.record_type)
+    return None
 
 
 @functools.cache
@@ -29,6 +43,10 @@ def _kind_of(annotation: Any) -> kinds.Type:
 
 def _converted(reply: Any, kind: kinds.Type) -> Any:
     match kind, reply:
+        case kinds.CustomType(cls=model), dict() if is_model(model) and (record := _with_records(model)):
+            with suppress(ValueError, msgspec.ValidationError):  # inside a generic class, which has no record
+                return from_record(_converted(reply, record))
+            return reply
         case (kinds.AnyType() | kinds.CustomType(), _) | (_, Exception()):
             return reply
         case (kinds.NoneType(), None) | (kinds.BytesType(), bytes()) | (kinds.BoolType(), bool()):
@@ -78,6 +96,8 @@ def _converted_array(reply: list[Any], kind: kinds.Type) -> Any:
             return tuple(_converted(item, each) for item, each in zip(reply, kind.item_types, strict=True))
         case kinds.NamedTupleType():
             return kind.cls(*(_converted(item, field.type) for item, field in zip(reply, kind.fields, strict=True)))
+        case kinds.StructType(array_like=True) if is_record(kind.cls):
+            return _converted_map(dict(zip((each.name.encode() for each in kind.fields), reply, strict=True)), kind)
     raise ValueError(kind)
 
 
@@ -86,9 +106,12 @@ def _converted_map(reply: dict[Any, Any], kind: kinds.Type) -> Any:
         case kinds.DictType():
             return {_converted(key, kind.key_type): _converted(value, kind.value_type) for key, value in reply.items()}
         case kinds.TypedDictType() | kinds.DataclassType() | kinds.StructType():
-            fields = {field.name.encode(): field for field in kind.fields}
+            fields = {declared_name(kind.cls, field.name).encode(): field for field in kind.fields}
             required = {key for key, field in fields.items() if field.required}
-            if required <= reply.keys():
+            is_other_dict = (
+                is_model(declared_class(kind.cls)) and fields.keys() - reply.keys() and reply.keys() - fields.keys()
+            )
+            if required <= reply.keys() and not is_other_dict:
                 given = [(field, reply[key]) for key, field in fields.items() if key in reply]
                 return _instance(kind.cls, {field.name: _converted(value, field.type) for field, value in given})
     raise ValueError(kind)

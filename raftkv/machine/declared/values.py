@@ -19,7 +19,11 @@ import msgspec
 from msgspec import inspect
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
+from raftkv.machine.declared.class_fields import is_named_tuple, is_typed_dict
 from raftkv.machine.declared.decimals import in_default_context
+from raftkv.machine.declared.losses import LossCheck
+from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type
+from raftkv.machine.declared.records import is_record, record_type
 from raftkv.machine.declared.signatures import DeclarationError, is_union
 from raftkv.machine.declared.standard_types import (
     STANDARD_TYPES,
@@ -58,13 +62,16 @@ def checked(value: Any, wanted: Any, what: str) -> Any:
 
 def checker(wanted: Any, what: str) -> Callable[[Any], Any]:
     """Return `checked` for many values of one type."""
-    copy = _copier(wanted)
+    copy, losses = _copier(wanted), LossCheck(what)
 
     def check(value: Any) -> Any:
         try:
-            return copy(value)
+            stored = copy(value)
         except (msgspec.ValidationError, OverflowError, ValueError) as error:
             raise storing_error(what, error) from error
+        if losses.is_due():
+            losses.compare(value, stored)
+        return stored
 
     def check_int(value: Any) -> Any:
         if type(value) is not int:
@@ -109,7 +116,7 @@ def _copier(wanted: Any) -> Callable[[Any], Any]:
 
 def is_mutable(kind: Any) -> bool:
     """Whether a value of this storable type has a part that can change."""
-    return any(map(_can_change, types_in(inspect.type_info(kind))))
+    return any(map(_can_change, types_in(inspect.type_info(record_type(kind, "row")))))
 
 
 def _can_change(info: inspect.Type) -> bool:
@@ -124,12 +131,16 @@ def require_immutable(kind: Any, where: str) -> None:
     if is_mutable(kind):
         raise DeclarationError(
             f"{where}: values of type {kind} can change without the machine noticing, unless they are rows of a"
-            " Map. Use a Map, or tuples and classes with frozen=True"
+            " Map. Use a Map, or tuples and dataclasses with frozen=True"
         )
 
 
 def require_storable(kind: Any, where: str) -> None:
     """Raise DeclarationError unless `kind` can be the value type of a Map."""
+    try:
+        kind = record_type(kind, "row")
+    except (NameError, TypeError) as error:
+        raise DeclarationError(f"{where}: {error}") from error
     _require_storable(kind, where, ())
     try:
         _copier(kind)
@@ -163,6 +174,8 @@ def _require_stored_defaults(kind: Any) -> None:
         for field in info.fields:
             if contains(annotations[field.name], *STANDARD_TYPES) and has_constant_default(field):
                 default, what = default_of(field), f"the default of {info.cls.__name__}.{field.name}"
+                if default is msgspec.NODEFAULT and is_record(info.cls):  # a key that a typed dict may lack
+                    continue
                 stored = checked(default, annotations[field.name], what)
                 if [*map(repr, scalars_in(stored))] != [*map(repr, scalars_in(default))]:
                     raise TypeError(f"write {what} as it is stored: {stored!r}")
@@ -181,7 +194,7 @@ def _require_storable(kind: Any, where: str, outer: tuple[Any, ...]) -> None:
             if argument is not ...:
                 _require_storable(argument, where, outer)
         return
-    if _is_named_tuple(kind) or _class_options(kind):
+    if is_named_tuple(kind) or _class_options(kind):
         if kind in outer:
             raise DeclarationError(
                 f"{where}: a {kind.__name__} inside a {kind.__name__} could be nested without end. Put them into a Map"
@@ -200,13 +213,13 @@ def _is_scalar(kind: Any) -> bool:
 
 
 def _instead_of(kind: Any) -> str:
-    if hasattr(kind, "__pydantic_validator__") or hasattr(kind, "__fields__"):
-        return "The validation of a Pydantic model depends on its version. Use a dataclass, which FastAPI takes, too"
+    if instead := instead_of_pydantic_type(kind):
+        return instead
     if kind is Any or kind is object:
         return "Name the type, or store the value as JSON in a str"
     if kind in (list, tuple, dict):
         return f"Name the types of its items, such as {_EXAMPLES[kind]}"
-    if isinstance(kind, type) and not typing.is_typeddict(kind):
+    if isinstance(kind, type) and not is_typed_dict(kind):
         for abstract, instead in _INSTEAD.items():
             if issubclass(kind, abstract):
                 return instead
@@ -229,7 +242,7 @@ def require_key(kind: Any, where: str) -> None:
         if _compares_like(kind, int) or _compares_like(kind, str):
             return
         reason = f"a {kind.__name__} has no order: derive it from enum.IntEnum or enum.StrEnum"
-    elif _is_named_tuple(kind) or _class_options(kind):
+    elif is_named_tuple(kind) or _class_options(kind):
         if _is_ordered_by_fields(kind):
             for name, field in _fields(kind, where).items():
                 require_key(field, f"{where}.{name}")
@@ -253,10 +266,6 @@ def _underlying(kind: Any) -> Any:
     return _underlying(kind.__value__) if is_alias else kind
 
 
-def _is_named_tuple(kind: Any) -> bool:
-    return isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields")
-
-
 def _class_options(kind: Any) -> Any:
     """Return the options of a Struct or a dataclass, such as `frozen`. None for other types."""
     return getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
@@ -267,7 +276,7 @@ def _compares_like(kind: type, base: type) -> bool:
 
 
 def _is_ordered_by_fields(kind: Any) -> bool:
-    if _is_named_tuple(kind):
+    if is_named_tuple(kind):
         return _compares_like(kind, tuple)
     if not (_class_options(kind).frozen and _class_options(kind).order):
         return False
@@ -280,7 +289,7 @@ def _is_ordered_by_fields(kind: Any) -> bool:
 def _fields(kind: Any, where: str) -> dict[str, Any]:
     try:
         annotations = typing.get_type_hints(kind)
-        names = kind._fields if _is_named_tuple(kind) else field_names(kind)
+        names = kind._fields if is_named_tuple(kind) else field_names(kind)
         return {name: annotations.get(name, Any) for name in names}
     except NameError as error:
         raise DeclarationError(

@@ -53,6 +53,11 @@ class ClassChange(msgspec.Struct):
     def names(self) -> list[str]:
         return [each.name for each in self.recorded.fields]
 
+    def has_order_of(self, layout: ClassLayout) -> bool:
+        if self.recorded.order:
+            return list(self.recorded.order) == layout.order
+        return self.names == list(layout.fields)
+
     @property
     def depends_on_data(self) -> bool:
         return bool(self.lacking) or not all(self.defaults.values())
@@ -75,7 +80,7 @@ class Codec:
             each.defaults or each.lacking or each.unused for each, _ in changes
         )
         self.converts_writes = has_renames or any(
-            each.names != list(layout.fields) or _omits_defaults(layout) for each, layout in changes
+            not each.has_order_of(layout) or _omits_defaults(layout) for each, layout in changes
         )
         self.on_loading: Callable[[dict[str, Any], ClassLayout], None] | None = None
         """Sees the stored fields of each instance in `loaded`."""
@@ -185,6 +190,8 @@ def _as_recorded(fields: dict[str, Any], layout: ClassLayout, change: ClassChang
             known[each.name] = fields.pop(each.name)
         elif default := change.lacking.get(each.name, each).default:
             known[each.name] = msgspec.Raw(default)
+    if change.recorded.order:
+        known = {name: known[name] for name in change.recorded.order if name in known}
     assigned = {name: value for name, value in fields.items() if not _is_default(value, layout.fields[name])}
     return known | (fields if assigned and layout.is_array else assigned)
 

@@ -48,6 +48,8 @@ class Comparison:
 
     def check(self, recorded: TypeShape, info: inspect.Type, where: str) -> None:
         for shape in recorded.parts if recorded.kind == "union" else (recorded,):
+            if shape.kind == "custom" and any(isinstance(each, ClassType) for each in alternatives_of(info)):
+                continue  # a model in an effect's argument, which formats before 0.9 cannot store
             reader = next((each for each in alternatives_of(info) if _reads(each, shape)), None)
             if reader is None:
                 raise SchemaChanged(f"{where} as {shown(recorded)}, not as {shown(shape_of(info))}", _MIGRATE)
@@ -78,7 +80,7 @@ class Comparison:
                     defaults[old.name] = default
         for name, field in added.items():
             self._check_added(recorded, name, field, f"{owner}.{name}")
-        if list(layout.fields) != names or defaults or unused:
+        if list(layout.fields) != names or defaults or unused or recorded.order:
             change = self.changed.setdefault(layout.cls, ClassChange(recorded))
             change.defaults |= defaults
             change.lacking |= lacking

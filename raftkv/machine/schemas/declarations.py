@@ -18,13 +18,13 @@ _REMOVED: Final = "__raftkv_removed__"
 
 
 def renamed(name: str, /, *, to: str) -> Callable[[Class], Class]:
-    """Declare that a field of this machine, Struct or dataclass has a new name. On a machine, it may also be an option
+    """Declare that a field of this machine or stored class has a new name. On a machine, it may also be an option
     or a durable effect. The data keeps the old name, so keep the declaration."""
     return _declaring(_RENAMED, name, to)
 
 
 def removed(name: str, /, *, migrated_in: int = 0) -> Callable[[Class], Class]:
-    """Declare that a field of this machine, Struct or dataclass is gone, and that its stored values may be dropped.
+    """Declare that a field of this machine or stored class is gone, and that its stored values may be dropped.
     On a machine, it may also be an option or a durable effect, whose pending calls are dropped.
 
     migrated_in: the version whose migration has moved the values elsewhere. Older data is refused.
@@ -49,6 +49,11 @@ def _declaring(attribute: str, name: str, value: object) -> Callable[[Class], Cl
 
 def _declared(cls: type, attribute: str) -> dict[str, Any]:
     return dict(pair for base in cls.__mro__ for pair in vars(base).get(attribute, ()))
+
+
+def copy_declarations(source: type, target: type) -> None:
+    for attribute in (_RENAMED, _REMOVED):
+        setattr(target, attribute, tuple(_declared(source, attribute).items()))
 
 
 def stored_name(cls: type, name: str) -> str:

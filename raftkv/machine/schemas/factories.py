@@ -16,11 +16,11 @@ from raftkv.machine.strict import forbidden_call
 
 
 def has_constant_default(field: inspect.Field) -> bool:
-    return not field.required and (field.default_factory is msgspec.NODEFAULT or _is_constant(field.default_factory))
+    return not field.required and (field.default_factory is msgspec.NODEFAULT or is_constant(field.default_factory))
 
 
 @cache
-def _is_constant(factory: Callable[[], Any]) -> bool:
+def is_constant(factory: Callable[[], Any]) -> bool:
     """Two calls reveal a counter. Only the rules of strict mode reveal `date.today`."""
 
     def on_call(frame: FrameType, event: str, called: Any) -> None:
@@ -29,7 +29,7 @@ def _is_constant(factory: Callable[[], Any]) -> bool:
 
     if isinstance(factory, type) and issubclass(factory, msgspec.Struct):  # the hook misses calls from C
         inner = [each.default_factory for each in msgspec.structs.fields(factory)]
-        if not all(each is msgspec.NODEFAULT or _is_constant(each) for each in inner):
+        if not all(each is msgspec.NODEFAULT or is_constant(each) for each in inner):
             return False
     before = sys.getprofile()
     sys.setprofile(on_call)

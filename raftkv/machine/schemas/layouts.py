@@ -25,6 +25,13 @@ class ClassLayout(NamedTuple):
     def has_renames(self) -> bool:
         return any(name != field.encode_name for name, field in self.fields.items())
 
+    @property
+    def order(self) -> list[str]:
+        """The stored names as msgspec encodes them. In a dataclass with `kw_only`, a required field may follow an
+        optional one, but `fields` has the required ones first."""
+        positions = {name: at for at, name in enumerate(getattr(self.cls, "__dataclass_fields__", ()))}
+        return sorted(self.fields, key=lambda name: positions.get(self.fields[name].name, 0))
+
 
 def layout_of(info: ClassType) -> ClassLayout:
     """Raises DeclarationError."""

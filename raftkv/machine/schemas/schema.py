@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Callable
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ class TypeShape(msgspec.Struct, frozen=True, omit_defaults=True):
     removed: fields that older data may still have.
     names: those of an Enum's `values`.
     unused: fields that were dropped without a declaration. Older values of an extension may still hold their defaults.
+    order: the fields as they are encoded, if that is not the order of `fields`. Only from format 0.9 on.
     """
 
     kind: str
@@ -26,6 +28,7 @@ class TypeShape(msgspec.Struct, frozen=True, omit_defaults=True):
     removed: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
     unused: tuple[FieldShape, ...] = ()
+    order: tuple[str, ...] = ()
 
 
 class FieldShape(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -77,19 +80,29 @@ class CodeSchema(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def checksum_without_defaults(self) -> int:
         """Equal for equal code, even with a default such as `time.time()`."""
-        state = self.state and _without_defaults(self.state)
-        return replace(self, state=state, types=tuple(map(_without_default, self.types))).checksum()
+        return self.without_order()._with_shapes(_without_defaults).checksum()
+
+    def without_order(self) -> CodeSchema:
+        return self._with_shapes(lambda shape: replace(shape, order=()))
+
+    def _with_shapes(self, edit: Callable[[TypeShape], TypeShape]) -> CodeSchema:
+        """Apply `edit` to the shapes of all levels, the innermost first."""
+
+        def edited(shape: TypeShape) -> TypeShape:
+            parts = list(map(edited, shape.parts))
+            if shape.kind == "union":
+                parts.sort(key=msgspec.msgpack.encode)
+            return edit(replace(shape, parts=tuple(parts), fields=edited_fields(shape.fields)))
+
+        def edited_fields(fields: tuple[FieldShape, ...]) -> tuple[FieldShape, ...]:
+            return tuple(replace(each, shape=edited(each.shape)) for each in fields)
+
+        return replace(self, state=self.state and edited(self.state), types=edited_fields(self.types))
 
 
 def _without_defaults(shape: TypeShape) -> TypeShape:
-    parts = list(map(_without_defaults, shape.parts))
-    if shape.kind == "union":
-        parts.sort(key=msgspec.msgpack.encode)
-    return replace(shape, parts=tuple(parts), fields=tuple(map(_without_default, shape.fields)))
-
-
-def _without_default(field: FieldShape) -> FieldShape:
-    return FieldShape(field.name, _without_defaults(field.shape), None if field.default is None else b"")
+    fields = (replace(each, default=None if each.default is None else b"") for each in shape.fields)
+    return replace(shape, fields=tuple(fields))
 
 
 class Schemas(msgspec.Struct, frozen=True, array_like=True):

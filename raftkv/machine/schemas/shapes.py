@@ -12,7 +12,7 @@ import msgspec
 from msgspec import inspect
 
 from raftkv.machine.declared.decimals import encode
-from raftkv.machine.schemas.codec import ClassChanges, Codec
+from raftkv.machine.schemas.codec import ClassChange, ClassChanges, Codec
 from raftkv.machine.schemas.declarations import removed_names
 from raftkv.machine.schemas.factories import has_constant_default
 from raftkv.machine.schemas.layouts import ClassLayout, ClassType, bare, default_of, layout_of, parts_of
@@ -54,7 +54,15 @@ def class_shape(
         fields=tuple(fields),
         removed=tuple(sorted(removed_names(layout.cls))),
         unused=(*change.lacking.values(), *change.unused.values()) if change else (),
+        order=() if changed is None else _order_of(layout, change),
     )
+
+
+def _order_of(layout: ClassLayout, change: ClassChange | None) -> tuple[str, ...]:
+    """See `TypeShape.order`. It stays while the fields do, because members need not agree on it."""
+    if change is not None and change.recorded.order and change.names == list(layout.fields):
+        return change.recorded.order
+    return () if layout.order == list(layout.fields) else tuple(layout.order)
 
 
 def encoded_default(field: inspect.Field, changed: ClassChanges | None = None) -> bytes | None:

@@ -151,5 +151,8 @@ ITERATOR_REPLIES_SINCE: Final = 16
 MOVES_AT_LIMIT_SINCE: Final = 16
 """An entry says whether its memory limit is the automatic one. A script may then begin with a command such as LMOVE."""
 
+MODEL_REPLIES_SINCE: Final = 17
+"""A command of an extension can return a Pydantic model."""
+
 NEWEST: Final = 17
 """Versions 11 to 16 are those of raftkv 0.3.0 to 0.8.0. 17 is unreleased."""

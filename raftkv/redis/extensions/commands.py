@@ -24,6 +24,7 @@ from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.versions import (
     CONSTRAINTS_SINCE,
     ITERATOR_REPLIES_SINCE,
+    MODEL_REPLIES_SINCE,
     RECORD_REPLIES_SINCE,
     STANDARD_TYPES_SINCE,
 )
@@ -171,8 +172,10 @@ def _has_bypassed_admission(keyspace: Keyspace) -> bool:
 
 
 def _reply_types(version: int) -> ReplyTypes:
+    if version >= MODEL_REPLIES_SINCE:
+        return ReplyTypes.ALL
     if version >= STANDARD_TYPES_SINCE:
-        return ReplyTypes.ALL if version >= ITERATOR_REPLIES_SINCE else ReplyTypes.STANDARD
+        return ReplyTypes.ITERATORS if version >= ITERATOR_REPLIES_SINCE else ReplyTypes.STANDARD
     return ReplyTypes.RECORDS if version >= RECORD_REPLIES_SINCE else ReplyTypes.PLAIN
 
 

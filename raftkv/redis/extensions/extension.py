@@ -177,7 +177,7 @@ class Extension:
     def type(self, cls: Any = None, /, *, name: str | None = None, redis_name: str | None = None) -> Any:
         """Declare a value type for `DatabaseHandle.get` and `DatabaseHandle.put`.
 
-        A dataclass or `msgspec.Struct` is stored as MessagePack. To encode a class yourself, give it the method
+        A dataclass, model or `msgspec.Struct` is stored as MessagePack. To encode a class yourself, give it the method
         ``to_chunks(self) -> list[bytes]`` and the class method ``from_chunks(cls, chunks, version)``, which gets the
         version of the extension that wrote the chunks.
 

@@ -12,13 +12,11 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
-from msgspec.inspect import type_info
-
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.schemas.codec import ClassChanges
 from raftkv.machine.schemas.comparison import Comparison
 from raftkv.machine.schemas.schema import TypeShape
-from raftkv.redis.extensions.value_types import ValueType, value_type
+from raftkv.redis.extensions.value_types import ValueType, stored_type, value_type
 
 
 class Migration(NamedTuple):
@@ -67,7 +65,7 @@ def changes_of(cls: type, shapes: Mapping[int, TypeShape], first: int, last: int
     for version, shape in sorted(shapes.items()):
         if first <= version <= last and not hasattr(cls, "to_chunks"):
             comparison.version = version
-            comparison.check(shape, type_info(cls), cls.__name__)
+            comparison.check(shape, stored_type(cls), cls.__name__)
     return comparison.changed
 
 

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Final
 
-from msgspec.inspect import type_info
 from msgspec.structs import replace
 
 from raftkv.errors import SchemaChanged
@@ -23,7 +22,7 @@ from raftkv.machine.schemas.shapes import shape_of
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.extensions.extension import Definition, can_replace
 from raftkv.redis.extensions.migrations import changes_of, converting
-from raftkv.redis.extensions.value_types import ValueType
+from raftkv.redis.extensions.value_types import ValueType, stored_type
 from raftkv.redis.types.module.value import ModuleValue
 
 _OWN_ENCODING: Final = TypeShape("chunks")
@@ -67,7 +66,7 @@ def _classes(definition: Definition) -> dict[str, type]:
 
 
 def _shape(cls: type, changed: ClassChanges | None = None) -> TypeShape:
-    return _OWN_ENCODING if hasattr(cls, "to_chunks") else shape_of(type_info(cls), changed)
+    return _OWN_ENCODING if hasattr(cls, "to_chunks") else shape_of(stored_type(cls), changed)
 
 
 def check_versions(loaded: Sequence[Definition], active: ActiveVersions, schemas: Sequence[CodeSchema]) -> None:
@@ -113,7 +112,7 @@ def _compare(recorded: TypeShape, cls: type, comparison: Comparison) -> None:
     if (recorded == _OWN_ENCODING) != (_shape(cls) == _OWN_ENCODING):
         raise SchemaChanged(f"another encoding of {cls.__name__}", "add or remove to_chunks only with a migration")
     if recorded != _OWN_ENCODING:
-        comparison.check(recorded, type_info(cls), cls.__name__)
+        comparison.check(recorded, stored_type(cls), cls.__name__)
 
 
 def recorded_types(definition: Definition, schemas: Sequence[CodeSchema]) -> dict[type, ValueType]:

@@ -11,8 +11,12 @@ from msgspec import inspect
 
 from raftkv.commands.refusals import Refused
 from raftkv.errors import ONE_MEMBER_ALONE
+from raftkv.machine.declared.losses import LossCheck
+from raftkv.machine.declared.mutable_values import RowCheck
+from raftkv.machine.declared.pydantic_models import is_model
+from raftkv.machine.declared.records import adapter_for, from_record, record_type
 from raftkv.machine.declared.signatures import DeclarationError
-from raftkv.machine.declared.standard_types import contains, require_encodable
+from raftkv.machine.declared.standard_types import check_offsets, contains, require_encodable
 from raftkv.machine.schemas.codec import ClassChanges, Codec
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.types.module.rdb import ModuleFields, RedisForm
@@ -46,23 +50,38 @@ def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None =
         return ValueType(name, version, *methods)
     if methods:
         raise DeclarationError(f"{cls.__name__} needs both to_chunks and from_chunks, or neither")
-    decode, info = _decoder(cls), inspect.type_info(cls)
-    codec = Codec([info], changed)
+    decode, info = _decoder(cls), stored_type(cls)
+    codec, adapter = Codec([info], changed), adapter_for(cls, "value")
+    losses = LossCheck(f"a value of {name}")
+    has_times = contains(record_type(cls, "value"), inspect.TimeType)
+    check_row = RowCheck(losses.check_next_values).check
 
     def to_chunks(value: Any) -> list[bytes]:
-        encoded = _encode(value)
-        decoded = decode(encoded)  # a field of the wrong type would make the key unreadable
+        record = value if adapter is None else adapter.to_record(value)
+        encoded = _encode(record)
+        decoded = copy = decode(encoded)  # a field of the wrong type would make the key unreadable
+        if adapter is not None:
+            check_row(record)
+            if has_times:
+                check_offsets(record)
+            copy = from_record(decoded)
+        if losses.is_due():
+            losses.compare(value, copy)
         if codec.converts_writes:
-            encoded = _encode(codec.stored(decoded if codec.converts_names else value))
+            encoded = _encode(codec.stored(decoded if codec.converts_names else record))
         return [bytes(memoryview(encoded))]  # without the encoder's spare memory
 
     def from_chunks(chunks: list[bytes], _version: int) -> Any:
         encoded = b"".join(chunks)
         if codec.converts_reads:
             encoded = _encode(codec.loaded(msgspec.msgpack.decode(encoded), info))
-        return decode(encoded)
+        return decode(encoded) if adapter is None else from_record(decode(encoded))
 
-    return ValueType(name, version, to_chunks, from_chunks, has_times=contains(cls, inspect.TimeType))
+    return ValueType(name, version, to_chunks, from_chunks, has_times=has_times)
+
+
+def stored_type(cls: type) -> inspect.Type:
+    return inspect.type_info(record_type(cls, "value"))
 
 
 def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:
@@ -87,14 +106,14 @@ def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:
 
 
 def _decoder(cls: Any) -> Callable[[bytes], Any]:
-    if not (dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct)):
+    if not (dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct) or is_model(cls)):
         raise DeclarationError(
-            f"{cls.__name__} must be a dataclass (put @dataclass directly above the class) or a msgspec.Struct, or"
-            " have the methods to_chunks and from_chunks"
+            f"{cls.__name__} must be a dataclass (put @dataclass directly above the class), a Pydantic model or a"
+            " msgspec.Struct, or have the methods to_chunks and from_chunks"
         )
     try:
-        require_encodable(inspect.type_info(cls))
-        return msgspec.msgpack.Decoder(cls).decode
+        require_encodable(stored_type(cls))
+        return msgspec.msgpack.Decoder(record_type(cls, "value")).decode
     except (NameError, TypeError) as error:
         raise DeclarationError(
             f"{cls.__name__} cannot be stored: {error}, or write to_chunks and from_chunks"

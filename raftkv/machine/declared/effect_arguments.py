@@ -1,0 +1,75 @@
+"""Converts the arguments of a durable effect for the outbox, and back to their annotated types."""
+
+from __future__ import annotations
+
+import inspect
+import typing
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from raftkv.machine.declared.decimals import encode
+from raftkv.machine.declared.losses import LossCheck, checks_every_value, outline_of
+from raftkv.machine.declared.mutable_values import detached
+from raftkv.machine.declared.records import Adapter, adapter_for, from_record
+from raftkv.machine.declared.standard_types import TEXT_TYPES, contains
+
+
+class EffectArguments:
+    """The parameters of one effect, by position. Unlike those of a command, they may have any annotation, or none."""
+
+    def __init__(self, method: Callable[..., Any]) -> None:
+        kinds = {}
+        with suppress(NameError, TypeError):  # an annotation that only type checkers can read
+            kinds = typing.get_type_hints(method)
+        self.annotations = [kinds.get(name, Any) for name in list(inspect.signature(method).parameters)[1:]]
+        self.record_types = list(self.annotations)
+        self._adapters: dict[int, Adapter] = {}
+        self._losses = LossCheck(f"an argument of {method.__name__}")
+        for position, kind in enumerate(self.annotations):
+            with suppress(NameError, TypeError):  # a write fails only if it passes such a model
+                if (adapter := adapter_for(kind, "value")) is not None:
+                    self._adapters[position], self.record_types[position] = adapter, adapter.record_type
+
+    def to_records(self, arguments: tuple[Any, ...], allows_models: bool) -> tuple[Any, ...]:
+        """Return what to encode. Raises TypeError or ValueError."""
+        records = arguments
+        if self._adapters:
+            records = tuple(self._to_record(*each, allows_models) for each in enumerate(arguments))
+        if checks_every_value():
+            self._report_losses(arguments, records)
+        return records
+
+    def _to_record(self, position: int, argument: Any, allows_models: bool) -> Any:
+        if position not in self._adapters:
+            return argument
+        try:
+            encode(argument)
+        except TypeError:
+            if not allows_models:
+                raise TypeError("a durable effect takes no model until the upgrade of raftkv is finalized") from None
+            return detached(self._adapters[position].to_record(argument), False)
+        if allows_models:
+            with suppress(TypeError, ValueError):  # without a model, an argument need not fit its annotation
+                return self._adapters[position].to_record(argument)
+        return argument
+
+    def _report_losses(self, arguments: tuple[Any, ...], records: tuple[Any, ...]) -> None:
+        decode = msgspec.msgpack.decode
+        self._losses.compare_with(arguments, lambda: outline_of(self.as_annotated(decode(encode(records)))))
+
+    def as_annotated(self, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return the arguments with their annotated types. After a restart, the effect comes from a snapshot, which
+        has lists for tuples, dicts for Structs, and datetimes in UTC."""
+        converted = list(arguments)
+        for position, kind in enumerate(self.record_types[: len(arguments)]):
+            # An argument that does not fit its annotation stays as it is.
+            with suppress(msgspec.ValidationError, NameError, TypeError):
+                argument = arguments[position]
+                if position in self._adapters or contains(kind, *TEXT_TYPES):
+                    argument = msgspec.msgpack.decode(encode(argument))
+                argument = msgspec.convert(argument, kind, builtin_types=(bytes,))
+                converted[position] = from_record(argument) if position in self._adapters else argument
+        return tuple(converted)
