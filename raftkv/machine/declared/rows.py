@@ -83,7 +83,7 @@ class FrozenRows(EncodedRows[K, V]):
         if kept is None:
             kept = self._kept_as_it_is(self._check_value(value))
         if type(key) is not self.key_type or (before := self._values.get(key, MISSING)) is MISSING:
-            key = self._checked_key(key)
+            key = self._check_key(key)
             before = self._values.get(key, MISSING)
         self._undo_log.record(
             (self._name, key),

@@ -287,7 +287,7 @@ class Map(MutableMapping[K, V], Generic[K, V]):
     def __setitem__(self, key: K, value: V) -> None:
         value = self._check_value(value)
         if type(key) is not self.key_type or (before := self._values.get(key, MISSING)) is MISSING:
-            key = self._checked_key(key)
+            key = self._check_key(key)
             before = self._values.get(key, MISSING)
         self._undo_log.record((self._name, key), before, value, (self._put, key, before))
         if before is MISSING or self._walks:
