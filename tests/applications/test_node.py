@@ -192,3 +192,4 @@ def test_bullmq_drains_a_queue_that_has_reached_the_automatic_limit(scripts, tmp
         account = execute(scripts, "bullmq_full.mjs", cluster.wait_leader().port)
     assert account["finished"] == account["added"] > 100
     assert all(error.startswith("OOM") for error in account["errors"])  # some of its other scripts begin with a write
+    assert sum(account["errors"].values()) <= 5, "only the checks for stalled jobs fail, which are 30 s apart"
