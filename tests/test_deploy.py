@@ -17,6 +17,7 @@ from raftkv.server.clean_stop import DRAIN_MS_MAX
 from raftkv.web.loading import READY_EXCEPT_SCRIPT
 from raftkv.web.readiness import HEADER
 from tests.integration.cluster import Client, free_ports, wait_until
+from tests.integration.site import Section
 
 DEPLOY = Path(__file__).parent.parent / "deploy"
 IMAGE = dict(re.findall(r"(RAFTKV_\w+)=(\S+)", (DEPLOY / "Dockerfile").read_text()))
@@ -122,3 +123,12 @@ def test_the_proxy_fits_the_health_check_and_its_own_servers() -> None:
     assert f"option httpchk GET {READY_EXCEPT_SCRIPT}\n" in text
     assert f"hdr name {HEADER.lower()} value drain\n" in text
     assert f"nbsrv ge {len(re.findall('(?m)^ +server ', text))} " in text
+
+
+@pytest.mark.parametrize("title", ["One address", "Sentinel"])
+def test_each_client_recipe_enables_tls(title: str) -> None:
+    """Or it uses a variable that does. Ruby does not apply rediss:// to the sentinels."""
+    signs = "url|rediss://|ssl=true" if title == "One address" else r"leader|: login|TLS|ssl: true|withSsl\(true"
+    rows = re.findall(r"(?m)^\| .*`.*", Section(f"guides/applications.md#{title}").text)
+    assert rows
+    assert [row for row in rows if not re.search(signs, row)] == []

@@ -221,6 +221,8 @@ class Site:
         """Follow the page as far as the key `drill`."""
         self.create_ca()
         self.create_certificates(self.machines)
+        export = production("Configure").code("install -d")
+        self.run(re.sub("UID|GID", "raftkv", export).replace("EXPORT", "/mnt/backups"))
         for machine in self.machines:
             self.start_new_member(machine)
         _, init, _, create_user = production("Create the cluster").blocks

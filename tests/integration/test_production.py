@@ -42,11 +42,9 @@ def test_the_second_day(tmp_path):
     with Site(tmp_path, has_proxy=True) as site:
         site.checkout = check_out(LAST_RELEASE, tmp_path / "release")
         site.set_up()
-        # Members before 0.8.0 can drop a reply when they stop, which loses the job of a BRPOP.
-        with queue_in_use(site, "upgrade", lambda client: client.blmove("jobs", "taken", 1, "RIGHT", "LEFT")):
-            upgrade(site)
-        for procedure in (rotate_passwords, rotate_secret, rotate_certificates, replace_a_machine, lose_a_disk):
-            with queue_in_use(site, procedure.__name__, lambda client: (client.brpop("jobs", 1) or [None])[-1]):
+        rotations = (rotate_passwords, rotate_secret, rotate_certificates)
+        for procedure in (upgrade, *rotations, replace_a_machine, lose_a_disk):
+            with queue_in_use(site, procedure.__name__):
                 procedure(site)
         restore(site, names_folder=False)
         restore(site, names_folder=True)
@@ -63,7 +61,7 @@ def connect(site):
 
 
 @contextmanager
-def queue_in_use(site, name, pop):
+def queue_in_use(site, name):
     """A client pushes numbered jobs, and a worker pops them. None may be lost, and neither may wait for long."""
     numbers, pushed, popped, ends = itertools.count(), [], [], threading.Event()
     ends_pushing = threading.Event()
@@ -72,6 +70,9 @@ def queue_in_use(site, name, pop):
         time.sleep(THINK_S)
         client.lpush("jobs", job := f"{name} {next(numbers)}".encode())
         return job
+
+    def pop(client):
+        return (client.brpop("jobs", 1) or [None])[-1]
 
     def keep_calling(call, results, end):
         while not end.wait(THINK_S):
@@ -83,9 +84,6 @@ def queue_in_use(site, name, pop):
     def wait_for_jobs():
         count = len(popped)
         wait_until("jobs are done", lambda: len(popped) > count + 10)
-
-    def missing():
-        return {job for _, job in pushed[:]} - {job for _, job in popped[:]}
 
     producer = threading.Thread(target=keep_calling, args=(push, pushed, ends_pushing))
     worker = threading.Thread(target=keep_calling, args=(pop, popped, ends))
@@ -104,8 +102,7 @@ def queue_in_use(site, name, pop):
         ends.set()
         producer.join()
         worker.join()
-    with connect(site) as client:
-        lost = missing() - {*client.lrange("taken", 0, -1)}
+    lost = {job for _, job in pushed} - {job for _, job in popped}
     pause_s = max(after[0] - before[0] for each in (pushed, popped) for before, after in itertools.pairwise(each))
     print(f"{name}: {len(pushed)} jobs, {len(lost)} lost, longest pause {pause_s:.1f} s")
     assert not lost
@@ -133,7 +130,7 @@ def upgrade(site):
     steps = Section("operations/upgrades.md#Rolling upgrade")
     site.checkout = ROOT
     for machine in site.machines:
-        site.run(steps.code("raftkv settings"), machine)
+        site.run(steps.code("runuser"), machine)
     site.run(Section("operations/backups.md#Manual backups").blocks[0].replace(":7002", "10.0.0.2:7001"))
     rolling_restart(site)
     site.run(f"{steps.code('raftkv member verify')} --at 10.0.0.1:7001")

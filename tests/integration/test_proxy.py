@@ -1,15 +1,20 @@
 """deploy/haproxy.cfg during faults, and the client recipes of the manual on the production cluster."""
 
 import json
+import os
 import re
 import signal
 import subprocess
-from contextlib import ExitStack, chdir
+import sys
+from contextlib import ExitStack, chdir, contextmanager, suppress
+from datetime import timedelta
 
 import pytest
 import redis
+import rq
+from huey import RedisHuey
 
-from tests.integration.site import OPERATOR, PATIENCE_S, PROXY, ROOT, Section, Site
+from tests.integration.site import OPERATOR, PATIENCE_S, PROXY, ROOT, Section, Site, production
 from tests.support import node
 from tests.support.programs import provide
 from tests.support.waiting import wait_until
@@ -37,10 +42,11 @@ def connect(site):
 
 
 def test_the_recipes(site, tmp_path):
-    names = {"redis": redis}
+    names = {"redis": redis, "RedisHuey": RedisHuey}
     exec(site.translated(SENTINEL.blocks[0]), names)
     with connect(site) as proxied, names["leader"] as leader:
         assert [proxied.incr("n"), leader.incr("n")] == [1, 2]
+        assert eval(SENTINEL.row("huey")[0], names).pending_count() == 0
         assert proxied.role()[0] == b"master"
         with pytest.raises(redis.exceptions.NoPermissionError):
             proxied.flushall()
@@ -61,6 +67,64 @@ def test_the_recipes(site, tmp_path):
     command = ["node", "--input-type=module", "--eval", program]
     done = subprocess.run(command, cwd=packages, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert done.stdout.split() == ["3", "4", "5", "6"], done.stderr
+
+
+def test_app_needs_the_listed_grants(site):
+    lines = ["FLUSHDB", "KEYS *", "CLIENT LIST", "FT.TAGVALS i t", "FT.DROPINDEX i", "FT._LIST", "SORT l", "SORT_RO l"]
+    grants = re.findall(r"(?m)\| `(\+.*?)`", production("Create the cluster").text)
+    with connect(site) as client:
+        commands = [*map(str.split, lines), ["MODULE", "LIST"], ["RESTORE", "copy", 0, client.dump("drill")]]
+        for command in commands:
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command(*command)
+        site.run(f"raftkv call --at 10.0.0.1:7001 -- ACL SETUSER app {' '.join(grants)}")
+        for command in commands:
+            if command[0] == "FT.TAGVALS":
+                client.execute_command("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+            client.execute_command(*command)
+
+
+@contextmanager
+def rq_worker(site):
+    site.path(OPERATOR, "settings.py").write_text(site.translated(ONE_ADDRESS.blocks[0]))
+    _, *arguments = ONE_ADDRESS.code("rq worker").split()
+    with subprocess.Popen([sys.executable, "-m", "rq.cli", *arguments], process_group=0) as worker:
+        try:
+            yield
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(worker.pid, signal.SIGKILL)
+
+
+def check_rq(site):
+    with connect(site) as client:
+        queue = rq.Queue(connection=client)
+        jobs = [queue.enqueue(abs, -1), queue.enqueue_in(timedelta(seconds=1), abs, -2)]
+        wait_until("both jobs are done", lambda: [job.return_value(refresh=True) for job in jobs] == [1, 2])
+
+
+def check_redirect(site):
+    for _ in range(15):
+        listener = redis.Redis.from_url(url_of(site), ssl_ca_certs="ca.pem", protocol=2)
+        with listener, connect(site) as reader, listener.pubsub() as subscription:
+            number = listener.client_id()  # the subscription takes the same connection from the pool
+            subscription.subscribe("__redis__:invalidate")
+            assert subscription.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            reader.client_tracking_on(clientid=number)
+            reader.get("cached")
+            reader.set("cached", 1)
+            assert subscription.get_message(timeout=PATIENCE_S)["data"] == [b"cached"]
+
+
+def test_rq_and_redirected_tracking_work_after_a_rolling_restart(site):
+    with rq_worker(site):
+        check_rq(site)
+        check_redirect(site)
+        for machine in site.machines:
+            site.systemctl("restart", machine)
+            site.wait_ready(machine)
+            check_rq(site)
+        check_redirect(site)
 
 
 def test_clients_leave_a_member_without_a_quorum(site):
