@@ -47,6 +47,8 @@ export HYPOTHESIS_STORAGE_DIRECTORY := $(CACHE)/hypothesis
 export COVERAGE_FILE := $(CACHE)/coverage
 export PYTHONDONTWRITEBYTECODE := 1
 endif
+# DURATIONS=30 lists the 30 slowest tests of each run.
+PYTEST += $(if $(DURATIONS),--durations=$(DURATIONS))
 COVERAGE = "$(VENV)/bin/python" -m coverage
 COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 

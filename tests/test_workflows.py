@@ -34,8 +34,8 @@ def test_every_command_is_a_make_target():
 
 
 def test_ci_runs_the_targets_of_the_local_script():
-    steps = re.findall(r"(?m)^step make (.*)", (ROOT / ".ci/run").read_text("utf-8"))
-    assert set(CI_TARGETS) == {word for step in steps for word in step.split() if not word.startswith("--")}
+    steps = re.findall(r"(?m)^step make ([a-z -]*)", (ROOT / ".ci/run").read_text("utf-8"))
+    assert set(CI_TARGETS) == {word for step in steps for word in step.split()}
 
 
 def test_a_job_that_can_publish_needs_the_owners_variable_and_passing_tests():
