@@ -1,8 +1,8 @@
 """How long requests wait: when they are given up, and when long ones have to let short ones go first.
 
 Time does not count while this member was too busy to hear answers, or others too busy to give them. Otherwise clients
-would get -UNKNOWN while the answers lie in the sockets. These times add up: a long script keeps the leader busy first,
-and then its followers.
+would get -UNKNOWN while the answers lie in the sockets. These times add up: a long command can keep the leader busy
+first, and then its followers.
 """
 
 from __future__ import annotations
