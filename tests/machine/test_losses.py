@@ -190,6 +190,20 @@ def test_a_member_notices_a_new_attribute_without_running_user_code(caplog):
     assert_one_warning(caplog, "Validated.hits")
 
 
+def test_only_the_full_check_visits_all_items_of_a_large_value(caplog):
+    machine, row = machine_of(tuple[Item, ...]), (*[Item()] * losses.SAMPLE_ITEMS_MAX, Book())
+    store(machine, row)
+    assert not caplog.messages
+    with losses.EveryValue().checked():
+        store(machine, row)
+    assert_one_warning(caplog, "Book")
+
+
+def test_a_member_notices_a_subclass_at_the_end_of_a_long_mutable_row(caplog):
+    store(machine_of(list[Account]), [*[Account()] * losses.SAMPLE_ITEMS_MAX, Free()])
+    assert_one_warning(caplog, "Free")
+
+
 def test_a_member_goes_on_checking_a_sample(caplog):
     machine = after_the_first_values(machine_of(Item), Item())
     for _ in range(losses.SAMPLE_INTERVAL):

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from raftkv.machine.declared.decimals import encode
-from raftkv.machine.declared.losses import LossCheck, checks_every_value, outline_of
+from raftkv.machine.declared.losses import LossCheck, checks_every_value
 from raftkv.machine.declared.mutable_values import detached
 from raftkv.machine.declared.records import Adapter, adapter_for, from_record
 from raftkv.machine.declared.standard_types import TEXT_TYPES, contains
@@ -57,7 +57,7 @@ class EffectArguments:
         return argument
 
     def _report_losses(self, arguments: tuple[Any, ...], records: tuple[Any, ...]) -> None:
-        decode = msgspec.msgpack.decode
+        decode, outline_of = msgspec.msgpack.decode, self._losses.outline_of
         self._losses.compare_with(arguments, lambda: outline_of(self.as_annotated(decode(encode(records)))))
 
     def as_annotated(self, arguments: tuple[Any, ...]) -> tuple[Any, ...]:

@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, islice, repeat
 from types import MemberDescriptorType
 from typing import Any, Final, NamedTuple
 
@@ -36,6 +36,9 @@ FIRST_VALUES: Final = 100
 SAMPLE_INTERVAL: Final = 1999
 """A member checks the first values of each place, and then one in this many: a prime, so that workloads with a period
 cannot evade it."""
+
+SAMPLE_ITEMS_MAX: Final = 32
+"""Of a collection in a sampled value, so that a large one causes no pause. Each inner level has a quarter as many."""
 
 ATTRIBUTE_PARTS_MAX: Final = 1000
 """An attribute that is no field may refer to the whole program."""
@@ -70,8 +73,8 @@ checks_every_value: Final[Callable[[], object]] = _every_value.get
 
 
 class Outline(NamedTuple):
-    """An object at one moment. scalar: its value, if it has no parts. items: those of a dict alternate with its keys.
-    attributes: see `_summary`."""
+    """An object at one moment. scalar: its value, or the number of its items. items: the first ones. Those of a
+    dict alternate with its keys. attributes: see `_summary`."""
 
     cls: type
     scalar: Any = None
@@ -86,28 +89,35 @@ class LossCheck:
     is_due: Callable[[], object]
     """Counts a value, and returns whether to check it. Every write calls it, so it consists of built-in functions."""
 
-    def __init__(self, place: str) -> None:
+    def __init__(self, place: str, items_max: int | None = SAMPLE_ITEMS_MAX) -> None:
+        self._items_max = items_max
         self._place = place
         self._warnings: set[str] = set()
         self.check_next_values()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let a test copy its machine. From Python 3.14 on, these iterators cannot be copied."""
-        return LossCheck, (self._place,)
+        return LossCheck, (self._place, self._items_max)
 
     def check_next_values(self) -> None:
         later = chain.from_iterable(repeat(_ONE_INTERVAL))
         is_in_sample = chain(repeat(True, FIRST_VALUES), later)
         self.is_due = partial(next, map(_every_value.get, is_in_sample))  # the argument of `get` is its default
 
+    def outline_of(self, value: Any) -> Outline | None:
+        """Return None if there is none, for example at the end of the stack."""
+        with suppress(Exception):
+            return _outline(value, (), None if checks_every_value() else self._items_max)
+        return None
+
     def compare(self, given: Any, decoded: Any) -> None:
-        self.compare_with(given, lambda: outline_of(decoded))
+        self.compare_with(given, lambda: self.outline_of(decoded))
 
     def compare_with(self, given: Any, decoded: Callable[[], Outline | None]) -> None:
         every_value = _every_value.get()
         warnings = self._warnings if every_value is None else every_value.warnings
         with suppress(Exception):
-            before, after = outline_of(given), decoded()
+            before, after = self.outline_of(given), decoded()
             for loss in _losses(before, after, "") if before and after else ():
                 text = f"Storing {self._place} {loss}"
                 if text not in warnings and len(warnings) < WARNINGS_MAX:
@@ -118,14 +128,7 @@ class LossCheck:
 # ---- outlines
 
 
-def outline_of(value: Any) -> Outline | None:
-    """Return None if there is none, for example at the end of the stack."""
-    with suppress(Exception):
-        return _outline(value, ())
-    return None
-
-
-def _outline(value: Any, enclosing: tuple[int, ...]) -> Outline:
+def _outline(value: Any, enclosing: tuple[int, ...], items_max: int | None) -> Outline:
     cls = type(value)
     if cls in SCALAR_TYPES:
         return Outline(cls, value)
@@ -135,9 +138,13 @@ def _outline(value: Any, enclosing: tuple[int, ...]) -> Outline:
         return Outline(cls)
     enclosing = (*enclosing, id(value))
     others = _attributes_of(value)
-    fields = {name: _outline(others.pop(name), enclosing) for name in _fields_of(cls) if name in others}
-    items = tuple(_outline(each, enclosing) for each in _items_of(value))
-    return Outline(cls, None, items, fields, {name: _summary(each, enclosing) for name, each in others.items()})
+    fields = {name: _outline(others.pop(name), enclosing, items_max) for name in _fields_of(cls) if name in others}
+    size, first_items = _items_of(value, items_max)
+    first_items = list(first_items)
+    if not checks_every_value() and SCALAR_TYPES.issuperset(map(type, first_items)):
+        del first_items[SAMPLE_ITEMS_MAX:]
+    items = tuple(_outline(each, enclosing, items_max and max(1, items_max // 4)) for each in first_items)
+    return Outline(cls, size, items, fields, {name: _summary(each, enclosing) for name, each in others.items()})
 
 
 def _summary(value: Any, enclosing: tuple[int, ...]) -> list[Any]:
@@ -149,21 +156,26 @@ def _summary(value: Any, enclosing: tuple[int, ...]) -> list[Any]:
         if cls in SCALAR_TYPES or cls is bytearray:
             summary.append(bytes(part) if cls is bytearray else part if part == part else "NaN")
         elif cls in (set, frozenset):
-            summary.append((len(part), {each for each in part if type(each) in SCALAR_TYPES}))
+            is_comparable = len(part) <= ATTRIBUTE_PARTS_MAX and SCALAR_TYPES.issuperset(map(type, part))
+            summary.append(set(part) if is_comparable else len(part))
         elif issubclass(cls, enum.Enum | type | logging.Logger):
             summary.append(id(part))
         elif id(part) not in enclosing:
-            parts = [*_items_of(part), *chain.from_iterable(sorted(_attributes_of(part).items()))]
-            summary.append((list if cls is tuple else cls, len(parts)))
-            pending += parts[:ATTRIBUTE_PARTS_MAX]
+            size, items = _items_of(part, ATTRIBUTE_PARTS_MAX)
+            summary.append((list if cls is tuple else cls, size))
+            pending += chain(items, *sorted(_attributes_of(part).items()))
     return summary
 
 
-def _items_of(value: Any) -> Iterable[Any]:
+def _items_of(value: Any, count_max: int | None) -> tuple[int, Iterable[Any]]:
+    """Return the size of a collection, and its first items. Other objects have none."""
     if issubclass(type(value), dict):
-        return chain.from_iterable(dict.items(value))
+        return dict.__len__(value), chain.from_iterable(islice(dict.items(value), count_max))
     bases: tuple[Any, ...] = (list, tuple, deque)
-    return next((base.__iter__(value) for base in bases if issubclass(type(value), base)), ())
+    for base in bases:
+        if issubclass(type(value), base):
+            return base.__len__(value), islice(base.__iter__(value), count_max)
+    return 0, ()
 
 
 def _attributes_of(value: Any) -> dict[str, Any]:
@@ -238,7 +250,7 @@ def _has_changed(given: Outline, decoded: Outline) -> bool:
     before, after = given.scalar, decoded.scalar
     if given.cls is datetime and before.tzinfo is not after.tzinfo:
         return False
-    return len(given.items) != len(decoded.items) or (before != after and before == before)  # NaN differs from itself
+    return bool(before != after and before == before)  # NaN differs from itself
 
 
 def _is_utc(moment: datetime) -> bool:

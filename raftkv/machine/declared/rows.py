@@ -16,7 +16,7 @@ from msgspec import Raw, inspect
 
 from raftkv.machine.declared import decimals
 from raftkv.machine.declared.class_fields import annotations_in
-from raftkv.machine.declared.losses import LossCheck, Outline, checks_every_value, outline_of
+from raftkv.machine.declared.losses import LossCheck, Outline, checks_every_value
 from raftkv.machine.declared.mutable_values import RowCheck, check_same
 from raftkv.machine.declared.records import adapter_for, from_record
 from raftkv.machine.declared.standard_types import check_offsets, check_sortable, contains
@@ -133,6 +133,7 @@ class MutableRows(EncodedRows[K, V]):
         self._read = self._decode
         """Decodes a row for a command."""
 
+        self._losses = LossCheck(self._value_label, items_max=None)  # each write visits all items anyway
         self._check_row = RowCheck(self._losses.check_next_values).check
         self._has_post_init = _has_post_init(value_type)
 
@@ -144,7 +145,7 @@ class MutableRows(EncodedRows[K, V]):
         row = self._held[key] = self._read(self._values[key])
         self._undo_log.holders[self._name] = self
         if self._has_post_init and self._losses.is_due():
-            self._outlines[key] = outline_of(row)
+            self._outlines[key] = self._losses.outline_of(row)
         return row
 
     def get(self, key: K, default: Any = None) -> Any:
@@ -197,9 +198,9 @@ class MutableRows(EncodedRows[K, V]):
 
         def decoded() -> Outline | None:
             if copy is not None:
-                return outline_of(copy)
+                return self._losses.outline_of(copy)
             if checks_every_value() or not self._has_post_init:
-                return outline_of(self._read(encoded))
+                return self._losses.outline_of(self._read(encoded))
             return self._outlines.get(key) if encoded == self._values[key] else None
 
         self._losses.compare_with(self._held[key], decoded)
