@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from functools import cached_property
+from typing import TypedDict
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ import pytest
 import raftkv
 from raftkv.machine.declared import losses
 from raftkv.machine.nondeterminism import NondeterminismWarnings
+from raftkv.redis.extensions.value_types import value_type
 from raftkv.testing import Harness
 from raftkv.testing.conformance import check
 from tests.support.rows import entry, machine_of, store, write
@@ -152,6 +154,12 @@ def test_an_extension_reports_it_too(declared, stored, reply, text, caplog, with
     harness = Harness(extensions=[extension])
     assert [harness.invoke(step, "key") for _ in range(3)][-1] == reply
     assert_one_warning(caplog, text.partition(" into")[0])
+
+
+def test_an_extension_reports_an_unknown_key_of_a_typed_dict(caplog):
+    value = msgspec.defstruct("Value", [("sizes", TypedDict("Sizes", {"width": int}))])
+    value_type(value, "own.value", 1).to_chunks(value({"width": 1, "secret": 2}))
+    assert_one_warning(caplog, "drops keys of the dict in Value.sizes")
 
 
 def test_the_conformance_check_warns_and_passes(caplog, without_samples):

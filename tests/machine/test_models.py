@@ -199,10 +199,11 @@ def test_a_model_has_the_data_checksums_and_schema_of_a_dataclass():
     assert results(Office) == results(OfficeData)
 
 
-def test_a_typed_dict_has_sorted_keys_and_absent_keys_stay_absent():
+def test_a_typed_dict_has_sorted_keys_and_absent_keys_stay_absent(caplog):
     store(machine := machine_of(list[Options]), [{"size": 1, "price": Decimal(2)}])
     assert [*machine.rows[1][0]] == [*restarted(machine).rows[1][0]] == ["price", "size"]
     assert msgspec.msgpack.encode({"price": "2", "size": 1}) in [*machine.snapshot()][1]
+    assert not caplog.messages
 
 
 def test_each_instance_has_its_own_defaults():

@@ -213,13 +213,15 @@ def _losses(given: Outline, decoded: Outline, where: str) -> Iterator[str]:
         return
     fields = given.fields
     if given.cls is dict and decoded.fields:
-        fields = {key.scalar: each for key, each in zip(given.items[::2], given.items[1::2], strict=True)}
+        fields = _by_key(given)
         if fields.keys() - {*decoded.fields, *_encoded_names(decoded.cls)}:
             yield f"drops the keys of the dict{where} that are no fields of {declared}. Declare them, or leave them out"
+    elif given.cls is decoded.cls is dict and given.scalar > decoded.scalar:
+        yield f"drops keys of the dict{where}. Store only keys that its type declares, and that __post_init__ keeps"
     elif _has_changed(given, decoded):
         yield f"changes the {name}{where}. Give it the declared type, and do not overwrite it in __post_init__"
     else:
-        for pair in zip(given.items, decoded.items, strict=False):
+        for pair in _item_pairs(given, decoded):
             yield from _losses(*pair, where)
     if given.cls is datetime and given.scalar.tzinfo is not None and not _is_utc(given.scalar):
         yield f"drops the time zone of the datetime{where}. Store astimezone(UTC) of it, and the zone's name if needed"
@@ -228,6 +230,18 @@ def _losses(given: Outline, decoded: Outline, where: str) -> Iterator[str]:
     for attribute, summary in given.attributes.items():
         if summary != decoded.attributes.get(attribute):
             yield f"drops the attribute {name}.{attribute}. Declare it as a field, or compute it in a property"
+
+
+def _item_pairs(given: Outline, decoded: Outline) -> Iterable[tuple[Outline, Outline]]:
+    """Pair the items by position, or by their text keys, which a typed dict sorts."""
+    if given.cls is decoded.cls is dict and all(key.cls is str for key in (*given.items[::2], *decoded.items[::2])):
+        after = _by_key(decoded)
+        return [(each, after[key]) for key, each in _by_key(given).items() if key in after]
+    return zip(given.items, decoded.items, strict=False)
+
+
+def _by_key(of_dict: Outline) -> dict[Any, Outline]:
+    return {key.scalar: each for key, each in zip(of_dict.items[::2], of_dict.items[1::2], strict=True)}
 
 
 def _instead_of(cls: type, declared: str) -> str:
