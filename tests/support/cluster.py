@@ -9,7 +9,7 @@ Other members get their `Frontend` when the first client connects to them: `clus
     cluster = Cluster(voters=3)      three members. Clients talk to the first one, which leads
     cluster = Cluster(voters=3, version=14)    an upgrade that is not finished: version 14 is in force
     client = cluster.connect()
-    client.ask("SET a 1")            time passes until the reply is there
+    client.ask("SET a 1")            returns the reply
     cluster.add_group(2, [4, 5, 6])  a second group
     cluster.advance(100)             milliseconds
 """
@@ -439,8 +439,9 @@ class Cluster:
 
 
 class Client:
-    """The client's end of a connection. `call`, `ask` and `pipeline` send commands, and `wait` for their replies. A
-    test that asserts when a reply comes uses `send`, `Cluster.advance` and `receive`."""
+    """The client's end of a connection. `call`, `ask` and `pipeline` send commands, and return their replies. They
+    let time pass only with several shards, a member that is cut off, or a client that is blocked, polled or in a
+    procedure. Other tests use `send` and `wait`."""
 
     def __init__(self, cluster: Cluster, port: ClientPort) -> None:
         ours, theirs = socket.socketpair()
@@ -464,15 +465,21 @@ class Client:
 
     def call(self, *words: bytes) -> Any:
         self.send(list(words))
-        return self.wait()
+        return self._reply()
 
     def pipeline(self, *commands: str) -> list[Any]:
         """Send all commands at once, each written as a line. Return their replies."""
         self.send(*(command.encode().split() for command in commands))
-        return [self.wait() for _ in commands]
+        return [self._reply() for _ in commands]
 
     def ask(self, line: str) -> Any:
         return self.call(*line.encode().split())
+
+    def _reply(self) -> Any:
+        """A healthy shard needs no tick to answer an ordinary command, so waiting would hide a missing wake-up."""
+        cluster, connection, frontend = self._cluster, self.connection, self.connection.frontend
+        waits = connection.waiting is not None or connection in frontend.polling.clients or frontend.procedures._paused
+        return self.wait() if cluster.groups or cluster.cut_off or waits else self.receive()
 
     def wait(self, ms: int = 10_000) -> Any:
         """Return the next reply. Time passes until it is there, but at most `ms`."""
