@@ -139,7 +139,9 @@ def test_only_the_leader_is_ready_if_all_disks_are_full(three: Cluster) -> None:
     for replica in three.replicas.values():
         replica.disk_room.on_measured(is_enough=False)
     three.advance(100)
-    assert [problem(three, member) for member in (1, 2)] == ["", "the disk of this member is full"]
+    # The first leader may hand over before it hears that the others are full, too.
+    problems = {(replica.leads, problem(three, member)) for member, replica in three.replicas.items()}
+    assert problems == {(True, ""), (False, "the disk of this member is full")}
 
 
 @pytest.mark.long
