@@ -36,11 +36,15 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell lets its jobs in the background ignore Ctrl-C. The processes that tests start would inherit this."""
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_finish() -> None:
-    """Without this, Python looks for garbage among thousands of tests again and again. With the usual threshold, that
-    takes a sixth of the processor time of tests/frontend."""
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, Any, Any]:
+    """Keep the garbage collector away from the modules and the thousands of tests, which live until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import gc
 import graphlib
 import re
 from collections.abc import Callable, Iterator
@@ -141,13 +142,16 @@ def nodes(tree: ast.AST) -> list[ast.AST]:
     return list(ast.walk(tree))
 
 
-def imports(tree: ast.Module) -> Iterator[tuple[int, str]]:
+@functools.cache
+def imports(tree: ast.Module) -> list[tuple[int, str]]:
     """(line, dotted name) of everything imported; `from a import b` counts as a.b: b may be a module."""
+    found = []
     for node in nodes(tree):
         if isinstance(node, ast.Import):
-            yield from ((node.lineno, alias.name) for alias in node.names)
+            found += [(node.lineno, alias.name) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            yield from ((node.lineno, f"{node.module}.{alias.name}") for alias in node.names)
+            found += [(node.lineno, f"{node.module}.{alias.name}") for alias in node.names]
+    return found
 
 
 @functools.cache
@@ -160,10 +164,10 @@ def calls(tree: ast.Module) -> list[tuple[int, str]]:
     ]
 
 
-def dotted_names(tree: ast.Module) -> Iterator[tuple[int, str]]:
+@functools.cache
+def dotted_names(tree: ast.Module) -> list[tuple[int, str]]:
     """(line, dotted name) of all imports and attributes."""
-    yield from imports(tree)
-    yield from ((node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute))
+    return imports(tree) + [(node.lineno, ast.unparse(node)) for node in nodes(tree) if isinstance(node, ast.Attribute)]
 
 
 def part_of(path: str) -> str:
@@ -434,10 +438,11 @@ def one_envelope(path: str, tree: ast.Module) -> Iterator[Finding]:
 
 def finished(path: str, tree: ast.Module) -> Iterator[Finding]:
     """What is merged is finished: no stub, and no test that is skipped or expected to fail."""
+    last_names = {name.rpartition(".")[2] for name in SKIPS}  # unparsing every attribute is slow
     for node in nodes(tree):
         if isinstance(node, ast.Name) and node.id == "NotImplementedError":
             yield node.lineno, node.id
-        if isinstance(node, ast.Attribute) and ast.unparse(node) in SKIPS:
+        if isinstance(node, ast.Attribute) and node.attr in last_names and ast.unparse(node) in SKIPS:
             yield node.lineno, ast.unparse(node)
 
 
@@ -601,7 +606,8 @@ def test_nothing_is_left_to_do() -> None:
         f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
         for path in EVERYTHING
         for number, line in enumerate(path.read_text("utf-8").splitlines(), 1)
-        if any(word in line.split() or f"{word}:" in line for word in words)
+        for word in words
+        if word in line and (word in line.split() or f"{word}:" in line)
     ]
     assert not found, "\n".join(found)
 
@@ -623,10 +629,12 @@ def parsed(path: Path) -> ast.Module:
 
 @pytest.fixture(autouse=True, scope="module")
 def freed_trees() -> Iterator[None]:
-    """The trees have millions of objects, which would slow down every garbage collection in later tests."""
+    """The trees have millions of objects, which would slow down every garbage collection. They have no cycles."""
+    gc.disable()
     yield
-    for cached in (parsed, nodes, calls):
+    for cached in (parsed, nodes, imports, calls, dotted_names):
         cached.cache_clear()
+    gc.enable()
 
 
 def check(rule: Rule, files: list[Path]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from random import Random
 from typing import Any
 
@@ -252,6 +253,8 @@ MISSING = frozenset({b"module|load", b"module|loadex", b"module|unload", b"memor
 
 OWN_WORDS = (b"summary", b"complexity", b"history", b"notes")
 
+FLAGS = {"redis_enable_debug_command": "yes", "redis_default_extensions": "no"}
+
 
 @pytest.fixture(scope="module")
 def redis_port() -> Iterator[int]:
@@ -268,15 +271,22 @@ def resp3(request: pytest.FixtureRequest) -> bool:
 def pair(redis_port: int, resp3: bool, make_cluster: Callable[..., Cluster]) -> Iterator[tuple[RespConnection, Client]]:
     """A connection to redis-server and one to raftkv, with the same protocol version and without modules."""
     with RespConnection(redis_port, protocol=3 if resp3 else 2) as theirs:
-        yield theirs, make_cluster(redis_enable_debug_command="yes", redis_default_extensions="no").connect(resp3)
+        yield theirs, make_cluster(**FLAGS).connect(resp3)
+
+
+@pytest.fixture(scope="module")
+def shared_cluster() -> Iterator[Cluster]:
+    """One member for all of `LINES`, as there is one redis-server. Each line gets new connections."""
+    with closing(Cluster(**FLAGS)) as made:
+        yield made
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("line", LINES.strip().splitlines())
-def test_the_same_reply(pair: tuple[RespConnection, Client], line: str) -> None:
-    theirs, ours = pair
+def test_the_same_reply(redis_port: int, shared_cluster: Cluster, resp3: bool, line: str) -> None:
     args = [arg.encode() for arg in shlex.split(line)]
-    assert ours.call(*args) == theirs.call(*args)
+    with RespConnection(redis_port, protocol=3 if resp3 else 2) as theirs, shared_cluster.connected(resp3) as ours:
+        assert ours.call(*args) == theirs.call(*args)
 
 
 def shared(specs: Any) -> dict[bytes, Any]:

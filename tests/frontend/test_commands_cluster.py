@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -71,14 +72,22 @@ def redis_port() -> Iterator[int]:
         yield port
 
 
+@pytest.fixture(scope="module")
+def shared_cluster() -> Iterator[Cluster]:
+    """For tests that change nothing but their connection."""
+    with closing(Cluster(client_routing="redirect")) as made:
+        yield made
+
+
 @pytest.fixture(params=[False, True], ids=["resp2", "resp3"])
 def pair(
-    redis_port: int, request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster]
+    redis_port: int, request: pytest.FixtureRequest, shared_cluster: Cluster
 ) -> Iterator[tuple[RespConnection, Client]]:
     """A connection to redis-server and one to raftkv, with the same protocol version. Each server is a cluster of one
     node with all slots."""
-    with RespConnection(redis_port, protocol=3 if request.param else 2) as theirs:
-        yield theirs, make_cluster(client_routing="redirect").connect(request.param)
+    resp3 = request.param
+    with RespConnection(redis_port, protocol=3 if resp3 else 2) as theirs, shared_cluster.connected(resp3) as ours:
+        yield theirs, ours
 
 
 @pytest.mark.slow

@@ -510,6 +510,7 @@ async def test_the_process_is_left_as_it_is(opened: Callable[..., Any]) -> None:
     async with opened():
         assert state() == before
     assert state() == before
+    gc.freeze()
 
 
 @pytest.mark.slow

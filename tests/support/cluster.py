@@ -19,8 +19,9 @@ from __future__ import annotations
 import logging
 import socket
 from collections import defaultdict
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache, partial
 from itertools import combinations
 from random import Random
 from types import SimpleNamespace
@@ -59,6 +60,12 @@ KEPT_EVENTS = (ConsistencyVerdict, MoveChanged, StateDifference, WrongClock)
 FOR_FRONTEND = FOR_SUBSCRIBERS | FOR_PROCEDURES | {HealthReport}
 
 CLUSTER_ID = "00c0ffee00c0ffee"
+
+
+@cache
+def _load_settings(**flags: str) -> Settings:
+    """Settings are immutable, so all members with the same flags share them."""
+    return config.load(None, {}, flags)
 
 
 class Log(MemberLogger):
@@ -157,9 +164,9 @@ class Cluster:
     def _settings_of(self, member: int) -> Settings:
         own = {"id": str(member), "port": str(7000 + member), "peer-port": str(8000 + member)}
         if member not in self.groups:
-            return config.load(None, {}, own | self._flags)
+            return _load_settings(**own | self._flags)
         flags = {name: text for name, text in self._flags.items() if name != "members"}
-        return config.load(None, {}, own | flags | {"group": str(self.groups[member][0]), "join": "127.0.0.1:8001"})
+        return _load_settings(**own | flags | {"group": str(self.groups[member][0]), "join": "127.0.0.1:8001"})
 
     def add_group(self, group: int, members: list[int]) -> None:
         """Start a further group, whose first member leads. Return when all members know of each other."""
@@ -312,6 +319,16 @@ class Cluster:
         if db:
             assert client.ask(f"SELECT {db}") == OK
         return client
+
+    @contextmanager
+    def connected(self, resp3: bool = False) -> Iterator[Client]:
+        """Connect a client, and disconnect it afterwards. For tests that share a cluster."""
+        client = self.connect(resp3)
+        try:
+            yield client
+        finally:
+            client.connection.close("test is over")
+            self.forget_closed_clients()
 
     def forget_closed_clients(self) -> None:
         for client in self.clients:
