@@ -593,7 +593,7 @@ def import_graph(sources: dict[str, ast.Module]) -> dict[str, set[str]]:
     return graph
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_everything_is_finished() -> None:
     check(finished, EVERYTHING)
 

@@ -397,8 +397,8 @@ def parsed(loadgen: Path, protocol: str, data: bytes, chunk: int) -> dict[str, i
     return result
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("data", "replies", "errors", "nils"), RESP_REPLIES)
-@pytest.mark.slow
 def test_resp_replies_however_cut(loadgen: Path, data: bytes, replies: int, errors: int, nils: int) -> None:
     for chunk in range(1, len(data) + 1):
         found = parsed(loadgen, "resp", data, chunk)
@@ -425,7 +425,7 @@ def test_not_resp_at_all_ends_the_run(loadgen: Path) -> None:
     assert b"not a RESP reply" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_grpc_answers_however_cut(loadgen: Path) -> None:
     for chunk in range(1, len(GRPC_ANSWERS) + 1):
         found = parsed(loadgen, "grpc", GRPC_ANSWERS, chunk)
@@ -501,6 +501,7 @@ def in_time_wait(port: int) -> set[str]:
     return set(re.findall(rf"(\S+) \w+:{port:04X} 06 ", Path("/proc/net/tcp").read_text()))
 
 
+@pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("pause_s", [0, 0.001])
 def test_each_request_can_have_its_own_connection(loadgen: Path, pause_s: float) -> None:

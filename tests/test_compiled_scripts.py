@@ -141,7 +141,7 @@ def evaluated(operator, arguments, steps_max, rules, bytes_left):
 
 
 @pytest.mark.parametrize("name", ["concatenate", "construct"])
-@pytest.mark.parametrize("count", [2, 7, 8, 16, 17])
+@pytest.mark.parametrize("count", [2, *(pytest.param(count, marks=pytest.mark.long) for count in (7, 8, 16, 17))])
 def test_operators_take_the_same_steps_and_memory(name: str, count: int) -> None:
     python, native = compiled.NATIVE_VERSIONS[name]
     for first, other in product(OPERANDS, repeat=2):

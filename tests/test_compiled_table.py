@@ -137,6 +137,7 @@ def traced_bytes(work):
         tracemalloc.stop()
 
 
+@pytest.mark.long
 def test_all_copies_of_strings_are_freed():
     def work():
         random, table, views = Random(1), HashTable(copies_strings=True), []
@@ -184,6 +185,7 @@ for has_view in (False, True):
 """
 
 
+@pytest.mark.long
 def test_a_write_without_memory_changes_nothing():
     """In a process of its own, because allocations fail in all threads."""
     subprocess.run([sys.executable, "-c", FAILING_ALLOCATIONS], check=True, timeout=60, cwd=Path(__file__).parents[1])

@@ -71,6 +71,7 @@ def test_without_a_package_source_make_prints_one_command_that_provides_everythi
     assert host.run(host.launchers / "redis-server").stdout == "v=7.0.11\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", [["quick", "ARGS=tests/raft"], ["test", "ARGS=tests/raft"], ["test-standalone"]])
 def test_some_tests_run_although_programs_are_missing(host, target):
     host.script("bin/cc", "")
@@ -105,6 +106,7 @@ def test_a_program_is_downloaded_once_and_repaired_when_it_is_damaged(host):
     assert host.run(host.launchers / "redis-cli", "a  b").stdout == "v=7.0.15 a  b\n"
 
 
+@pytest.mark.long
 def test_a_wrong_version_is_removed_and_conda_forge_is_tried(host):
     host.apt_has_redis("8.0.2")
     assert "another version" in host.run(*PROVIDE, "redis").stderr

@@ -350,7 +350,7 @@ trio.run(LocalCluster([member], Console(soft_wrap=True), command=(sys.executable
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_members_do_not_outlive_a_killed_parent(tmp_path: Path) -> None:
     script = tmp_path / "member.py"
     script.write_text("import os; print('pid', os.getpid(), flush=True)\n" + STUBBORN)

@@ -183,6 +183,7 @@ def sees_spanning(monkeypatch, percent):
     monkeypatch.setattr(move, "watch", lambda *_: move.Findings(100, Finding("MGET a b", percent)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["spread --db 0", "move --db 0 --slots 0-99 --to 3", "move --db 0 --prefix a --to 3"])
 def test_without_a_terminal_a_slower_placement_gets_a_warning_and_goes_on(cluster, monkeypatch, line):
     sees_spanning(monkeypatch, 6)

@@ -86,7 +86,7 @@ def test_only_the_share_of_a_new_group_moves_and_ranges_stay_few():
     assert len(runs(owners)) <= 121
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_any_division_becomes_even_with_the_fewest_moves(seed):
     generator, owners = random.Random(seed), WHOLE

@@ -15,7 +15,7 @@ from tests.support.moving import SPREAD
 from tests.support.replies import says
 from tests.support.views import STEERED, use_shortest_slices, views_at
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 FIND = "LOOKUP.FIND u: red"
 BOTH = [b"u:{a}", b"u:{b}"]
@@ -66,7 +66,6 @@ def test_shards_with_keys_keep_their_views_without_queries(cluster):
     assert views_at(cluster, 2) == views[1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", ["LOOKUP.DROP u: red", "FLUSHDB", "FLUSHALL"])
 def test_a_drop_reaches_all_shards(cluster, line):
     cluster.advance(1500, 100)
@@ -80,7 +79,6 @@ def test_a_shard_that_is_down_gives_an_error(cluster):
     assert says(run(cluster, FIND), "CLUSTERDOWN", "group 2")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("move", ["1 SLOTS 9000 16383", "2 SLOTS 1 8000"])
 def test_a_result_from_before_a_move_is_not_used(cluster, move):
     cluster.open(2)

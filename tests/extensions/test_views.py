@@ -249,6 +249,7 @@ def test_views_count_as_data_and_full_memory_allows_only_drops(cluster):
     assert client.ask("LOOKUP.DROP u:") == OK
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "is_allowed"),
     [

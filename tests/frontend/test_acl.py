@@ -379,6 +379,7 @@ def test_changes_at_the_same_time_are_all_kept(make_cluster: MakeCluster) -> Non
     assert sorted(shown[7].split()) == [b"~key0", b"~key1", b"~key2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["acl setuser operator -acl", "acl deluser operator"])
 def test_a_change_is_not_tried_again_without_the_right_to_it(make_cluster: MakeCluster, change: str) -> None:
     """Two operators take each other's rights away. The one whose change comes first wins."""
@@ -590,6 +591,7 @@ def test_a_file_founds_the_users_of_a_new_cluster(make_cluster: MakeCluster, tmp
     assert admin.ask("acl users") == [b"admin", b"default", b"new"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["eval return(1) 0", "raft.once SESSION 1 eval return(1) 0"])
 def test_scripts_wait_until_the_users_of_the_file_are_in_the_log(make_cluster: MakeCluster, line: str) -> None:
     cluster = make_cluster(voters=3)

@@ -229,6 +229,7 @@ def test_a_read_notices_a_change_between_its_rounds(three, gate, at) -> None:
     assert client.wait() == [None, b"1"]
 
 
+@pytest.mark.long
 def test_a_read_that_has_to_lock_stops_no_other_read(three, gate) -> None:
     client, reader = three.connect(at=2), three.connect(at=5)
     gate.run_until(Commit, client, "MULTI", "EVAL_RO return(1) 1 b", "GET a", "EXEC")
@@ -266,6 +267,7 @@ def test_clients_of_one_pass_wait_for_each_other_only_briefly(three, gate, at) -
     assert [client.is_silent for client in clients] == [True, False, True, False]
 
 
+@pytest.mark.long
 def test_requests_get_a_key_in_the_order_of_their_arrival(three, gate) -> None:
     gate.run_until(Commit, three.connect(at=3), "MSET a 0 b 0")
     lines = ["MSET b 1 c 1", "GETSET b 2", "MSET b 3 c 3", "GET b", "FLUSHDB"]
@@ -275,6 +277,7 @@ def test_requests_get_a_key_in_the_order_of_their_arrival(three, gate) -> None:
     assert three.keys_at(1, 0) == []
 
 
+@pytest.mark.long
 def test_a_transaction_does_not_overtake_an_older_one(three, gate) -> None:
     gate.run_until(Commit, three.connect(at=3), "MSET a 0 b 0")
     older, newer = send(three, 2, "MSET b 1 {b}x 1 c 1"), send(three, 2, "MSET {b}x 2 a 2")
@@ -295,6 +298,7 @@ def test_fifty_clients_with_the_same_keys_all_get_on(three) -> None:
     assert_all_over(three)
 
 
+@pytest.mark.long
 def test_a_waiting_client_gets_nothing_from_a_locked_key(three, gate) -> None:
     client = three.connect(at=3)
     assert client.ask("RPUSH {b}from old") == 1
@@ -306,6 +310,7 @@ def test_a_waiting_client_gets_nothing_from_a_locked_key(three, gate) -> None:
     assert [[client.wait() for _ in range(4)][-1], waiter.wait(), late.is_silent] == [[1, 1], [b"b", b"job"], True]
 
 
+@pytest.mark.long
 def test_a_locked_key_is_not_evicted(three, gate) -> None:
     client, leader = three.connect(at=3), three.replicas[1]
     assert client.ask("MSET b 1 {b}x 1") == OK
@@ -315,6 +320,7 @@ def test_a_locked_key_is_not_evicted(three, gate) -> None:
     assert three.keys_at(2, 0) == [b"b"]
 
 
+@pytest.mark.long
 def test_a_lock_in_flight_counts_also_behind_an_entry_of_deletions(three, monkeypatch) -> None:
     leader, used = three.replicas[1], KeySet(0, [b"b"])
     locking, proposer = leader.groups.routing.locking, leader._proposer
@@ -365,6 +371,7 @@ def test_leaders_finish_for_a_member_that_is_gone(three, gate, stop, value, is_k
     assert_all_over(three)
 
 
+@pytest.mark.long
 def test_a_late_decision_does_not_follow_an_abort(three, gate) -> None:
     gate.run_until(Decide, client := three.connect(at=3), "MULTI", "INCR a", "INCR b", "EXEC")
     assert_all_over(three)
@@ -373,6 +380,7 @@ def test_a_late_decision_does_not_follow_an_abort(three, gate) -> None:
     assert client.ask("MGET a b") == [b"1", b"1"]
 
 
+@pytest.mark.long
 def test_a_member_that_comes_late_says_that_the_command_takes_effect(three, gate) -> None:
     gate.run_until(Commit, client := three.connect(at=3), "MSET a 1 b 1")
     assert_all_over(three)
@@ -418,6 +426,7 @@ def test_a_branch_without_keys_locks_nothing() -> None:
     assert (0 in applied, 0 in Locks([none])) == (False, False)
 
 
+@pytest.mark.long
 def test_a_long_pipeline_takes_one_round(three) -> None:
     client, before = three.connect(at=2), entries(three)
     assert client.pipeline(*["INCR a", "INCR b", "INCR c"] * 100) == [n for n in range(1, 101) for _ in range(3)]
@@ -445,6 +454,7 @@ def test_long_pipelines_put_each_key_where_a_single_command_finds_it(three, odd)
     assert spread.ask("GET {k1}x") == (b"1" if "{" in odd else None)
 
 
+@pytest.mark.long
 def test_a_pipeline_is_cut_at_what_cannot_join_a_transaction(three) -> None:
     run = ["INCR a", "INCR b"] * 3
     lines = [*run, "EVAL return(redis.call('INCR','a')) 1 a", *run, "RENAMENX a b", "SELECT 1", *run, "SELECT 0", *run]

@@ -162,6 +162,7 @@ def test_workers_drain_a_queue_when_all_disks_are_full(make_cluster):
     assert worker.wait() == [b"q", b"job"]
 
 
+@pytest.mark.long
 def test_a_short_slow_sync_disconnects_nobody(make_cluster):
     cluster = make_cluster(voters=3)
     worker, producer = block(cluster, "BLPOP q 0"), cluster.connect()
@@ -176,6 +177,7 @@ def test_a_short_slow_sync_disconnects_nobody(make_cluster):
     assert worker.wait() == [b"q", b"job"]
 
 
+@pytest.mark.long
 @WITH_BOTH
 def test_a_queue_in_another_shard_loses_nothing(groups, fault):
     served, producer = block(groups, "BLPOP q 0", db=1), groups.connect(db=1)

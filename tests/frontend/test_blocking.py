@@ -22,7 +22,7 @@ NULL = NullArray()
 Make = Callable[..., Cluster]
 
 
-@pytest.fixture(params=[1, 2], ids=["leader", "follower"])
+@pytest.fixture(params=[pytest.param(1, marks=pytest.mark.long), 2], ids=["leader", "follower"])
 def cluster(make_cluster: Make, request: pytest.FixtureRequest) -> Cluster:
     """Three members. Clients talk to the leader, or to a follower."""
     return make_cluster(voters=3, at=request.param)

@@ -28,7 +28,7 @@ from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import read_reply
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 KEYS = ["a", "b"]
 STREAMS = ["s", "t"]
@@ -188,7 +188,6 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
     return wrong
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_cache_stays_stale(seed: int) -> None:
     assert stale_values(seed) == []
@@ -229,13 +228,11 @@ def test_the_checker_finds_commands_that_only_could_block(monkeypatch: pytest.Mo
     assert any(stale_values(seed) for seed in range(SEEDS))
 
 
-@pytest.mark.long
 def test_the_checker_finds_blocked_reads_whose_keys_have_left_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tracking, "on_blocked", lambda self, *_: self.on_answered())
     assert any(stale_values(seed) for seed in range(SEEDS))
 
 
-@pytest.mark.long
 def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tracking, "on_untracked", lambda *_: None)
     assert any(stale_values(seed) for seed in range(SEEDS))

@@ -9,7 +9,7 @@ from raftkv.redis.rdb.functions import libraries_payload
 from tests.support.cluster_nodes import LIBRARY, call, call_all, two_shards, words_of
 from tests.support.replies import says
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 KEYS = "EVAL \"return redis.call('KEYS', '*')\" 0"
 RUN = "EVAL 'return redis.call(unpack(ARGV))'"
@@ -40,7 +40,6 @@ def stored(cluster):
 # ---- flushes
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["FLUSHDB"], ["MULTI", "FLUSHALL", "EXEC"], [f"{RUN} 0 FLUSHDB"]])
 def test_a_flush_empties_only_the_shard_of_a_master(cluster, nodes, lines):
     assert any(says(reply, "READONLY") for reply in call_all(nodes[4], *lines))
@@ -57,14 +56,12 @@ def test_a_master_without_slots_flushes_no_other_shard(cluster, nodes):
     assert stored(cluster) == [[], [b"a", b"b"]]
 
 
-@pytest.mark.long
 def test_a_cross_shard_transaction_cannot_flush(cluster, nodes):
     assert says(call_all(nodes[3], "MULTI", "MSET d 1 c 1", "FLUSHDB", "EXEC")[-1], "EXECABORT")
     assert stored(cluster) == [[b"b"], [b"a"]]
     assert call_all(nodes[3], "MULTI", "MSET d 1 c 1", "EVAL 'return 1' 0", "EXEC")[-1] == [OK, 1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("first", ["CLIENT SETNAME raftkv", "SELECT 1"])
 def test_clients_that_know_no_slots_flush_the_cluster(cluster, nodes, first):
     assert call_all(nodes[4], first, "FLUSHALL") == [OK, OK]
@@ -74,7 +71,6 @@ def test_clients_that_know_no_slots_flush_the_cluster(cluster, nodes, first):
 # ---- functions
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("padding", [0, 2000])
 def test_all_masters_change_a_library_at_the_same_time(cluster, nodes, padding):
     text = LIBRARY.encode() + b" " * padding
@@ -164,7 +160,6 @@ def test_marked_commands_keep_permissions_and_tracking(cluster, nodes):
     assert stored(cluster) == [[b"b"], []]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("other", ["MSET b 10 a 10", "RAFT.GROUP MOVE 0 1", "RAFT.GROUP MOVE 0 1 SLOTS 15000 16000"])
 def test_no_write_of_such_a_script_is_lost(cluster, nodes, other):
     """A script arrives in each step of a cross-shard transaction, or of a move."""

@@ -14,7 +14,7 @@ from raftkv.sharding.scripts.entries import KeepScripts
 from raftkv.wire.peer import Publications
 from tests.support.replies import says
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 def sha(text: str) -> str:
@@ -60,7 +60,6 @@ def test_evalsha_works_for_any_key_at_any_member(shards) -> None:
         assert [client.ask(f"EVALSHA_RO {sha(READ)} 1 {key}") for key in "abc"] == [1, 1, 1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_transaction", [False, True])
 def test_the_cache_changes_in_the_order_of_a_clients_commands(shards, is_transaction) -> None:
     client = shards.connect(at=5)
@@ -100,7 +99,6 @@ def test_a_user_needs_no_permission_for_eval(shards) -> None:
     assert says(client.ask(f"EVALSHA {sha(TELL)} 1 a x"), "can't run this command")
 
 
-@pytest.mark.long
 def test_scripts_reach_a_new_shard_and_outlive_their_first_one(shards) -> None:
     client = shards.connect(at=2, db=1)
     assert client.pipeline("SCRIPT FLUSH", "RAFT.GROUP MOVE 1 3", f"{EVAL} n") == [OK, OK, 1]
@@ -128,7 +126,6 @@ def test_a_move_does_not_bring_back_a_flushed_script(shards, monkeypatch) -> Non
     assert client.ask(f"{EXISTS} {sha(READ)}") == [0, 0]
 
 
-@pytest.mark.long
 def test_while_a_shard_is_down(shards) -> None:
     client = shards.connect(at=2)
     assert client.ask(f"EVAL {READ} 1 a") == 0
@@ -153,7 +150,6 @@ def test_a_snapshot_has_the_generation() -> None:
     assert restored.generation == 3
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("resp3", [False, True])
 def test_one_clients_messages_keep_their_order(shards, monkeypatch, resp3) -> None:
     subscribers = [shards.connect(at=at) for at in (1, 2, 4, 5, 7)]

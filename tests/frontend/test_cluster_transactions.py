@@ -87,7 +87,8 @@ class ClusterClient:
             break
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
 def test_transactions_are_atomic_during_moves_and_failovers(make_cluster, batched, seed):
     chance, outcomes = Random(seed), Counter()
     cluster = make_cluster(voters=3, client_routing="redirect")

@@ -32,7 +32,7 @@ REFUSED = [
     *({"redirect", each} for each in ("follower", *SHARDED)),
 ]
 PAIRS = [pair for pair in map(set, combinations(TRAITS, 2)) if pair not in [*REFUSED, SHARDED] and not pair <= SCRIPTS]
-QUICK_WAYS = [{"mixed case"}, {"restricted", "script"}, {"undeclared"}, {"cross-shard"}]
+QUICK_WAYS = [{"restricted", "script"}]
 WAYS = [
     *({each} for each in TRAITS),
     *PAIRS,
@@ -152,6 +152,8 @@ def redis_port():
 
 
 @pytest.mark.redis
-@pytest.mark.parametrize("way", [set(), *(way for way in WAYS if way <= CONTAINERS)], ids=name_of)
+@pytest.mark.parametrize(
+    "way", [set(), *(pytest.param(way, marks=pytest.mark.long) for way in WAYS if way <= CONTAINERS)], ids=name_of
+)
 def test_commands_transactions_and_scripts_look_as_in_redis(observe, redis_port, way):
     assert_same(way | {"redis"}, observe(way), OfRedis(redis_port, way).columns())

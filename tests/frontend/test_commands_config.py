@@ -183,7 +183,7 @@ def test_applications_can_set_names_that_have_no_effect_here(client: Client, nam
     assert get(client, name) == {name: value}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", [name for name, each in NAMES.items() if each.is_changeable])
 def test_every_changeable_setting_accepts_its_present_value(client: Client, cluster: Cluster, name: str) -> None:
     cluster.advance(100)  # until all members have the newest machine version

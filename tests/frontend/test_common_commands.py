@@ -237,6 +237,7 @@ def test_scripts_that_only_another_shard_runs_share_an_entry(sharded):
     assert log.last_index == before + 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["EVAL return(1) 1 k{a}", "MULTI|EVAL return(1) 1 k{a}|EXEC"])
 def test_the_shard_that_runs_a_new_script_takes_it_for_long(sharded, monkeypatch, line):
     clients, costs = logged_in(sharded, USERS["prefix"]), []

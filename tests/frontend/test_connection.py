@@ -196,7 +196,7 @@ def test_a_client_disconnects_in_the_middle_of_a_huge_reply(desk: Desk, client: 
     assert not cluster.frontend.polling.clients
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_pieces_wait_for_a_client_that_reads_slowly(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,8 @@ from tests.support.cluster_nodes import call, call_all
 from tests.support.moving import SPREAD
 from tests.support.observing import CALL, statistics
 
+pytestmark = pytest.mark.long
+
 
 class Members:
     """A connection to each member of a cluster, in which every command is slow."""
@@ -117,7 +119,6 @@ def test_a_search_is_logged_in_place_of_its_slow_internal_read(members):
     assert members.clients_of_slow(b"QUERYVIEW") == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("setup", "line"),
     [

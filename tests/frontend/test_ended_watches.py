@@ -6,6 +6,8 @@ import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK
 
+pytestmark = pytest.mark.long
+
 ENDINGS = {
     "unwatch": ["UNWATCH"],
     "discard": ["MULTI", "DISCARD"],
@@ -39,7 +41,6 @@ def commit(client):
     return client.pipeline("MULTI", "SET b 1", "EXEC")[-1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_pipelined", [False, True])
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_a_live_watch_outlasts_ended_ones(cluster, monkeypatch, ending, is_pipelined) -> None:

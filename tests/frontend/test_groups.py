@@ -120,6 +120,7 @@ def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
     assert says(groups.connect(at=6, db=1).ask("FCALL put 1 n"), "not found")
 
 
+@pytest.mark.long
 def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
     client = groups.connect(at=1, db=1)
     assert client.ask("EVAL return(7) 0") == 7

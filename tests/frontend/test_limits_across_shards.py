@@ -7,6 +7,8 @@ from tests.support.limits import lower_transaction_limits
 from tests.support.moving import SPREAD
 from tests.support.replies import says
 
+pytestmark = pytest.mark.long
+
 NUMBERS = " ".join(map(str, range(1000)))
 MOVE_JOB = "return(redis.call('RPUSH',KEYS[2],redis.call('LPOP',KEYS[1])))"
 

@@ -8,7 +8,7 @@ from tests.redis_machine.backlogs import BASE, COUNT, use_small_base
 from tests.support.moving import SPREAD
 from tests.support.replies import says
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 MOVE_ALL = b"while redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) do for _ = 1, 50 do end end return 1"
 MOVE_ONE = b"for _ = 1, 1000 do end return redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) and 1"

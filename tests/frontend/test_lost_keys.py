@@ -27,7 +27,7 @@ from tests.frontend.test_lost_groups import cluster as cluster
 from tests.frontend.test_moments import DATE_MS, Recording, entries_with
 from tests.support.archives import values_in
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture
@@ -73,7 +73,6 @@ def partial_backup(recording, survivors, restore=None):
     return path
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("lost", "key"), [(1, b"b"), (2, b"c")])
 def test_a_transaction_that_is_open_at_the_end_of_the_archive_is_completed(cluster, recording, prepared, lost, key):
     archive_up_to(recording, lost, prepared[lost])
@@ -86,7 +85,6 @@ def test_a_transaction_that_is_open_at_the_end_of_the_archive_is_completed(clust
         assert [sent.argv[1:] for sent in keys.torn] == [[b"a", b"2"]]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("witness", [None, 1, 2])
 def test_a_transaction_counts_if_any_group_has_committed_it(cluster, recording, prepared, witness):
     for group, index in prepared.items():

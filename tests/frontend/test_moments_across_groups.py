@@ -33,7 +33,7 @@ from tests.frontend.test_across_groups import protocol as protocol
 from tests.frontend.test_across_groups import three as three
 from tests.frontend.test_moments import DEEP, Recording, entries_with
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 MEMBERS = (2, 5, 7)
 COUNT = ("MULTI", "INCR a", "INCR b", "INCR c", "EXEC")
@@ -84,7 +84,6 @@ def history(directory, capsys, *keys: str) -> list[tuple[str, str]]:
 # ---- restores
 
 
-@pytest.mark.long
 def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tmp_path):
     assert client.pipeline(*COUNT)[-1] == [1] * 3
     fail(three, client, *COUNT[1:-1])
@@ -99,7 +98,6 @@ def test_no_cut_has_half_of_a_transaction(protocol, three, client, recording, tm
         assert len({*values(state(tmp_path, before=name)).values()}) == 1
 
 
-@pytest.mark.long
 def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, recording, tmp_path, capsys):
     other = three.connect(at=3)
     assert [client.ask("WATCH a"), other.ask("INCRBY a 0"), other.ask("WATCH b")] == [OK, 0, OK]
@@ -114,7 +112,6 @@ def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, rec
         state(tmp_path, before="DEL")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("stop", "number"), [(Decide, 0), (Commit, 1)])
 def test_each_group_alone_asks_the_decider(gate, client, recording, tmp_path, capsys, stop, number):
     gate.run_until(stop, client, *COUNT)
@@ -126,7 +123,6 @@ def test_each_group_alone_asks_the_decider(gate, client, recording, tmp_path, ca
     assert "only shard 3 knows" in capsys.readouterr().err
 
 
-@pytest.mark.long
 def test_a_file_of_one_group_keeps_no_lock(three, gate, client, tmp_path, capsys):
     gate.run_until(Commit, client, *COUNT)
     file = Source(Recording(three, tmp_path, MEMBERS).archives[2].backups[0].path, Fetcher(), False)
@@ -134,7 +130,6 @@ def test_a_file_of_one_group_keeps_no_lock(three, gate, client, tmp_path, capsys
     assert "only shard 3 knows" in capsys.readouterr().err
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("stop", [Decide, Commit])
 def test_a_watched_key_has_its_deadline(gate, client, recording, tmp_path, stop):
     assert client.pipeline("EXPIRE c 1000", "WATCH c") == [1, OK]
@@ -152,7 +147,6 @@ def test_keys_that_are_not_wanted_stay_until_their_transaction_is_executed(gate,
     assert values(state(tmp_path, trim=Wanted(lambda key: len(key) == 1).trim)).items() >= {("b", 7), ("c", 8)}
 
 
-@pytest.mark.long
 def test_a_decider_without_keys_is_asked(three, gate, client, recording, tmp_path):
     gate.run_until(Commit, client, *COUNT)
     three.connect(at=1).send(b"RAFT.GROUP MOVE 0 1 SLOTS 10000 16383".split())
@@ -163,7 +157,6 @@ def test_a_decider_without_keys_is_asked(three, gate, client, recording, tmp_pat
     assert values(state(tmp_path)) == all_at(1)
 
 
-@pytest.mark.long
 def test_a_decider_that_was_removed_is_not_asked(three, gate, client, tmp_path):
     gate.run_until(Decide, client, *COUNT)
     snapshot = snapshot_at(Files(), Recording(three, tmp_path, MEMBERS).archives[2].backups[0].path)
@@ -176,7 +169,6 @@ def test_a_backup_takes_no_spread_database_from_a_group_without_a_leader(recordi
         backup._check_other_moment(2, snapshot_at(Files(), recording.archives[5].backups[0].path), TERMINAL)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("short", [pytest.param(2, marks=DEEP), pytest.param(5, marks=DEEP), 7])
 def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recording, tmp_path, capsys, short):
     assert client.pipeline(*COUNT)[-1] == [1] * 3
@@ -196,7 +188,6 @@ def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recordi
     assert values(state(tmp_path, re.findall("'(.*)'", str(refusal.value))[0])) == all_at(1)
 
 
-@pytest.mark.long
 def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, recording, tmp_path):
     """Each archive has the present of another instant. Here, the decision comes between them."""
 
@@ -214,7 +205,6 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
 # ---- history, and moments that are commands
 
 
-@pytest.mark.long
 def test_history_has_each_branch_that_was_executed(protocol, three, client, recording, tmp_path, capsys):
     fail(three, client, "DEL a b c")
     assert client.ask("EXPIRE b 1000") == 1
@@ -249,7 +239,6 @@ def test_history_names_the_transaction_that_has_removed_many_keys(client, record
     assert values(state(tmp_path, before=name)) == all_at(0) | {"{b}x": 0}
 
 
-@pytest.mark.long
 def test_a_command_stands_for_its_whole_transaction(protocol, three, client, recording, tmp_path):
     for line in ("DEL a b c", "DEL b", "MSET a 1 b 1 c 1", "DEL a b c", "MSET a 2 b 2 c 2"):
         client.ask(line)
@@ -268,7 +257,6 @@ def test_the_command_that_was_found_is_shown_with_the_keys_of_all_groups(client,
     assert re.search(r"found: entry g1:.*: DEL b c a\n", capsys.readouterr().out)
 
 
-@pytest.mark.long
 def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_groups(client, recording, tmp_path):
     asked = []
 
@@ -286,7 +274,6 @@ def test_a_command_that_comes_while_restore_waits_makes_it_wait_for_the_other_gr
     assert asked == [[1, 2, 3], [1, 2]]
 
 
-@pytest.mark.long
 def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, tmp_path):
     for line in ("DEL a b", "MSET a 1 b 1 c 1", "DEL b", "MSET a 2 b 2 c 2"):
         client.ask(line)
@@ -299,7 +286,6 @@ def test_the_last_command_counts_wherever_it_is(three, gate, client, recording, 
     assert values(state(tmp_path, before="MSET b", group=1)) == {}
 
 
-@pytest.mark.long
 def test_a_command_on_copies_is_listed_once_and_restored_whole(client, recording, tmp_path, capsys):
     assert client.pipeline("MULTI", "RENAME b a", "RENAME a b", "RENAME b a", "EXEC")[-1] == [OK] * 3
     assert client.ask("RENAME c b") == OK

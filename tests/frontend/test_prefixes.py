@@ -50,6 +50,7 @@ def test_the_longest_prefix_decides_until_a_move_merges_all(cluster):
     assert (table(cluster, 1).owner_of(0).group, cluster.keys_at(2, 0)) == (2, KEYS)
 
 
+@pytest.mark.long
 def test_a_group_is_removed_only_after_its_prefixes_have_left(cluster):
     assert says(run(cluster, "RAFT.GROUP REMOVE 3"), "--prefix")
     assert [move(cluster, "2 PREFIX q:"), run(cluster, "RAFT.GROUP REMOVE 3")] == [OK, OK]
@@ -118,12 +119,14 @@ def test_scripts_and_patterns_reach_their_whole_prefix_and_nothing_else(cluster)
         assert says(run(cluster, line), "CROSSSLOT"), line
 
 
+@pytest.mark.long
 def test_undeclared_keys_work_beside_commands_across_groups(cluster):
     client, script = cluster.connect(at=2), f"{CALL} 1 q:x INCR q:n"
     assert client.pipeline("MULTI", script, f"{CALL} 0 INCR n", "INCR cache:{a}", "EXEC")[-1] == [1, 1, 2]
     assert client.pipeline(*[script, "RENAME q:n n", "INCR cache:{a}"] * 2) == [2, OK, 3, 1, OK, 4]
 
 
+@pytest.mark.long
 def test_status_metrics_and_events_name_the_prefix(cluster):
     assert cluster.events[1][-1] == MoveChanged(0, 1, 3, 16384, has_ended=True, prefix="q:")
     begin(cluster, 'RAFT.GROUP MOVE 0 2 PREFIX "x')

@@ -16,6 +16,8 @@ from raftkv.redis.provisional_watches import GUARD_BYTES_MAX, GUARD_KEYS_MAX, Ke
 from raftkv.sharding.moves import hidden_keys
 from tests.simulation.text_mutants import put_back
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def cluster(make_cluster):

@@ -14,6 +14,8 @@ from tests.integration.cluster import Client, ReplyError
 from tests.support.redis_server import start_redis_server
 from tests.support.replies import says
 
+pytestmark = pytest.mark.long
+
 DRAIN = "ARGV[1]=redis.call('LPOP',KEYS[1]);redis.call('SET',KEYS[1]..'last',ARGV[1]);return(ARGV[1])"
 ADD = "return(redis.call('RPUSH',KEYS[1],'x'))"
 LIBRARY = """#!lua name=queue
@@ -57,7 +59,6 @@ def with_full_leader(make_cluster):
 
 
 @pytest.mark.redis
-@pytest.mark.slow
 def test_replies_are_those_of_redis(make_cluster) -> None:
     cluster = make_cluster(voters=3)
     ours = cluster.connect()
@@ -125,7 +126,6 @@ def sharded(make_cluster):
     return cluster
 
 
-@pytest.mark.slow
 def test_a_cross_shard_pipeline_drains_a_full_shard(sharded) -> None:
     sharded.replicas[4].admission.memory_is_full = True
     replies = sharded.connect(at=2).pipeline(*[f"EVAL {DRAIN} 1 {{a}}", "INCR b"] * 3, f"EVAL {ADD} 1 {{a}}")
@@ -133,7 +133,6 @@ def test_a_cross_shard_pipeline_drains_a_full_shard(sharded) -> None:
     assert says(replies[-1], "OOM")
 
 
-@pytest.mark.slow
 def test_a_full_shard_refuses_a_whole_cross_shard_transaction(sharded) -> None:
     sharded.replicas[4].admission.memory_is_full = True
     replies = sharded.connect(at=2).pipeline("MULTI", "INCR b", f"EVAL {ADD} 1 {{a}}", "EXEC", "GET b")
@@ -141,7 +140,6 @@ def test_a_full_shard_refuses_a_whole_cross_shard_transaction(sharded) -> None:
     assert replies[-1] is None
 
 
-@pytest.mark.slow
 def test_a_prepared_script_runs_although_its_shard_has_become_full(sharded, monkeypatch) -> None:
     client, gate = sharded.connect(at=2), Gate(sharded, monkeypatch)
     gate.run_until(Commit, client, "MULTI", f"EVAL {ADD} 1 b", f"EVAL {ADD} 1 {{a}}", "EXEC")

@@ -70,6 +70,7 @@ def test_all_members_show_the_same_shards(groups) -> None:
     assert len({client.ask("CLUSTER MYSHARDID") for client in clients}) == 2
 
 
+@pytest.mark.long
 def test_a_database_that_is_whole_in_another_group(groups) -> None:
     move(groups, "2")
     client = groups.connect()
@@ -79,6 +80,7 @@ def test_a_database_that_is_whole_in_another_group(groups) -> None:
     assert groups.connect(at=4).ask("MSET a 1 b 2") == OK
 
 
+@pytest.mark.long
 def test_epochs_rise_with_moves_and_elections(groups) -> None:
     client = groups.connect()
     before = epochs(client)
@@ -120,6 +122,7 @@ def test_keys_of_another_group_are_redirected_to_its_leader(groups, at) -> None:
         assert client.connection.can_take_fast_path
 
 
+@pytest.mark.long
 def test_the_other_commands_of_a_pipeline_and_of_a_pass_are_executed(groups) -> None:
     clients = [groups.connect() for _ in range(3)]
     for client in clients:

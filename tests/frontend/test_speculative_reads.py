@@ -12,7 +12,7 @@ from raftkv.redis.scripting.host import sha_of
 GET = "return redis.call('GET',KEYS[1])"
 
 
-@pytest.fixture(params=["leader", "follower", "other shard"])
+@pytest.fixture(params=["leader", *(pytest.param(at, marks=pytest.mark.long) for at in ("follower", "other shard"))])
 def cluster(request, make_cluster):
     cluster = make_cluster(voters=3, at=1 if request.param == "leader" else 2)
     cluster.owner = cluster.replicas[1]

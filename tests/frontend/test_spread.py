@@ -79,6 +79,7 @@ def test_commands_without_keys_get_their_usual_replies(spread) -> None:
         assert spread.connect(at=at).pipeline(*lines) == expected
 
 
+@pytest.mark.long
 def test_a_numbered_command_with_several_slots_is_refused_even_in_one_group(spread) -> None:
     client = spread.connect(at=2)
     session = client.ask("RAFT.SESSION OPEN")
@@ -92,6 +93,7 @@ def test_the_slots_of_many_keys(first, last) -> None:
     assert slots_of_keys([first] * 20 + [last]) == {hash_slot(first), hash_slot(last)}
 
 
+@pytest.mark.long
 def test_clients_of_one_pass_go_as_one_request_to_each_group(spread, monkeypatch) -> None:
     clients, sent, send = [spread.connect(at=2) for _ in range(8)], [], Routing._send
     for client in clients:
@@ -115,6 +117,7 @@ def test_a_pipeline_keeps_its_order(spread) -> None:
     assert [client.wait(), client.wait()] == [OK, OK]
 
 
+@pytest.mark.long
 def test_the_work_for_a_pipeline_is_linear(spread, monkeypatch) -> None:
     looked, routes_of = [], Placement.routes_of
     monkeypatch.setattr(Placement, "routes_of", lambda *given: (looked.extend(given[1]), routes_of(*given))[1])
@@ -138,6 +141,7 @@ def test_transactions_and_waiting_clients(spread) -> None:
             assert client.wait()[0][1] == [[entry_id, [b"f", b"v"]]]
 
 
+@pytest.mark.long
 def test_nothing_reaches_out_of_its_slot(spread) -> None:
     client = spread.connect(at=5)
     assert client.pipeline("RPUSH b 1", "SET {b}w1 x", "SORT b BY nosort GET {b}w* GET #") == [1, OK, [b"x", b"1"]]
@@ -199,6 +203,7 @@ def test_commands_about_all_keys_ask_all_groups(spread, at, resp3) -> None:
         assert says(client.ask(line), "CLUSTERDOWN", "not carried out")
 
 
+@pytest.mark.long
 def test_scripts_and_sessions_work_in_all_groups(spread) -> None:
     client = spread.connect(at=5)
     sha = client.ask("SCRIPT LOAD return(redis.call('INCR',KEYS[1]))").decode()
@@ -211,6 +216,7 @@ def test_scripts_and_sessions_work_in_all_groups(spread) -> None:
     assert client.pipeline(*[f"RAFT.ONCE {session} 1 INCR a", f"RAFT.ONCE {session} 2 INCR b"] * 2) == [2] * 4
 
 
+@pytest.mark.long
 def test_a_group_without_a_whole_database_loses_its_events(spread) -> None:
     client = spread.connect(at=1)
     client.send([b"CONFIG", b"SET", b"notify-stream", b"a *"])
@@ -231,6 +237,7 @@ def test_with_redirect_each_group_answers_for_itself(make_cluster) -> None:
 # ---- moves
 
 
+@pytest.mark.long
 def test_a_client_goes_on_waiting_when_its_keys_move_apart(whole) -> None:
     lines = ("BLPOP b a 0", "XREAD BLOCK 0 STREAMS c d $ $")
     clients = [(whole.connect(at=at), line) for at in (1, 2, 5) for line in lines]
@@ -241,6 +248,7 @@ def test_a_client_goes_on_waiting_when_its_keys_move_apart(whole) -> None:
     assert [client.wait() for client, _ in clients] == [[b"a", b"x"], [[b"d", [[b"1-0", [b"f", b"v"]]]]]] * 3
 
 
+@pytest.mark.long
 def test_waiting_clients_watches_caches_and_sessions_follow_their_slot(whole) -> None:
     writer = whole.connect(at=3)
     once = f"RAFT.ONCE {writer.ask('RAFT.SESSION OPEN')} 1 INCR {{a}}n"
@@ -263,6 +271,7 @@ def test_waiting_clients_watches_caches_and_sessions_follow_their_slot(whole) ->
             assert watcher.pipeline("MULTI", "DEL a", "EXEC")[-1] is None
 
 
+@pytest.mark.long
 def test_notifications_come_from_each_group_and_none_from_a_move(whole) -> None:
     client, listeners = whole.connect(at=3), [whole.connect(at=at) for at in (1, 2, 4, 5)]
     assert client.pipeline("SET a 0", "CONFIG SET notify-keyspace-events KA") == [OK, OK]

@@ -17,7 +17,7 @@ from raftkv.wire.peer import ForwardReply
 from tests.support.cluster import Client, Cluster
 
 
-@pytest.fixture(params=["forward", "redirect"])
+@pytest.fixture(params=["forward", pytest.param("redirect", marks=pytest.mark.long)])
 def three(request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster]) -> Cluster:
     """Three members. The first one leads, and the clients are connected to the second one."""
     return make_cluster(voters=3, at=2, client_routing=request.param)
@@ -106,7 +106,7 @@ def test_a_follower_that_is_cut_off_is_stale(three: Cluster) -> None:
     assert client.ask("dirtyget n1 maxlag 100") == b"x"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_first_question_waits_for_an_answer_of_the_leader(three: Cluster) -> None:
     """While no client asks, the member does not ask the leader either. So its knowledge is old when the next client
     asks."""

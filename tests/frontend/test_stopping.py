@@ -128,6 +128,7 @@ def test_a_stop_does_not_wait_for_an_idle_client(make_cluster):
     assert drained.took_ms < IDLE_MS
 
 
+@pytest.mark.long
 @AT_BOTH
 def test_a_worker_can_record_its_last_job_and_gets_no_other(make_cluster, at):
     cluster = make_cluster(voters=3)

@@ -22,7 +22,7 @@ def changed(*keys: str) -> Push:
 EVERYTHING = Push([b"invalidate", None])
 
 
-@pytest.fixture(params=[1, 2], ids=["leader", "follower"])
+@pytest.fixture(params=[pytest.param(1, marks=pytest.mark.long), 2], ids=["leader", "follower"])
 def members(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three members. The clients are connected to the leader or to a follower."""
     cluster = Cluster(voters=3, at=request.param)
@@ -164,7 +164,7 @@ def test_a_full_table_drops_its_oldest_keys(cluster: Cluster) -> None:
     assert b"tracking_total_keys:3\r\ntracking_total_items:3" in reader.ask("info stats").text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_member_without_a_leader_does_not_let_its_clients_trust_their_caches(members: Cluster) -> None:
     reader = caching(members)
     reader.ask("get a")
@@ -174,6 +174,7 @@ def test_a_member_without_a_leader_does_not_let_its_clients_trust_their_caches(m
     assert reader.receive().text == "PONG"
 
 
+@pytest.mark.long
 def test_too_many_invalidations_during_a_read_become_one_for_all_keys(
     members: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -223,7 +224,7 @@ def test_nothing_is_reported_when_nobody_tracks(cluster: Cluster) -> None:
     assert len(cluster.frontend.tracking) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
     reader = caching(members)
     reader.ask("get a")
@@ -231,7 +232,7 @@ def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
     assert received(members, reader) == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_again(make_cluster) -> None:
     """The member has a leader, which answers its reads. But it gets no entries, so it sees no change."""
     cluster = make_cluster(voters=3, at=2)
@@ -272,7 +273,7 @@ def test_a_command_that_could_block_does_not_let_a_message_overtake_the_reply(ma
     assert received(cluster, reader) == [changed("a")]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("options", ["", "bcast"])
 def test_a_blocked_read_gets_messages_at_once_and_those_about_its_keys_again(members: Cluster, options: str) -> None:
     reader, writer = caching(members, options), members.connect()
@@ -320,6 +321,7 @@ def test_the_stored_reply_of_a_script_is_not_cached(members: Cluster) -> None:
         writer.ask("incr a")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("others", [0, 100], ids=["few keys", "many keys"])
 def test_prefixes_of_many_lengths(members: Cluster, others: int) -> None:
     prefixes = ["a", "ab", "abc", "abd", "b"]

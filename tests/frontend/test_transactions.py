@@ -567,6 +567,7 @@ def test_the_number_of_commands_has_no_default_limit(make_cluster: MakeCluster) 
         assert client.pipeline(*["INCR a"] * 1000) == [QUEUED] * 1000
 
 
+@pytest.mark.long
 def test_short_queued_commands_count_with_their_real_memory(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     client = cluster.connect()

@@ -18,7 +18,7 @@ from tests.support.cluster import Client, Cluster
 NO_GROUP = "NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option"
 
 
-@pytest.fixture(params=[1, 2], ids=["leader", "follower"])
+@pytest.fixture(params=[pytest.param(1, marks=pytest.mark.long), 2], ids=["leader", "follower"])
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     cluster = Cluster(voters=3, at=request.param)
     yield cluster
@@ -55,6 +55,7 @@ def test_a_follower_reads_by_itself_before_a_client_waits(make_cluster: Callable
     assert reader.receive() == [[b"s", [[b"1-1", [b"a", b"b"]]]]]
 
 
+@pytest.mark.long
 def test_groups_do_not_wait_for_each_other(cluster: Cluster) -> None:
     producer = cluster.connect()
     producer.ask("XGROUP CREATE s far 9-9 MKSTREAM")
@@ -90,7 +91,7 @@ def test_the_group_is_gone(cluster: Cluster, line: str, reply: str) -> None:
     assert consumer.receive() == Error(reply)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("database", [0, 5])
 def test_an_expired_stream_ends_the_waiting_of_all_its_consumers(cluster: Cluster, database: int) -> None:
     other, bystander = cluster.connect(), cluster.connect()
@@ -188,6 +189,7 @@ def claimed(client: Client) -> list[bytes]:
     return [entry[0] for entry in entries]
 
 
+@pytest.mark.long
 def test_clients_get_entries_that_become_old_enough(cluster: Cluster) -> None:
     """The entry becomes pending while they wait, and nothing is written after that."""
     producer = cluster.connect()

@@ -153,6 +153,7 @@ def test_a_follower_carries_the_request_to_the_leader(cluster: Cluster) -> None:
 # ---- repeated and impossible requests
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "line",
     ["RAFT.NODE REMOVE 3", "RAFT.NODE DEMOTE 3", "RAFT.NODE PROMOTE 2", "RAFT.NODE ADD 2 127.0.0.1:8002"],
@@ -336,7 +337,7 @@ def test_a_change_whose_leader_is_lost_may_still_be_completed(cluster: Cluster) 
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_follower_waits_for_a_slow_change_as_long_as_the_leader_does(cluster: Cluster) -> None:
     cluster.cut_off = {4}
     client = cluster.connect(at=2)

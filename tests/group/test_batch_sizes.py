@@ -176,6 +176,7 @@ def test_random_readers_do_not_split_the_writers(leader):
     assert leader.entries_per_write <= 0.025
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("per_ms", [0.2, 1, 4])
 @pytest.mark.parametrize("commands", [["set"], ["get"], ["get", "set"], WATCH_LOOP])
 def test_random_arrivals_hardly_wait(leader, commands, per_ms):

@@ -87,6 +87,7 @@ def test_a_member_that_has_stopped_may_return_with_the_old_version(shards):
     assert not upgraded(shards)
 
 
+@pytest.mark.long
 def test_a_shard_waits_for_a_member_that_went_back_during_finalization(shards):
     deploy(shards, *shards.replicas, machine=NEW)
     shards.cut_off_only({4, 5, 6})
@@ -101,6 +102,7 @@ def test_a_shard_waits_for_a_member_that_went_back_during_finalization(shards):
     assert upgraded(shards) == {*shards.replicas}
 
 
+@pytest.mark.long
 def test_a_shard_that_is_added_during_a_hold_can_be_rolled_back(make_cluster):
     cluster = make_cluster(voters=3, machine_class=OLD)
     deploy(cluster, 1, 2, 3, machine=NEW)
@@ -110,6 +112,7 @@ def test_a_shard_that_is_added_during_a_hold_can_be_rolled_back(make_cluster):
     deploy(cluster, 4, machine=OLD)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("machine", ["redis", "register", f"{MACHINES}:Seats", NEW])
 def test_a_new_cluster_is_finalized_from_the_start(make_cluster, machine):
     cluster = make_cluster(voters=3, machine_class=machine, cluster_upgrade="manual")
@@ -117,6 +120,7 @@ def test_a_new_cluster_is_finalized_from_the_start(make_cluster, machine):
     assert (status(cluster).pending, status(cluster).can_roll_back) == ([], False)
 
 
+@pytest.mark.long
 def test_each_version_of_an_extension_is_held_again(make_cluster):
     cluster = make_cluster(voters=3)
     for version, old, new, line in ((1, "", BLOOM, "BLOOM.ADD k a"), (2, BLOOM, BLOOM_2, "BLOOM.BLOCKS k")):
@@ -181,6 +185,7 @@ def test_force_finalizes_without_a_lost_shard(shards):
     assert upgraded(shards) == {1, 2, 3}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["RAFT.UPGRADE FINALIZE", "RAFT.NODE DEMOTE 3"])
 def test_a_change_has_an_unknown_outcome_when_the_link_to_its_shard_breaks(shards, line):
     client = shards.connect(at=5)

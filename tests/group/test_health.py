@@ -49,7 +49,7 @@ def two() -> Iterator[ReportingCluster]:
     made.cluster.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_leader_with_a_wrong_clock_hands_over_and_reports_it_once(three: ReportingCluster) -> None:
     three.set_date(1, OFF_MS)
     three.set_date(2, -OFF_MS)

@@ -43,6 +43,7 @@ def test_limits_that_are_set_stay_even_if_they_are_the_defaults_for_little_data(
     assert limits.due == limits.for_members == LEAST
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [20, 200])
 def test_snapshots_write_no_more_than_the_log(monkeypatch, keys):
     monkeypatch.setattr(log_length, "LOG_BYTES_MIN", 5000)
@@ -114,7 +115,7 @@ def test_leader_and_follower_keep_the_entries_until_the_member_has_them(cluster)
     assert have_entries_after(cluster, last) == [False, False]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("writes", "room_bytes"), [(25, sys.maxsize), (15, 10_000)])
 def test_the_entries_go_if_they_are_too_many_or_the_disk_runs_short(cluster, writes, room_bytes):
     last = stop_3(cluster)

@@ -15,6 +15,8 @@ from raftkv.redis.machine import RedisMachine
 from tests.support.cluster import Cluster
 from tests.support.configured_machines import Seats
 
+pytestmark = pytest.mark.long
+
 MACHINES = "tests.support.configured_machines"
 
 
@@ -205,7 +207,6 @@ def test_only_a_subclass_opens_the_data_of_a_subclass(machine, has_snapshot):
             restart(cluster, 1, machine_class="redis", machine_options="")
 
 
-@pytest.mark.long
 def test_commands_of_a_subclass_wait_for_the_last_plain_member():
     with started("redis", voters=3) as cluster:
         for member, leader in ((1, 2), (2, 1)):

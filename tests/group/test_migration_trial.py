@@ -81,6 +81,7 @@ def test_the_previous_code_serves_after_a_failure_and_a_correction_runs_once(sta
     assert cluster.totals() == {1003}
 
 
+@pytest.mark.long
 def test_a_failure_is_tried_again_only_when_all_members_have_restarted(start, runs):
     source = migrating("import sys; sys.runs.append(1); 1 / 0")
     cluster = start()
@@ -93,6 +94,7 @@ def test_a_failure_is_tried_again_only_when_all_members_have_restarted(start, ru
     assert len(runs) == 2
 
 
+@pytest.mark.long
 def test_a_leader_with_a_correction_waits_until_all_members_have_it(start):
     cluster = start()
     cluster.deploy(BROKEN, 2, 3)
@@ -104,6 +106,7 @@ def test_a_leader_with_a_correction_waits_until_all_members_have_it(start):
     assert cluster.totals() == {1001}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "text"),
     [

@@ -10,15 +10,12 @@ from tests.group.test_schemas import ask, assert_equal_states, restart, running,
 from tests.support.edited_rows import CLOCK, EFFECT, FORMS, NEXT_VERSION, NOTE, RETYPED, STATUS, extension, machine
 from tests.support.edited_schemas import Workload, edited, imported
 
+pytestmark = pytest.mark.long
+
 with_both = pytest.mark.parametrize("code", [machine, extension])
 with_each_form = pytest.mark.parametrize(
     ("code", "form"),
-    [
-        pytest.param(code, form, marks=() if form == "struct" else pytest.mark.long)
-        for code in (machine, extension)
-        for form in FORMS
-        if (code, form) != (extension, "named tuple")
-    ],
+    [(code, form) for code in (machine, extension) for form in FORMS if (code, form) != (extension, "named tuple")],
 )
 
 
@@ -90,7 +87,6 @@ def test_a_clock_can_stay_or_be_removed(code, default):
             save(cluster)
 
 
-@pytest.mark.long
 @with_both
 def test_members_agree_on_a_default_that_varies_between_imports(code):
     with serving(code(), voters=3, cluster_upgrade="manual") as cluster:
@@ -137,7 +133,6 @@ def test_a_field_is_rolled_back_only_while_it_is_unused(code, form):
         refuses(cluster, without, r"values in the field Row\.note")
 
 
-@pytest.mark.long
 @with_each_form
 def test_members_stay_equal_while_an_unused_field_is_rolled_back(code, form):
     with serving(code(NOTE, "fee: float = 0", form=form), voters=3) as cluster:
@@ -233,10 +228,7 @@ def test_the_checksums_that_release_0_6_0_computed(source, schema, change):
 
 
 @with_both
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "fields", [("size: int", NOTE), pytest.param((NOTE, "size: int"), marks=pytest.mark.long)], ids=["plain", "kw_only"]
-)
+@pytest.mark.parametrize("fields", [("size: int", NOTE), (NOTE, "size: int")], ids=["plain", "kw_only"])
 def test_a_rolling_restart_changes_a_dataclass_into_a_model(code, fields):
     """The fields of a dataclass are encoded in their declared order, but its schema has the required ones first."""
 

@@ -229,6 +229,7 @@ def test_an_extension_converts_each_value_once_even_without_its_old_version():
         assert [ask(cluster, f"WALLET.SHOW {name}") for name in ("ann", "bob")] == [1002, 70]
 
 
+@pytest.mark.long
 def test_the_versions_of_an_extension_can_be_merged():
     with running(ONE_ACCOUNT) as cluster:
         restart(cluster, f'{WALLET}\nwallet = raftkv.Extension("wallet", version=2, previous=wallet)\n{NEW_READ}')
@@ -252,6 +253,7 @@ def test_the_guide_fixes_a_bug_renames_a_field_and_migrates():
 # ---- the commands of extensions
 
 
+@pytest.mark.long
 def test_a_new_command_is_unknown_until_all_shards_have_it():
     script = [b"EVAL", b"return redis.pcall('wallet.has', KEYS[1]) == 1 and 1 or 0", b"1", b"ann"]
     with running(ONE_ACCOUNT) as cluster:
@@ -276,6 +278,7 @@ def test_a_command_gains_only_optional_arguments():
         assert ask(cluster, "WALLET.ADD ann 1 gift") == 101
 
 
+@pytest.mark.long
 @with_and_without_snapshot
 def test_an_extension_is_removed_once_it_has_no_keys(has_snapshot):
     with running(ONE_ACCOUNT, has_snapshot=has_snapshot) as cluster:
@@ -293,6 +296,7 @@ def test_an_extension_is_removed_once_it_has_no_keys(has_snapshot):
         assert ask(cluster, "WALLET.ADD ann 1") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "form", ["WALLET.ADD ann 1", "RAFT.ONCE {} 1 WALLET.ADD ann 1", "EVAL redis.pcall('wallet.add',KEYS[1],1) 1 ann"]
 )

@@ -66,6 +66,7 @@ def test_a_group_without_the_archive_of_the_others(watched) -> None:
     assert watched.problems == [("archive_missing", 2)]
 
 
+@pytest.mark.long
 def test_a_dead_group_holds_up_a_move_and_an_acl_change(watched) -> None:
     watched.cluster.cut_off.update((4, 5, 6))
     watched.client.send(b"RAFT.GROUP MOVE 0 1".split())
@@ -76,6 +77,7 @@ def test_a_dead_group_holds_up_a_move_and_an_acl_change(watched) -> None:
     assert fields_of(watched.cluster.frontend, "shard")["shard_move_stalled_seconds"] == LOOKS_MIN
 
 
+@pytest.mark.long
 def test_a_silent_member_is_down_unless_its_release_sends_no_reports(watched) -> None:
     watched.pass_seconds(1)
     del watched.watches[6]
@@ -110,6 +112,7 @@ def test_load_counts_once_in_the_group_that_executes_it(watched, lines, loads) -
     assert [each.load.commands_per_s for each in groups.values()] == pytest.approx(loads, rel=0.1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("through", [1, 4])
 def test_hot_keys_of_cross_shard_commands_are_seen_by_their_owner(watched, through) -> None:
     asker, client = watched.cluster.connect(at=4, resp3=True), watched.cluster.connect(at=through)

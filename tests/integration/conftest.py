@@ -66,7 +66,7 @@ def follower(cluster: Cluster, leader: Member) -> Member:
     return next(member for member in cluster if member is not leader)
 
 
-@pytest.fixture(params=["leader", "follower"])
+@pytest.fixture(params=[pytest.param("leader", marks=pytest.mark.long), "follower"])
 def member(request: pytest.FixtureRequest) -> Member:
     """The test runs twice: once with the leader, and once with a follower."""
     asked: Member = request.getfixturevalue(request.param)

@@ -43,7 +43,7 @@ def redis_server_port() -> Iterator[int]:
         yield port
 
 
-@pytest.fixture(params=["redis-server", "leader", "follower"])
+@pytest.fixture(params=["redis-server", pytest.param("leader", marks=pytest.mark.long), "follower"])
 def port(request: pytest.FixtureRequest) -> int:
     """Of an empty server."""
     on_redis = request.param == "redis-server"

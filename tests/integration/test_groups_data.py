@@ -173,7 +173,8 @@ def spread(cluster):
         cluster.move(database, group)
 
 
-@pytest.mark.parametrize("databases", [(), pytest.param((0, 3), marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("databases", [(), (0, 3)])
 def test_an_import_that_is_interrupted_again_and_again_executes_each_command_once(
     cluster, spread, monkeypatch, databases
 ):
@@ -277,6 +278,7 @@ def test_a_database_with_prefixes_takes_what_a_redis_sends(cluster):
     assert all(0 < ask(cluster.client, 0, "TTL", name) < 101_000 for name in ("q:{t}", "{t}"))
 
 
+@pytest.mark.long
 def test_the_state_of_an_earlier_release_counts_wherever_its_database_is(cluster, spread):
     offset = len(encode_command([b"INCR", b"a"]))
     state = {"importer": "x", "batch": 7, "position": {"source": "source", "history": "history", "offset": offset}}
@@ -286,6 +288,7 @@ def test_the_state_of_an_earlier_release_counts_wherever_its_database_is(cluster
     assert keys(cluster.client) == [[b"b"], [], [], []]
 
 
+@pytest.mark.long
 def test_times_to_live_are_corrected_if_info_misses_keys_that_move(cluster, monkeypatch):
     ask_groups = Carrier._ask_groups
 

@@ -22,7 +22,7 @@ from tests.integration.terminal import Terminal
 from tests.integration.test_groups import PATIENT, counting, patient_commands, run, status  # noqa: F401
 from tests.support.command_line import CliRunner
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def fill(member, count):
@@ -93,7 +93,6 @@ def queue_and_cache_in_use(member):
         working.result()
 
 
-@pytest.mark.long
 def test_a_person_is_asked_before_a_slower_placement_and_can_follow_the_advice(tmp_path):
     with GroupedCluster(tmp_path, (1, 1), *PATIENT) as cluster, cluster.members[1].client(PATIENCE_S) as client:
         first = cluster.members[1]
@@ -120,7 +119,6 @@ def test_a_person_is_asked_before_a_slower_placement_and_can_follow_the_advice(t
                 terminal.wait_shown("prefix 'jobs:' of database 0 is sharded", PATIENCE_S)
 
 
-@pytest.mark.long
 @pytest.mark.deep
 def test_a_move_is_interrupted_loses_its_command_and_its_member_and_ends(tmp_path):
     with GroupedCluster(tmp_path, (3, 3), *PATIENT) as cluster:

@@ -15,7 +15,7 @@ from raftkv.commands.replies import OK
 from tests.integration.cluster import Cluster, Member
 from tests.support.redis_server import RespConnection
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 FAR = 4_000_000_000
 """A Unix time in the year 2096."""
@@ -163,13 +163,11 @@ def test_redis_py_finds_hot_keys(redis_py: Any) -> None:
     assert redis_py.hotkeys_reset()
 
 
-@pytest.mark.long
 def test_valkey_py_finds_one_shard(redirecting: Cluster) -> None:
     with valkey.ValkeyCluster("127.0.0.1", redirecting.wait_leader().port) as client:
         assert len(set(client.cluster_myshardid(target_nodes=client.ALL_NODES).values())) == 1
 
 
-@pytest.mark.long
 def test_redis_py_works_off_a_stream(redis_py: Any) -> None:
     first = redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1"))
     assert redis_py.xadd("s", {"job": 1}, idmp=("producer", b"1")) == first

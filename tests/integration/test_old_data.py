@@ -21,9 +21,10 @@ from tests.support.archives import restored
 pytestmark = pytest.mark.processes
 
 DATA = Path(__file__).parent.parent / "data"
+OLDER_RELEASES = ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"]
 
 
-@pytest.fixture(params=["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"])
+@pytest.fixture(params=[*(pytest.param(each, marks=pytest.mark.long) for each in OLDER_RELEASES), "a7aabdea"])
 def old(request: pytest.FixtureRequest) -> Path:
     """The data of one released version."""
     return DATA / request.param

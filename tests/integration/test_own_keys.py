@@ -17,7 +17,7 @@ from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv
 from tests.support.redis_server import start_redis_server
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 WORD = payload(0, string(b"word"))
 USERS = {"plain": "~* +@all -config", "app": "~app:* +@all", "reader": "~app:* %R~raftkv:import +@all"}
@@ -65,7 +65,6 @@ def restore_to_now(running):
     return ["restore", running.archive, "--until", moment, "--keys", "*", "--replace", "--into", running.at]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("user", ["", "plain"])
 def test_restore_adds_to_the_stream_of_changes(running, client, user):
     client("SET", "o:1", "good")
@@ -79,7 +78,6 @@ def test_restore_adds_to_the_stream_of_changes(running, client, user):
     assert (client("GET", "o:1"), unread(client), client("XLEN", "changes")) == (b"good", ["set o:1"], 4)
 
 
-@pytest.mark.long
 def test_an_ordinary_key_of_the_past_does_not_replace_the_stream(running, client):
     client("CONFIG", "SET", "notify-stream", "")
     client("MSET", "later", "a string", "o:1", "good")
@@ -94,7 +92,6 @@ def test_an_ordinary_key_of_the_past_does_not_replace_the_stream(running, client
     assert client("XLEN", "later") == 2
 
 
-@pytest.mark.long
 def test_a_former_stream_of_changes_comes_back_only_if_it_is_gone(running, client):
     client("SET", "o:1", 1)
     restore = restore_to_now(running)
@@ -107,7 +104,6 @@ def test_a_former_stream_of_changes_comes_back_only_if_it_is_gone(running, clien
     assert client("XLEN", "changes") == 1
 
 
-@pytest.mark.long
 def test_the_import_of_an_export_adds_to_the_stream_of_changes(running, client, tmp_path):
     client("SET", "o:1", 1)
     raftkv("export", tmp_path / "old.rdb", "--at", running.at)
@@ -118,7 +114,6 @@ def test_the_import_of_an_export_adds_to_the_stream_of_changes(running, client, 
     assert (unread(client), client("XLEN", "changes")) == (["set o:1"], 2)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("user", ["", "plain"])
 def test_append_only_files_cannot_change_the_stream(running, client, tmp_path, user):
     lines = ["SET changes 1", "MSET o:1 1 o:2 2", "DEL changes o:1", "SWAPDB 0 1", "FLUSHALL", "SET raftkv:import x"]
@@ -142,7 +137,6 @@ def test_a_followed_server_cannot_change_the_stream(running, client):
     assert client("PEXPIRETIME", "o:1") == 253_402_300_799_000
 
 
-@pytest.mark.long
 def test_the_keys_of_an_unfinished_import_are_not_copied(running, client, tmp_path):
     position = {"half": [0, "aGFsZg=="]}
     client("MSET", "raftkv:import", json.dumps({"importer": "x", "batch": 1, "position": position}), "whole", 1)
@@ -156,7 +150,6 @@ def test_the_keys_of_an_unfinished_import_are_not_copied(running, client, tmp_pa
     assert sorted(client("KEYS", "*")) == [b"changes", b"whole"]
 
 
-@pytest.mark.long
 def test_far_deadlines_survive_each_way(running, client, tmp_path):
     of_keys, of_fields = [36_000_000_000_000, 253_402_300_799_000, 2**63 - 1], [36_000_000_000_000, 2**46 - 1]
 
@@ -176,7 +169,6 @@ def test_far_deadlines_survive_each_way(running, client, tmp_path):
         assert deadlines() == (of_keys, of_fields)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("user", ["app", "reader"])
 def test_a_user_learns_which_key_an_import_needs(running, client, tmp_path, user):
     file = store(tmp_path, rdb(10, key(b"app:1", WORD)))
@@ -184,7 +176,6 @@ def test_a_user_learns_which_key_an_import_needs(running, client, tmp_path, user
     assert client("EXISTS", "app:1") == 0
 
 
-@pytest.mark.long
 def test_replace_says_how_many_keys_it_deletes(running, client, tmp_path):
     client("MSET", "x", 1, "y", 2)
     base = write_set(tmp_path / "appendonlydir", base=copy(b"aof-base")) / "x.2.base.rdb"
@@ -198,7 +189,6 @@ def test_a_line_break_in_a_name_is_shown(running, client, tmp_path):
     assert r"'a\nb'" in raftkv("import", store(tmp_path, rdb(10, key(b"a\nb", WORD))), "--at", running.at)
 
 
-@pytest.mark.long
 def test_one_key_and_one_field(running, client, tmp_path):
     client("DEL", "changes")
     client("HSETEX", "h", "EX", 1000, "FIELDS", 1, "f", "v")

@@ -34,7 +34,7 @@ from tests.integration.caller import INSTANCE, Caller, hello, logged
 from tests.integration.cluster import Cluster, Member, wait_until
 from tests.support.frames import frame, frame_header
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 HARMLESS = encode_frame(ForwardRefused(10**9, None))
 """A message that has no effect on its receiver."""
@@ -67,7 +67,6 @@ def undisturbed(cluster: Cluster) -> Iterator[None]:
 # ---- unauthenticated callers
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
@@ -111,7 +110,6 @@ def test_a_handshake_cut_anywhere(cluster: Cluster, undisturbed: None) -> None:
     assert len(logged(cluster.members[3], "peer_handshake_failed", reason)) == 1
 
 
-@pytest.mark.long
 def test_silence(cluster: Cluster, undisturbed: None) -> None:
     """Callers that send nothing, or not enough, are disconnected when the time for the handshake is over."""
     with contextlib.ExitStack() as stack:
@@ -138,7 +136,6 @@ def test_garbage(cluster: Cluster, undisturbed: None) -> None:
 # ---- wrong members
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("caller_id", "changes", "reason"),
     [
@@ -245,7 +242,6 @@ def asked(request: pytest.FixtureRequest, without_first: Cluster) -> Member:
     return leader if request.param == "leader" else next(member for member in others if member is not leader)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
@@ -352,6 +348,5 @@ def _fuzz(cluster: Cluster, member: Member, data: bytes) -> None:
         assert member.process.poll() is None
 
 
-@pytest.mark.long
 def test_fuzz(without_first: Cluster, asked: Member, undisturbed: None) -> None:
     _fuzz(without_first, asked)

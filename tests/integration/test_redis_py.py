@@ -124,6 +124,7 @@ def test_info_and_config(connect: Connect, member: Member) -> None:
     assert client.command_count() > 60
 
 
+@pytest.mark.long
 def test_scan(connect: Connect) -> None:
     client = connect(decode_responses=True)
     expected = {f"item:{number}" for number in range(1500)}

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.processes
 MANY = 1000
 
 
-@pytest.fixture(params=[2, 3])
+@pytest.fixture(params=[pytest.param(2, marks=pytest.mark.long), 3])
 def protocol(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 

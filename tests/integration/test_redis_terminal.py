@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cluster import Member
 from tests.integration.terminal import Terminal
 
-pytestmark = [pytest.mark.processes, pytest.mark.redis]
+pytestmark = [pytest.mark.processes, pytest.mark.redis, pytest.mark.long]
 
 CLEAR_LINE = "\x15"
 

@@ -98,6 +98,7 @@ def test_bigkeys(filled: Member) -> None:
     assert "4 strings with " in output
 
 
+@pytest.mark.long
 def test_memkeys(filled: Member) -> None:
     """It asks MEMORY USAGE of every key."""
     output = cli(filled, "--memkeys")
@@ -155,6 +156,7 @@ def test_scripts(member: Member) -> None:
     assert done.stdout == b"key\nword\n"
 
 
+@pytest.mark.long
 def test_other_databases_and_repeats(member: Member) -> None:
     cli(member, "flushall")
     assert cli(member, "-n", "3", "-r", "5", "incr", "a") == "1\n2\n3\n4\n5\n"

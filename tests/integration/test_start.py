@@ -82,6 +82,7 @@ def test_wrong_settings(tmp_path: Path, argv: list[str], variables: dict[str, st
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "said"),
     [
@@ -169,6 +170,7 @@ def test_a_directory_of_another_member(tmp_path: Path) -> None:
         assert "belongs to member 2, the settings say 1" in first.log_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["below a file", "where nobody can write"])
 def test_a_directory_that_cannot_be_used(tmp_path: Path, where: str) -> None:
     (tmp_path / "file").write_text("")

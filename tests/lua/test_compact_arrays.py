@@ -76,7 +76,7 @@ def check_like_a_dict(monkeypatch, text: bytes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("length", [5, 300])
+@pytest.mark.parametrize("length", [5, pytest.param(300, marks=pytest.mark.long)])
 def test_each_operation_is_as_in_a_dict(monkeypatch, length: int) -> None:
     for operation in OPERATIONS:
         text = f"for i = 1, {length} do t[i] = i end note(pcall(function() {operation.replace('N', '5')} end))"

@@ -132,7 +132,7 @@ def test_older_entries_keep_their_errors(text: str, error: str) -> None:
     assert caught.value.value == f"user_script:1: {error}".encode()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [
@@ -172,7 +172,7 @@ def test_a_forgotten_coroutine_does_not_change_the_next_script() -> None:
     assert (engine.runtime.depth, engine.runtime.steps_left()) == (0, STEPS)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "body",
     [

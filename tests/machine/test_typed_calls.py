@@ -62,7 +62,7 @@ OPTIONS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.binary(), st.fixed_dictionaries({}, optional=OPTIONS))
 def test_arguments_arrive_unchanged(raw, options):

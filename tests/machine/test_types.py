@@ -38,7 +38,7 @@ from tests.support.cluster import Cluster
 from tests.support.extensions import reply_at_version
 
 
-@pytest.mark.parametrize("seed", range(len(VALUES)))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, len(VALUES)))])
 def test_each_type_survives_snapshots_and_replays(seed):
     check(seed)
 

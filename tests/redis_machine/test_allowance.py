@@ -108,7 +108,7 @@ def steps_in(error: Error) -> int:
     return int(re.findall(r"ended after (\d+) steps", error.text)[0])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", LINEAR)
 def test_linear_work_finishes(name: str) -> None:
     """A member that has begun with a snapshot holds its values in another form, and counts the same."""

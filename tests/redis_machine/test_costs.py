@@ -10,6 +10,8 @@ from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import with_extensions
 from tests.redis_machine.casework import context
 
+pytestmark = pytest.mark.long
+
 MEMBERS = 8000
 CHEAP_UNITS_MAX = 300
 KEYS = ("set", "zset", "geo", "hash", "list", "string", "stream", "doc")
@@ -134,7 +136,6 @@ def costs_of_version_14(keys):
     return [sum(keys.cost(line, 14, in_script=each) for line in lines) for lines in tables for each in (False, True)]
 
 
-@pytest.mark.long
 def test_older_entries_keep_their_costs(keys):
     """raftkv 0.6.0 has counted these sums."""
     assert costs_of_version_14(keys) == [307259, 312858, 789371, 1166907, 69130, 69287]

@@ -346,6 +346,7 @@ def test_scan_finds_the_type(example):
     assert ask(client, f"SCAN 0 COUNT 100 TYPE {example.type_name}") == [b"0", [example.type_name.encode()]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["MEMORY USAGE $", "EVAL return(redis.call('MEMORY','USAGE','$')) 0"])
 def test_memory_usage_follows_the_size(filled, line):
     assert 0 < ask(filled, line, "small") < 10_000

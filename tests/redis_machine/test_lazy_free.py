@@ -46,6 +46,7 @@ def repeat(client: MachineClient, argv: list[bytes], way: str) -> None:
         assert not isinstance(client.call(*command), Error)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("both_paces")
 @pytest.mark.parametrize("way", ["entries", "transaction", "script"])
 @pytest.mark.parametrize("kind", LOOPS)

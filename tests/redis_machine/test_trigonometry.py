@@ -39,7 +39,7 @@ def test_known_values(function: Callable[[float], float], number: float, expecte
     assert function(number) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(derandomize=True)
 @given(ANGLES)
 def test_sine_and_cosine_are_correctly_rounded(angle: float) -> None:

@@ -38,7 +38,7 @@ def test_consumers_of_streams_are_served_as_by_a_redis_server(redis_port: int) -
     assert served > 120
 
 
-@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("at", [1, pytest.param(2, marks=pytest.mark.long)], ids=["leader", "follower"])
 @pytest.mark.redis
 def test_a_cluster_serves_readers_and_consumers_of_streams(redis_port: int, at: int) -> None:
     """The steps also have XREAD. Only the member that such a client is connected to knows that it waits."""

@@ -131,7 +131,7 @@ def test_ten_thousand_clients_that_reconnect_cost_one_slow_check(cluster: Cluste
     assert slow_checks == [b"secret"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_wrong_password_that_is_repeated_costs_one_slow_check(cluster: Cluster, slow_checks: list[bytes]) -> None:
     cluster.connect().ask("config set requirepass secret")
     clients = [cluster.connect() for _ in range(20)]
@@ -139,7 +139,7 @@ def test_a_wrong_password_that_is_repeated_costs_one_slow_check(cluster: Cluster
     assert slow_checks == [b"wrong"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_user_may_have_two_slow_hashes() -> None:
     """Two checks must not make each other begin again for ever."""
     checks = passwords.PasswordCheck()
@@ -152,7 +152,7 @@ def test_a_user_may_have_two_slow_hashes() -> None:
     assert [checks.is_right(b"second", each) for each in hashes] == [False, True]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_unauthenticated_clients_with_many_connections_keep_nobody_out(cluster: Cluster) -> None:
     """While no client has sent the right password yet, each other one costs a slow check."""
     cluster.connect().ask("config set requirepass secret")
@@ -171,7 +171,7 @@ def test_unauthenticated_clients_with_many_connections_keep_nobody_out(cluster: 
     assert client.receive() == OK
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_others_are_served_during_a_slow_check(cluster: Cluster) -> None:
     setter = cluster.connect()
     setter.ask("config set requirepass secret")
@@ -319,7 +319,7 @@ def test_an_operator_who_lost_the_password_sets_another_one(cluster: Cluster, tm
         assert not file.exists()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: Path) -> None:
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     for password in ("lost", "lost-again"):
@@ -329,7 +329,7 @@ def test_an_operator_may_remove_the_password_twice(cluster: Cluster, tmp_path: P
         assert cluster.connect().ask("ping") == Simple("PONG")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_new_password_waits_until_there_is_a_leader(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster(voters=3, at=2)
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
@@ -361,7 +361,7 @@ def test_a_member_that_starts_knows_the_users_before_its_log_is_read(
     assert client.pipeline("ping", "auth admin pw", "ping") == [NOAUTH, OK, Simple("PONG")]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_operator_who_has_locked_out_everybody_gets_in_again(cluster: Cluster, tmp_path: Path) -> None:
     cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     assert cluster.connect().ask("acl setuser default off -@all") == OK

@@ -12,6 +12,8 @@ from tests.support.replies import says
 from tests.support.search import allow_builds, index_info, lose_indexes
 from tests.support.views import use_shortest_slices, views_at
 
+pytestmark = pytest.mark.long
+
 MEMBERS = range(1, 6)
 KEYS = [b"d:{a}0", b"d:{a}1", b"d:{a}2", b"d:{b}3", b"d:{b}4", b"d:{b}5"]
 ALL = "FT.SEARCH i * NOCONTENT"
@@ -162,7 +164,6 @@ def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
 # ---- FT.ALTER
 
 
-@pytest.mark.long
 def test_the_old_index_answers_what_needs_no_new_field(cluster, client):
     allow_builds(cluster, *MEMBERS, allowed=False)
     assert client.pipeline(ALTER, "FT.ALTER i SCHEMA ADD $.a-b TAG") == [OK, OK]

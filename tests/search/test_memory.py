@@ -23,6 +23,8 @@ from tests.support.moving import SPREAD
 from tests.support.replies import says
 from tests.support.views import use_shortest_slices, views_at
 
+pytestmark = pytest.mark.long
+
 MIB = 1 << 20
 LIMIT = 1 << 40
 DOCUMENTS = 200

@@ -23,7 +23,7 @@ def filled(cluster):
     return cluster
 
 
-@pytest.fixture(params=["three members", "two shards"])
+@pytest.fixture(params=["three members", pytest.param("two shards", marks=pytest.mark.long)])
 def cluster(make_cluster, request):
     if request.param == "three members":
         return filled(make_cluster(voters=3))
@@ -91,6 +91,7 @@ def test_its_creator_must_be_allowed_to_delete_its_keys(make_cluster, rules, may
     assert reply == OK if may else reply.text.startswith("NOPERM")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("creation", [[CREATE], [PERMANENT], ["FLUSHDB", PERMANENT]])
 def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatch, creation):
     paused: list[Callable[[None], None]] = []
@@ -140,6 +141,7 @@ def test_a_member_reports_a_use_while_it_deletes_many_other_indexes(make_cluster
         assert client.ask("FT.SEARCH i * LIMIT 0 0") == [2]
 
 
+@pytest.mark.long
 def test_a_command_counts_as_a_use_even_if_it_reaches_no_view(cluster):
     client = cluster.connect(at=2)
     _, cursor = client.ask("FT.AGGREGATE i * WITHCURSOR COUNT 1")

@@ -59,6 +59,7 @@ def test_an_error_is_one_item_of_the_reply(client):
     assert found[0] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("member", [1, 2])
 @pytest.mark.parametrize(
     ("holds_ms", "key", "succeeds"), [((0, 80), b"d:1", True), ((0,), b"other", True), ((0, 0), b"d:1", False)]
@@ -124,6 +125,7 @@ def test_permissions_hold_at_the_member_that_executes_it(cluster, client):
         assert "key" in script.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "queued", "reason"),
     [

@@ -161,7 +161,7 @@ def test_a_lost_neighbor_is_caught(monkeypatch):
         test_the_quantized_scan_has_the_hits_of_the_plain_scan(range(150), monkeypatch)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("metric", METRICS)
 def test_few_vectors_are_reranked(metric, monkeypatch):
     matrix = np.random.default_rng(1).normal(size=(1400, 768))

@@ -114,6 +114,7 @@ async def test_a_skipped_snapshot_is_logged(tmp_path, caplog, edits, timeout_ms,
     assert reason in line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_confirmed", [False, True])
 async def test_a_replay_with_changed_code_can_be_undone_until_it_is_saved(tmp_path, caplog, is_confirmed):
     async with serve(tmp_path, LOW_LEVEL_COUNTER, NO_SNAPSHOTS) as server:
@@ -130,6 +131,7 @@ async def test_a_replay_with_changed_code_can_be_undone_until_it_is_saved(tmp_pa
     assert "replay_with_changed_code" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_member_that_is_stopped_during_its_replay_finishes_it(tmp_path, monkeypatch):
     monkeypatch.setattr("raftkv.group.applier.APPLY_NS_MAX", 1)
     async with serve(tmp_path, COUNTER, NO_SNAPSHOTS) as server:

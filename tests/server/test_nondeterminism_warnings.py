@@ -25,7 +25,7 @@ def add(db: raftkv.DatabaseHandle, key: bytes) -> None:
 """
 
 
-@pytest.mark.parametrize("is_extension", [False, True])
+@pytest.mark.parametrize("is_extension", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize(
     ("call", "count"),
     [

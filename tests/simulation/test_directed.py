@@ -245,7 +245,7 @@ def test_a_busy_leader_stays_leader_and_answers_all_clients(everybody: bool) -> 
     assert len(simulation.observed.leaders) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("everybody", [False, True])
 def test_without_liveness_a_busy_leader_would_be_replaced(everybody: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Network, "send_liveness", lambda *_: None)
@@ -285,7 +285,7 @@ def test_clients_wait_while_the_leader_is_busy_and_then_its_followers() -> None:
     assert len(simulation.observed.leaders) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_short_write_waits_for_no_second_script_when_the_followers_have_run_the_first() -> None:
     simulation = directed(3, IMPATIENT)
     leader = leader_of(simulation)
@@ -328,7 +328,7 @@ def test_a_busy_follower_is_no_excuse_while_a_quorum_answers() -> None:
     assert write.outcome is Outcome.UNKNOWN
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_member_that_pauses_again_and_again_may_let_a_client_wait() -> None:
     """The long pause is an excuse until there was none for CALM_MS. The invariant "bounded waiting" must know that."""
     simulation = directed(3, PATIENT, request_timeout_ms=400)
@@ -377,6 +377,7 @@ def test_a_leader_that_hangs_is_replaced() -> None:
     simulation.run_until(lambda: any(m.leads and m is not old for m in simulation.members.values()), 1000, "another")
 
 
+@pytest.mark.long
 def test_a_busy_leader_that_is_cut_off_is_replaced_at_once() -> None:
     """A liveness heartbeat counts only while there is a link to the same member."""
     simulation, leader = busy_leader(everybody=False)

@@ -29,7 +29,7 @@ from tests.support.simulated_groups import (
 from tests.support.simulated_transactions import BOTH, decided, multi, prepared, read, slot_of, spread, watch
 from tests.support.unbatched import without_rounds
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(autouse=True)
@@ -43,7 +43,6 @@ def _unbatched(monkeypatch):
 WRITES = [("APPEND one x", b"1x"), ("FLUSHDB", None), ("EVAL return(redis.call('APPEND','one','x')) 1 {one}y", b"1x")]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("line", "left"), WRITES)
 def test_a_write_waits_for_a_lock(line: str, left) -> None:
     simulation = spread()
@@ -111,7 +110,6 @@ def test_a_new_leader_has_the_locks_from_its_snapshot() -> None:
 # ---- the queue for locks
 
 
-@pytest.mark.long
 def test_transactions_that_meet_do_not_wait_for_each_other() -> None:
     """Each of them gets the lock in its member's group first."""
     simulation = spread(3)
@@ -195,7 +193,6 @@ def test_a_key_that_was_away_counts_as_changed() -> None:
 # ---- decisions
 
 
-@pytest.mark.long
 def test_the_leaders_finish_what_a_dead_member_has_left() -> None:
     for is_decided in (False, True):
         simulation = spread()
@@ -220,7 +217,6 @@ def test_a_decision_that_comes_after_resolve_is_refused() -> None:
     assert simulation.across.aborted == 1
 
 
-@pytest.mark.long
 @pytest.mark.deep
 def test_a_member_hears_of_a_higher_fence_before_its_decision() -> None:
     simulation = spread(3)
@@ -231,7 +227,6 @@ def test_a_member_hears_of_a_higher_fence_before_its_decision() -> None:
     assert replies(simulation, late) == [[1, 1]]
 
 
-@pytest.mark.long
 def test_a_member_that_does_not_hear_the_decision_aborts_nothing() -> None:
     simulation = spread()
     assert says(replies(simulation, decided(simulation, for_ms=1500))[0], "UNKNOWN")
@@ -240,7 +235,6 @@ def test_a_member_that_does_not_hear_the_decision_aborts_nothing() -> None:
     assert read(simulation, "MGET one two") == [b"1", b"1"]
 
 
-@pytest.mark.long
 def test_the_decider_has_another_date() -> None:
     for ahead_ms in (-5000, 5000):
         assert ask(spread(ahead_ms=ahead_ms), 2, 0, BOTH) == b"OK"  # the invariant "whole at any moment" watches
@@ -253,7 +247,6 @@ MOVES = [("one", 2), ("two", 1)]
 """The locked key would leave, or its database would become whole."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("key", "target"), MOVES)
 def test_a_move_waits_for_a_lock(key: str, target: int) -> None:
     simulation = spread()
@@ -279,7 +272,6 @@ def test_a_member_that_has_not_heard_of_a_move_sends_a_branch() -> None:
     assert [ask(simulation, 2, 0, BOTH), read(simulation, "MGET one two")] == [b"OK", [b"1", b"1"]]
 
 
-@pytest.mark.long
 @pytest.mark.deep
 def test_a_group_without_keys_is_not_removed_before_its_notes() -> None:
     simulation = spread(3)

@@ -26,6 +26,8 @@ from tests.support.simulated_groups import (
     step_until,
 )
 
+pytestmark = pytest.mark.long
+
 # ---- outcomes
 
 
@@ -210,7 +212,6 @@ def test_a_session_that_has_ended_at_the_target_stays_closed() -> None:
     assert not is_applied_again(simulation, 1, line)
 
 
-@pytest.mark.long
 def test_a_session_that_a_group_opens_late() -> None:
     simulation = grouped()
     simulation.network.delay(2, 4, 1_500_000)

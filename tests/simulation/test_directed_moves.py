@@ -188,6 +188,7 @@ def with_a_key_that_changes_before_give() -> Simulation:
     return simulation
 
 
+@pytest.mark.long
 def test_a_new_leader_has_the_last_round_from_its_snapshot() -> None:
     simulation = with_a_key_that_changes_before_give()
     simulation.members[5].request_snapshot()

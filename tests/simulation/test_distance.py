@@ -22,7 +22,7 @@ from tests.simulation import mutants
 from tests.simulation.directing import PATIENT, elect
 from tests.simulation.test_directed import ask, wait
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 TRIP_MS, SYNC_MS = 20, 1.5
 LEADER, FOLLOWER = 1, 2
@@ -66,7 +66,6 @@ def p50_ms(simulation: Simulation, operations: list[Operation]) -> float:
     return median(operation.returned_us - operation.invoked_us for operation in operations) / 1000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("members", "at", "kind", "least_ms"),
     [
@@ -84,7 +83,6 @@ def test_a_request_takes_hardly_longer_than_it_must(members: int, at: int, kind:
     assert min(each.returned_us - each.invoked_us for each in operations) >= 1000 * least_ms
 
 
-@pytest.mark.long
 def test_spare_cpu_time_shortens_writes_across_zones() -> None:
     def latency_ms(*, has_spare: bool, **settings: int) -> float:
         simulation = far_apart(trip_ms=1, cpu_share=0.2 if has_spare else 1.0, **settings)
@@ -182,7 +180,6 @@ def expiring(monkeypatch: pytest.MonkeyPatch) -> Simulation:
     return simulation
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("at", [LEADER, FOLLOWER])
 def test_reads_do_not_wait_for_the_removal_of_other_keys(at: int, monkeypatch: pytest.MonkeyPatch) -> None:
     simulation = expiring(monkeypatch)
@@ -200,7 +197,6 @@ def test_without_reads_one_removal_follows_the_other(monkeypatch: pytest.MonkeyP
     assert len(simulation.observed.committed) - before >= 10
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("at", [LEADER, FOLLOWER])
 @pytest.mark.parametrize("read", [[b"EXISTS", b"t1"], [b"KEYS", b"t*"]])
 def test_no_read_shows_a_key_that_has_expired(at: int, read: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -217,7 +213,6 @@ def test_no_read_shows_a_key_that_has_expired(at: int, read: list[bytes], monkey
         assert operation.replies in ([0], [[]])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("mutant", "at", "read"),
     [
@@ -235,7 +230,6 @@ def test_expired_keys_are_found(
         test_no_read_shows_a_key_that_has_expired(at, read, monkeypatch)
 
 
-@pytest.mark.long
 def test_sessions_that_cannot_give_way_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     mutants.opens_sessions_beside_other_entries(monkeypatch)
     with pytest.raises(AssertionError):

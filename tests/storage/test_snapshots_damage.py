@@ -42,7 +42,7 @@ def damaged(data: bytes) -> list[bytes]:
     return flipped + [data[:cut] for cut in range(len(data))] + [data + b"\0", data + data]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_damaged_byte_and_every_cut_is_found(
     tmp_path: Path, store: SnapshotFiles, info: SnapshotInfo, path: Path
 ) -> None:

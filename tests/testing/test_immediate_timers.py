@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 import raftkv
 from raftkv.testing.conformance import check
+
+pytestmark = pytest.mark.long
 
 
 class Scheduler(raftkv.Machine):

@@ -77,7 +77,7 @@ def fuzz(count, seed):
     return outcomes
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_no_command_raises():
     outcomes = fuzz(2000, 1)
     assert min(outcomes["answered"], outcomes["refused"]) > 500
