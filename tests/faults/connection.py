@@ -124,6 +124,7 @@ class Connection:
             self._latencies_s.append(time.monotonic() - began_s)
         except ConnectionError as error:
             self._record(error)
+            self._client.sock.close()  # a member that stops waits for that, and the outcome waits for the member
             replies += [self._outcome_without_reply(pipeline[len(replies)])] * (len(pipeline) - len(replies))
             self.hang_up()
         if Failure.UNKNOWN in replies:

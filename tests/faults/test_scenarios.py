@@ -191,7 +191,7 @@ def test_a_large_database_is_upgraded_and_moved(tmp_path):
     topology = Topology(shards=2, release=LAST_RELEASE, flags=PATIENT)
     workloads = [Bulk(80_000), Dataset(1000), Counters(), Transfers(scripts=True, ttls=True), Queues()]
     counts = run(tmp_path, workloads, topology, [*["upgrade"] * 3, "merge", "kill-leader", "split"])
-    assert counts["members upgraded from machine version 15"] == 6
+    assert counts["members upgraded from machine version 16"] == 6
 
 
 @deep

@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.group.part_ticks import IDLE_INTERVAL_MS
 from tests.support.cluster_nodes import call, call_all
 from tests.support.moving import SPREAD
 from tests.support.observing import CALL, statistics
@@ -131,7 +132,7 @@ def test_the_leader_learns_of_a_key_that_a_command_at_a_follower_does_not_declar
     client = members.connect(2)
     call_all(client, "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0", *setup.split("|"))
     call(client, line)
-    members.cluster.advance(1100, step_ms=50)
+    members.cluster.advance(1100 + IDLE_INTERVAL_MS, step_ms=50)
     assert members.ask_all("OBJECT FREQ used") == [6, 6, 6]
 
 

@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
 
 from raftkv.commands.replies import OK, Error
+from raftkv.group.part_ticks import IDLE_INTERVAL_MS
 from tests.support.cluster import Cluster
 from tests.support.redis_server import RespConnection
 
@@ -204,8 +205,8 @@ class OfCluster(Observation):
         return client.wait()
 
     def settle(self):
-        """Members tell each other once a second which keys were read."""
-        self._cluster.advance(1100, step_ms=50)
+        """Members tell each other once a second which keys were read, at a tick of their parts."""
+        self._cluster.advance(1100 + IDLE_INTERVAL_MS, step_ms=50)
 
     def make_idle(self):
         self._cluster.advance(self.idle_s * 1000 - 2000, step_ms=50)  # `settle` adds the rest

@@ -11,10 +11,14 @@ from statistics import median
 from tests.faults.workloads.base import Workload
 from tests.support.sessions import SPANNING
 
+SCRIPT = "EVAL \"return redis.call('SET', KEYS[2], '{new}:%d')\""
+SCRIPTS_AT_ONCE = 20
+"""So many that the caches of translated scripts are full after some minutes."""
+
 SESSIONS = [
     *([line] for line in SPANNING),
     ["RPUSH {a}:list {new}", "RPOPLPUSH {a}:list {b}:list", "DEL {a}:list {b}:list"],
-    ["EVAL \"return redis.call('SET', KEYS[2], '{new}')\" 2 {a}:text {b}:text"],
+    [f"{SCRIPT % number} 2 {{a}}:text {{b}}:text" for number in range(SCRIPTS_AT_ONCE)],
     ["WATCH {a}:text {new}", "MULTI", "SET {a}:text 1", "SET {b}:text 1 PX 100", "EXEC"],
     ["CLIENT SETNAME {new}", "SUBSCRIBE {new}", "PSUBSCRIBE {new}*"],
     ["CLIENT TRACKING ON", "GET {a}:text"],
