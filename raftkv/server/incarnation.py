@@ -265,7 +265,7 @@ class Incarnation:
             self.frontend.cluster_setup = AutoJoiner(plan.settings, plan.unusable, machine.name, plan.log)
         elif plan.settings.cluster.join and plan.waits:
             self.frontend.cluster_setup = Joiner(plan.settings, plan.log)
-        self.client_port = ClientPort(self.frontend)
+        self.client_port = ClientPort(self.frontend, plan.random)
         if isinstance(store, Wal):
             self.frontend.shared.use_directory(plan.settings.node.data_dir, self._jobs.submit)
             applied_before = self.applying.durable if plan.settings.storage.fsync == "always" else 0

@@ -75,6 +75,7 @@ def test_a_cursor_ends_with_its_member(cluster, client):
     cluster.kill(2)
     for reply in (client.wait(), at(cluster, 4, read)):
         assert says(reply, "Cursor not found", "member 2", "unreachable")
+    del client.connection.frontend.procedures.peers.on_message  # member 2 may ask it while its index is loading
     cluster.cut_off.clear()
     cluster.restart(2)
     assert at(cluster, 2, OPEN)[1] != cursor

@@ -253,7 +253,7 @@ class Cluster:
         server.now_ms = lambda: self.now_ms
         server.shared.passwords.run = lambda work: work()
         server.started_ms = server.publishing.leader_watch.since_ms = self.now_ms
-        self.ports[member] = ClientPort(server)
+        self.ports[member] = ClientPort(server, Random(self.seed + member))
         for other in self.ports.keys() - {member}:
             self.link(member, other)
         return self.ports[member]
