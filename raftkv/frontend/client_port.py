@@ -31,7 +31,7 @@ For a billion connections, they still fit libraries that parse a signed 32-bit i
 
 
 class ClientPort:
-    def __init__(self, frontend: Frontend, random: Random) -> None:
+    def __init__(self, frontend: Frontend, chance: Random) -> None:
         self._frontend = frontend
         self._handshakes = TlsHandshakes(
             frontend.event_loop, self._on_encrypted, self._on_handshake_failed, clients_max(frontend.settings)
@@ -39,7 +39,7 @@ class ClientPort:
         frontend.on_tls_client = self._on_tls_client
         frontend.procedures.peers.serve = partial(peer_call_server.serve, frontend)
         frontend.procedures.start_timers = ViewTimers(frontend).start
-        self._last_client_id = random.randrange(FIRST_CLIENT_ID_MAX)
+        self._last_client_id = chance.randrange(FIRST_CLIENT_ID_MAX)
         self._warn_operator()
 
     def _warn_operator(self) -> None:
