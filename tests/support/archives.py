@@ -27,8 +27,9 @@ def persistence(member: Member) -> dict[str, str]:
 
 
 def wait_archived(leader: Member) -> None:
-    """Wait until the archive has all entries that are committed by now."""
-    commit = wait_until("the leader answers", leader.status)["commit"]
+    """Wait until the archive has all entries that are committed by now. A new cluster may have none yet, and then
+    this waits for its first backup."""
+    commit = max(1, wait_until("the leader answers", leader.status)["commit"])
     wait_until("the archive has all", lambda: int(persistence(leader).get("backup_safe_index", 0)) >= commit, 60)
 
 
