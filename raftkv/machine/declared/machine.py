@@ -130,8 +130,8 @@ class Machine(StateMachine):
 
     _handlers: ClassVar[dict[bytes, _Handler]] = {}
     _conditions_by_command: ClassVar[dict[bytes, Condition]] = {}
-    _effects: ClassVar[dict[str, tuple[Callable[..., Any], bool]]] = {}
-    """Name of an effect -> (its method, whether the method has the parameter `effect_id`)."""
+    _effects: ClassVar[dict[str, tuple[Callable[..., Any], bool, Callable[[], EffectArguments]]]] = {}
+    """Name of an effect -> (its method, whether it has the parameter `effect_id`, a getter of its parameters)."""
 
     _fields: ClassVar[dict[str, Any]] = {}
     """Name of a field -> its type."""
@@ -177,11 +177,13 @@ class Machine(StateMachine):
         for attribute, (mark, function) in methods.items():
             if isinstance(mark, EffectMark):
                 warn_of_annotations(function, f"{cls.__name__}.{attribute}")
-                cls._effects[attribute] = (function, "effect_id" in inspect.signature(function).parameters)
+                # Read at the first use, because the annotations may name later classes.
+                parameters = functools.cache(functools.partial(EffectArguments, function))
+                cls._effects[attribute] = (function, "effect_id" in inspect.signature(function).parameters, parameters)
                 if not hasattr(getattr(cls, attribute), EFFECT_METHOD):
                     # This class defines the effect, or a mixin that is not a machine. A plain method would run on every
                     # member.
-                    setattr(cls, attribute, _requesting(attribute, mark, function))
+                    setattr(cls, attribute, _requesting(attribute, mark, function, parameters))
                 continue
             spec, handler = _declared_command(cls, attribute, function, mark, _flags(mark, can_free=can_free))
             if spec.name in owners:
@@ -371,10 +373,10 @@ class Machine(StateMachine):
             raise LookupError(
                 f"{type(self).__name__} has no effect {effect.name!r}; an older version of the class may have had it"
             )
-        function, wants_id = self._effects[name]
+        function, wants_id, parameters = self._effects[name]
         arguments = effect.arguments
         if effect.durable:
-            arguments = EffectArguments(function).as_annotated(form.loaded_arguments(effect.name, arguments))
+            arguments = parameters().as_annotated(form.loaded_arguments(effect.name, arguments))
         return function(self, *arguments, **({"effect_id": effect_id} if wants_id else {}))
 
     # ---- the whole state
@@ -538,9 +540,10 @@ def run_as_write(machine: Machine, context: Context, name: str, function: Callab
     return machine._execute(_Handler(Signature(name), function, writes=True, answers_ok=True), [])
 
 
-def _requesting(name: str, mark: EffectMark, function: Callable[..., Any]) -> Callable[..., None]:
+def _requesting(
+    name: str, mark: EffectMark, function: Callable[..., Any], parameters: Callable[[], EffectArguments]
+) -> Callable[..., None]:
     """Return the function that replaces an effect's method: it only requests the effect."""
-    parameters = functools.cache(lambda: EffectArguments(function))  # its annotations may name later classes
 
     def ask(self: Machine, *arguments: Any) -> None:
         if not self._undo_log.is_open or not isinstance(self.context, Context):
