@@ -16,6 +16,7 @@ from raftkv.frontend import fast_path
 from raftkv.frontend.client_batch import ClientBatch
 from raftkv.frontend.fast_path import FastPath
 from raftkv.group.parts.blocking.queue import WaitingQueue
+from raftkv.machine.interface import Context
 from raftkv.redis import machine
 from tests.frontend.test_random_sessions import SETTINGS, Run
 from tests.frontend.test_random_watches import count_calls
@@ -89,6 +90,18 @@ class QueueRun(Run):
         self.has_faults = True
         self.sessions = QueueSessions(self, seed)
         self._unreachable = set()
+        self._served = set()
+
+    def run(self):
+        serve = Context.serve
+
+        def note_and_serve(context, ticket, reply):
+            self._served.update(each for each in self.blocked_clients() if each.waiter.ticket == ticket)
+            serve(context, ticket, reply)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Context, "serve", note_and_serve)
+            super().run()
 
     def step(self):
         for leader, queue in self._queues():
@@ -96,8 +109,9 @@ class QueueRun(Run):
         super().step()
 
     def blocked_clients(self):
-        """Return the clients that a leader knows. It skips those that it cannot reach, so these are left out."""
-        return {client for _, queue in self._queues() for client in queue} - self._unreachable
+        """Return the clients that a leader knows. It skips those that it cannot reach, so these are left out. So are
+        those that are served already: a follower can apply an entry before its leader does."""
+        return {client for _, queue in self._queues() for client in queue} - self._unreachable - self._served
 
     def _queues(self):
         return [(member, each._proposer._waiting.clients.values()) for member, each in self.cluster.replicas.items()]
