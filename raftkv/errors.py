@@ -151,8 +151,7 @@ class StorageFailed(Fatal):
 
 
 class StorageFull(NotDone):
-    """The disk filled up during an append. The first `done` writes are durable, and the rest can be retried.
-    writes: these are durable."""
+    """The disk filled up during an append. The first `done` writes are durable, and the rest can be retried."""
 
     done = 0
 

@@ -96,7 +96,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of member {{ $labels.member }} is wrong by {{ $value | humanizeDuration }}"
-          description: "Set it right, with NTP. Until then, this member does not lead."
+          description: "Set it right, with NTP. Above raft.clock_offset_ms_max, this member does not lead."
 
       - alert: RaftkvDiskFillingUp
         expr: raftkv_disk_free_bytes < 3 * raftkv_disk_reserve_bytes

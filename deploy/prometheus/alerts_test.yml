@@ -59,7 +59,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, member: "3"}
             exp_annotations:
               summary: "The clock of member 3 is wrong by 7s"
-              description: "Set it right, with NTP. Until then, this member does not lead."
+              description: "Set it right, with NTP. Above raft.clock_offset_ms_max, this member does not lead."
       - {eval_time: 5m, alertname: RaftkvDiskFillingUp}
       - eval_time: 15m
         alertname: RaftkvDiskFillingUp

@@ -104,7 +104,7 @@ class ClientHandle:
         return self._host.memory.budget.reservation()
 
     def available_memory(self) -> float:
-        """Return how many bytes of that budget are left, which is infinite without `maxmemory`."""
+        """Return how many bytes of that budget are left."""
         return self._host.memory.budget.available_bytes()
 
     def catalog(self) -> Steps[Mapping[bytes, bytes]]:
