@@ -109,6 +109,10 @@ NO_LEADER: Final = _define(
     Reason.NO_LEADER, "CLUSTERDOWN No leader is known; the command was not carried out, try again later"
 )
 ADDRESS_UNKNOWN: Final = _define(Reason.NO_LEADER, "CLUSTERDOWN The leader's address is not known yet; try again")
+VERSION_UNKNOWN: Final = _define(
+    Reason.NO_LEADER,
+    "CLUSTERDOWN This member does not know the cluster's version yet; the command was not carried out, try again later",
+)
 NO_QUORUM: Final = _define(
     Reason.NO_QUORUM, "CLUSTERDOWN No quorum answered in time; the command was not carried out, try again later"
 )

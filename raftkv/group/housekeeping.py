@@ -45,7 +45,7 @@ class Housekeeping(Part):
     def poll(self) -> bool:
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
-            is_new = not state.time.applied_ms  # every entry with commands has a time
+            is_new = state.is_new
             configuration = self._config.command(is_new=is_new)
             self._awaits_trial = False
             # A new cluster has no previous version that could keep serving.

@@ -109,11 +109,6 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         )
 
     @property
-    def is_current(self) -> bool:
-        """Whether this member knows a leader, and has applied all entries that it knows to be committed."""
-        return self.node.leader_id is not None and self.state.applied >= self.node.log.commit
-
-    @property
     def is_behind(self) -> bool:
         """Whether this member's state may be seconds old."""
         return self.is_catching_up or not self.gets_entries

@@ -115,6 +115,11 @@ class ReplicatedState:
         """How much was applied, for those who decide when to take a snapshot."""
         return self.applied, self.applied_bytes
 
+    @property
+    def is_new(self) -> bool:
+        """Whether no entry with commands has been applied. The first one sets the version in force."""
+        return not self.time.applied_ms  # every entry with commands has a time
+
     def apply(
         self, entry: Entry, batch: Batch, shares: Sequence[Share], *, keeps_replies: bool = False
     ) -> tuple[list[Reply], Context]:

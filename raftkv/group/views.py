@@ -91,6 +91,7 @@ class MachineView:
     """`StateMachine`, `Waiting`, `Changes` and `Inspection` explain what has the same name there."""
 
     def __init__(self, state: ReplicatedState, activation: Activation) -> None:
+        self._state = state
         self._machine = machine = state.machine
         self._system_machine = state.system_machine
         self.name = machine.name
@@ -118,6 +119,10 @@ class MachineView:
     def version(self) -> int:
         """The version in force in this group."""
         return self._system_machine.version
+
+    @property
+    def knows_version(self) -> bool:
+        return not self._state.is_new
 
     def commands_in(self, argv: list[bytes]) -> list[list[bytes]]:
         return commands_inside(self._machine, argv)

@@ -170,6 +170,15 @@ class Cluster:
 
     def add_group(self, group: int, members: list[int]) -> None:
         """Start a further group, whose first member leads. Return when all members know of each other."""
+        self.start_group(group, members)
+        self.advance(1500)
+        for first, second in combinations(self.replicas, 2):
+            if second in members and self._group_of(first) not in (1, group):
+                self.relink(first, second)
+        self.advance(100)
+
+    def start_group(self, group: int, members: list[int]) -> None:
+        """Start a further group, linked only with group 1. Return when its first member begins the election."""
         listed = {number: f"127.0.0.1:{8000 + number}" for number in members}
         for number in members:
             self.groups[number] = group, listed
@@ -183,11 +192,6 @@ class Cluster:
             if second in members and self._group_of(first) in (1, group):
                 self.relink(first, second)
         self.replicas[members[0]].node.campaign()
-        self.advance(1500)
-        for first, second in combinations(self.replicas, 2):
-            if second in members and self._group_of(first) not in (1, group):
-                self.relink(first, second)
-        self.advance(100)
 
     def _group_of(self, member: int) -> int:
         return self.groups[member][0] if member in self.groups else 1

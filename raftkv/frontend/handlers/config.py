@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv import config
-from raftkv.commands.failures import ACCESS_UNCONFIRMED, NOT_APPLIED_HERE
+from raftkv.commands.failures import ACCESS_UNCONFIRMED, NOT_APPLIED_HERE, VERSION_UNKNOWN
 from raftkv.commands.glob import glob_matcher, has_wildcard
 from raftkv.commands.refusals import SYNTAX
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple, printable
@@ -115,6 +115,8 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             change.add(name, str(name.read(text)))
         except BadValue as error:
             return _failed(name, str(error))
+    if (refusal := _too_new(client.frontend, chosen, change)) is not None:
+        return refusal if client.frontend.replica.machine_view.knows_version else VERSION_UNKNOWN
     if reason := _against_stream(client, change):
         return _failed(NOTIFY_STREAM, reason)
     if change.unused.get(APPENDFSYNC.unused, "no") != "no" and client.frontend.settings.storage.fsync != "always":
@@ -129,20 +131,28 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not client.frontend.cluster_id:  # the member belongs to no cluster yet, so there is nobody to share with
         change.here |= change.shared
         change.shared = {}
-    for name, _ in chosen:
-        if _is_new(name.setting, change.shared.get(name.setting, "")) and not client.frontend.shared.is_upgraded:
-            return _failed(name, f"this value {NOT_UPGRADED}")
-    has_newer_letters = not _NEWER_LETTERS.isdisjoint(change.shared.get("redis.notify_keyspace_events", ""))
-    if has_newer_letters and client.frontend.replica.status().machine_version_in_force < REDIS_8_REPLIES_SINCE:
-        return _failed(NAMES["notify-keyspace-events"], f"this value {_needs(REDIS_8_REPLIES_SINCE)}")
-    steps_max = NAMES["script-steps-max"]
-    is_automatic = change.of_machine.get(steps_max.replicated) == b"0"
-    if is_automatic and client.frontend.replica.status().machine_version_in_force < ALLOWANCE_SINCE:
-        return _failed(steps_max, f"this value {_needs(ALLOWANCE_SINCE)}")
     if change.shared or change.of_machine:
         return Configuring(client, change).begin()
     change.make_here(client.frontend)
     return OK
+
+
+def _too_new(frontend: Frontend, chosen: list[tuple[ConfigName, str]], change: ConfigChange) -> Error | None:
+    """Return the error for a value that the version in force does not have."""
+    version = frontend.replica.status().machine_version_in_force
+    shared = change.shared if frontend.cluster_id else {}
+    if _concerns_stream(change) and version < CHANGE_STREAM_SINCE:
+        return _failed(NOTIFY_STREAM, f"it {_needs(CHANGE_STREAM_SINCE)}")
+    for name, _ in chosen:
+        if _is_new(name.setting, shared.get(name.setting, "")) and not frontend.shared.is_upgraded:
+            return _failed(name, f"this value {NOT_UPGRADED}")
+    has_newer_letters = not _NEWER_LETTERS.isdisjoint(shared.get("redis.notify_keyspace_events", ""))
+    if has_newer_letters and version < REDIS_8_REPLIES_SINCE:
+        return _failed(NAMES["notify-keyspace-events"], f"this value {_needs(REDIS_8_REPLIES_SINCE)}")
+    steps_max = NAMES["script-steps-max"]
+    if change.of_machine.get(steps_max.replicated) == b"0" and version < ALLOWANCE_SINCE:
+        return _failed(steps_max, f"this value {_needs(ALLOWANCE_SINCE)}")
+    return None
 
 
 def _needs(version: int) -> str:
@@ -172,14 +182,16 @@ def _chosen(frontend: Frontend, argv: list[bytes]) -> list[tuple[ConfigName, str
     return list(chosen.values())
 
 
+def _concerns_stream(change: ConfigChange) -> bool:
+    return bool(change.of_machine.keys() & {NOTIFY_STREAM.replicated, change_stream.LENGTH_MAX.decode()})
+
+
 def _against_stream(client: ClientState, change: ConfigChange) -> str:
     """Why this client cannot change the settings of the stream of changes now. "": it can, or it does not want to."""
     replica, rights = client.frontend.replica, client.account.rights
     text_name = NOTIFY_STREAM.replicated
-    if not change.of_machine.keys() & {text_name, change_stream.LENGTH_MAX.decode()}:
+    if not _concerns_stream(change):
         return ""
-    if replica.status().machine_version_in_force < CHANGE_STREAM_SINCE:
-        return f"it {_needs(CHANGE_STREAM_SINCE)}"
     present = setting_arg(replica.machine_view.settings()[text_name])
     wanted = change.of_machine.get(text_name, present)
     for text in (present, wanted):

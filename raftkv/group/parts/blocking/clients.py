@@ -112,7 +112,7 @@ class WaitingClients(Part):
         self.wake()
         # A member that has just started does not know yet which version is in force. It looks again before it tells the
         # leader.
-        refusal = DIVERGED if group.is_outvoted else group.admission.refusal_of(command, by_version=group.is_current)
+        refusal = DIVERGED if group.is_outvoted else group.admission.refusal_of(command, by_version=self._may_report)
         if refusal is None:
             waiter = group.state.system_machine.waiter(ticket, database, command)
             size_bytes = waiting_bytes(waiter.command)
@@ -217,7 +217,9 @@ class WaitingClients(Part):
 
     @property
     def _may_report(self) -> bool:
-        return self._sync_receiver.is_settled and self._sync_receiver.is_current
+        """Whether the leader has synced with this member, and the version in force is known. In a new cluster, the
+        entry with the version comes after the leader sync."""
+        return self._sync_receiver.is_settled and self._sync_receiver.is_current and not self.group.state.is_new
 
     def _report(self) -> None:
         """Send the news of one turn."""
