@@ -57,7 +57,7 @@ def test_an_upgrade_changes_no_permissions(tmp_path, release, may):
         cluster.wait_whole()
         assert may_use(first, "old") == may_use(second, "old") == {may}
 
-    cluster, checkout = GroupedCluster(tmp_path, (1, 1)), check_out(release, tmp_path / "release")
+    cluster, checkout = GroupedCluster(tmp_path, (1, 1)), check_out(release)
     first, second = cluster
     for member in cluster:
         use_release(member, checkout)

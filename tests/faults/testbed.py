@@ -67,7 +67,7 @@ class Testbed(ExitStack):
 
     def launch(self, workload_flags: Sequence[str], has_proxies: bool, may_hang: bool = False) -> None:
         topology = self.topology
-        checkout = check_out(topology.release, self.directory / "release") if topology.release else None
+        checkout = check_out(topology.release) if topology.release else None
         flags = [*self._open_archive(), *self.extension_flags, *workload_flags, *topology.flags]
         sizes = (topology.members,) * topology.shards
         self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import atexit
 import enum
+import shutil
 import subprocess
+import tempfile
 import zipfile
 from dataclasses import dataclass
+from functools import cache
 from io import BytesIO
 from pathlib import Path
 
@@ -62,8 +66,9 @@ class Topology:
             raise InvalidRun(f"{who} needs {need.value}")
 
 
-def check_out(release: str, directory: Path) -> Path:
-    """Return a directory with the package of this release. A commit is unpacked into `directory`."""
+@cache
+def check_out(release: str) -> Path:
+    """Return a directory with the package of this release. Tests share it and its bytecode, so do not change it."""
     if Path(release, "raftkv").is_dir():
         return Path(release).resolve()
     command = ["git", "-c", f"safe.directory={ROOT}", "archive", "--format=zip", release, "raftkv"]
@@ -76,5 +81,7 @@ def check_out(release: str, directory: Path) -> Path:
             f"the release {release} is not in this checkout's history ({error.stderr.decode().strip()})."
             " Use a full clone, or run `git fetch --unshallow`"
         ) from None
+    directory = Path(tempfile.mkdtemp(prefix="raftkv-release-")).resolve()
+    atexit.register(shutil.rmtree, directory)
     zipfile.ZipFile(BytesIO(packed)).extractall(directory)
     return directory

@@ -115,8 +115,8 @@ class Member:
             # Each member reserves the space of whole segments. With the default size, the tests would take 25 GB.
             env |= {"RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"} | self.env
             argv = [*self._argv, *more]
-            if self.checkout is None and argv[:2] == [sys.executable, "-m"] and can_fork(env):
-                self.process = ForkedProcess(argv[2:], log, env, self.id)
+            if argv[:2] == [sys.executable, "-m"] and can_fork(env):
+                self.process = ForkedProcess(argv[2:], log, env, self.id, self.checkout)
             else:
                 self.process = subprocess.Popen(
                     argv, stdout=log, stderr=log, env=env, cwd=self.checkout, start_new_session=True

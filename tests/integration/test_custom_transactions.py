@@ -63,7 +63,7 @@ def test_clients_of_a_follower_notice_no_failover(tmp_path, scripts, machine):
 
 
 def test_a_held_upgrade_logs_no_transaction(tmp_path):
-    checkout = check_out(RELEASE_0_7, tmp_path / "release")
+    checkout = check_out(RELEASE_0_7)
     cluster = Cluster(tmp_path, 3, "--machine", "register")
 
     def restart(member, release):

@@ -24,7 +24,7 @@ def test_members_with_and_without_compiled_code_agree_with_the_last_release(tmp_
     compiled, pure, released = cluster
     use_release(compiled, None)
     use_release(pure, None)
-    use_release(released, check_out(LAST_RELEASE, tmp_path / "release"))
+    use_release(released, check_out(LAST_RELEASE))
     pure.env["RAFTKV_PURE"] = "1"
     with cluster:
         for restarted in (compiled, pure, None):

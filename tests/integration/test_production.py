@@ -40,7 +40,7 @@ def test_the_cluster_survives_both_drills(tmp_path):
 def test_the_second_day(tmp_path):
     provide("haproxy")
     with Site(tmp_path, has_proxy=True) as site:
-        site.checkout = check_out(LAST_RELEASE, tmp_path / "release")
+        site.checkout = check_out(LAST_RELEASE)
         site.set_up()
         rotations = (rotate_passwords, rotate_secret, rotate_certificates)
         for procedure in (upgrade, *rotations, replace_a_machine, lose_a_disk):

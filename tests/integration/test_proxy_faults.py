@@ -166,7 +166,7 @@ def test_a_host_stays_at_one_member_after_its_first_one_is_back(tmp_path):
 
 @pytest.mark.deep
 def test_members_without_the_header_are_up_or_down(tmp_path):
-    with proxied(tmp_path, check_out(RELEASE_WITHOUT_HEADER, tmp_path / "release")) as (proxy, follower):
+    with proxied(tmp_path, check_out(RELEASE_WITHOUT_HEADER)) as (proxy, follower):
         host = next(proxy.hosts_at(follower))
         with proxy.connect(host) as client:
             check_that_a_partition_moves(proxy, follower, host, client)

@@ -43,7 +43,7 @@ def finalize(member, *flags):
 )
 def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, release, machine):
     write, read, expected = WORKLOADS[machine]
-    checkout = check_out(release, tmp_path / "release")
+    checkout = check_out(release)
     cluster = Cluster(tmp_path, 1, "--machine", machine)
     [member] = cluster
     use_release(member, checkout)
@@ -82,7 +82,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
 )
 def test_writes_with_models_fail_until_the_upgrade_is_finalized(tmp_path, release):
     """Each start replays the whole log, and compares the checksums of its entries."""
-    checkout = check_out(release, tmp_path / "release")
+    checkout = check_out(release)
     cluster = Cluster(tmp_path, 1, "--machine", "tests.support.failing_models:Receipts", "--snapshot-idle-bytes-max=0")
     [member] = cluster
     use_release(member, checkout)

@@ -49,13 +49,13 @@ def differences(checkout, name, version, entries):
 
 
 @pytest.mark.parametrize("release", releases(since_version=1))
-def test_entries_of_the_redis_machine(release, tmp_path):
+def test_entries_of_the_redis_machine(release):
     version = VERSIONS[release]
     assert version <= NEWEST
-    found = list(differences(check_out(release, tmp_path), "redis", version, Log(version).entries))
+    found = list(differences(check_out(release), "redis", version, Log(version).entries))
     assert not found, "\n".join([f"{len(found)} differences", *found[:10]])
 
 
 @pytest.mark.parametrize("release", releases(since_version=14))
-def test_entries_of_a_declared_machine(release, tmp_path):
-    assert list(differences(check_out(release, tmp_path), "ledger", 1, list(payments()))) == []
+def test_entries_of_a_declared_machine(release):
+    assert list(differences(check_out(release), "ledger", 1, list(payments()))) == []

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -40,11 +38,8 @@ def restored(directory: Path, *words: object, serve: tuple[str, ...] = (), check
     member = Member(1, port, peer_port, directory, ["--members", f"1=127.0.0.1:{peer_port}", *serve])
     member.checkout = checkout
     command = ("restore", *words, "--data", member.data, "--peer-port", peer_port)
-    if checkout is None:
-        code, output = run_raftkv(*command, timeout_s=300)
-        assert code == 0, output
-    else:
-        subprocess.run([sys.executable, "-m", "raftkv", *map(str, command)], cwd=checkout, timeout=300, check=True)
+    code, output = run_raftkv(*command, timeout_s=300, checkout=checkout)
+    assert code == 0, output
     member.start()
     try:
         wait_until("the restored member leads", lambda: (member.status() or {}).get("role") == "leader", 60)

@@ -5,7 +5,7 @@ members. So a *template* process does this once. For each start it makes a copy 
 the module.
 
 Each process gets its string hashes from its template. Members with different hashes show when data depends on the order
-of a set. So there are several templates, each with a hash seed of its own.
+of a set. So there are several templates, each with a hash seed of its own. Each old release has its own templates.
 
     pytest ──request──> template ──fork──> keeper ──fork──> member
        ^                                     │
@@ -29,8 +29,10 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from functools import cache
+from pathlib import Path
 from typing import IO, Any
 
+ROOT = Path(__file__).parents[2]
 TEMPLATES = 3
 _REQUEST_BYTES_MAX = 1 << 17
 _NUMBER = struct.Struct("<q")
@@ -40,17 +42,21 @@ class ForkedProcess:
     """Runs ``python -m ARGV``. It has the methods of `subprocess.Popen` that tests need.
 
     number: processes with neighbouring numbers have different hash seeds.
+    checkout: a directory with another version of raftkv, in which the process runs.
     """
 
-    def __init__(self, argv: list[str], output: IO[bytes], env: dict[str, str], number: int) -> None:
+    def __init__(
+        self, argv: list[str], output: IO[bytes], env: dict[str, str], number: int, checkout: Path | None = None
+    ) -> None:
         self._status, status = os.pipe()
         request = {
             "argv": argv,
             "env": env,
-            "directory": os.getcwd(),
+            "directory": str(checkout or Path.cwd()),
             "open_files": resource.getrlimit(resource.RLIMIT_NOFILE),
         }
-        socket.send_fds(_template(number % TEMPLATES), [json.dumps(request).encode()], [output.fileno(), status])
+        template = _template(number % TEMPLATES, checkout or ROOT)
+        socket.send_fds(template, [json.dumps(request).encode()], [output.fileno(), status])
         os.close(status)
         self.returncode: int | None = None
         self.pid = self._read()
@@ -96,16 +102,20 @@ def can_fork(env: Mapping[str, str]) -> bool:
     return env.keys().isdisjoint({"LD_PRELOAD", "OPENSSL_CONF"}) and "coverage" not in sys.modules
 
 
-def run_raftkv(*words: object, env: Mapping[str, str] = os.environ, timeout_s: float = 60) -> tuple[int, str]:
+def run_raftkv(
+    *words: object, env: Mapping[str, str] = os.environ, timeout_s: float = 60, checkout: Path | None = None
+) -> tuple[int, str]:
     """Run ``python -m raftkv WORDS``. Returns its exit code and all that it has printed."""
     argv, variables = ["raftkv", *map(str, words)], dict(env)
     with tempfile.TemporaryFile() as output:
         process: ForkedProcess | subprocess.Popen[bytes]
         if can_fork(env):
-            process = ForkedProcess(argv, output, variables, 0)
+            process = ForkedProcess(argv, output, variables, 0, checkout)
         else:
             command = [sys.executable, "-m", *argv]
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=variables)
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=variables, cwd=checkout
+            )
         try:
             code = process.wait(timeout_s)
         finally:
@@ -115,12 +125,13 @@ def run_raftkv(*words: object, env: Mapping[str, str] = os.environ, timeout_s: f
 
 
 @cache
-def _template(seed: int) -> socket.socket:
+def _template(seed: int, checkout: Path) -> socket.socket:
     """Start a template. It ends when the returned socket is closed."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.forked", str(theirs.fileno())],
+            [sys.executable, "-P", __file__, str(theirs.fileno())],
+            cwd=checkout,
             env={**os.environ, "PYTHONHASHSEED": str(seed + 1)},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,
@@ -185,9 +196,11 @@ def _prepare() -> None:
 
     import raftkv.cli.main
     import raftkv.redis.machine
-    import raftkv.server.app  # noqa: F401
+    import raftkv.server.app
     from raftkv.cli import commands, serve
 
+    assert Path(raftkv.__file__).is_relative_to(Path.cwd())
+    raftkv.redis.machine.RedisMachine()  # imports JSON and search
     # typer builds all commands at each call, and the check of each option at its first use.
     typer.main.get_command = cache(typer.main.get_command)
     typer.main.get_command(commands.app).make_context("raftkv", ["serve"])
@@ -196,6 +209,7 @@ def _prepare() -> None:
 
 
 def _main() -> None:
+    sys.path.insert(0, os.getcwd())
     _prepare()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel forgets keepers that have ended
     received = _wait_for_request(socket.socket(fileno=int(sys.argv[1])))
