@@ -76,6 +76,10 @@ class Queue:
     @abstractmethod
     def work(self) -> object: ...
 
+    def stranded(self) -> set[int]:
+        """The tasks that are still stored, but that the library does not deliver again by default."""
+        return set()
+
     def close(self) -> None:
         """Close the connections. pytest fails at the end if an asyncio connection was left open."""
 
@@ -113,6 +117,11 @@ class OfRq(Queue):
 
     def work(self) -> None:
         rq.Worker([self.queue], connection=self.connection).work()
+
+    def stranded(self) -> set[int]:
+        """If the reply to LMOVE is lost, the job stays in the intermediate queue, until rq marks it as failed."""
+        ids = self.queue.intermediate_queue.get_job_ids() + self.queue.failed_job_registry.get_job_ids()
+        return {self.queue.fetch_job(each).args[0] for each in ids}
 
 
 class OfHuey(Queue):
@@ -302,9 +311,11 @@ def test_all_tasks_are_executed(
         if worker.finishes(account, tolerated):
             break
         worker.end()
-    queue.close()
     done = worker.done()
-    report(f"{account.compare(done)}, {worker.starts} starts of the worker")
-    assert len(account.missing(done)) <= lost_at_most
+    stranded = account.missing(done) & queue.stranded()
+    queue.close()
+    report(f"{account.compare(done)}, {len(stranded)} stranded, {worker.starts} starts of the worker")
+    assert len(stranded) <= (1 if failover.is_own else 0)
+    assert len(account.missing(done) - stranded) <= lost_at_most
     assert len(account.twice(done)) <= repeated_at_most
     assert failover.is_own or (worker.starts == 1 and "Traceback" not in worker.log.read_text())
