@@ -171,7 +171,7 @@ def with_only(workload: str, seed: int) -> Scenario:
         workloads=("types" if workload == "outage" else workload,),
         prefixes=("prefixes:",) if workload == "prefixes" else (),
         outage_ms=10_000 if workload == "outage" else 0,
-        expects_no_errors=True,
+        expects_no_errors=workload != "upgrade",  # which crashes members, also in the simulator's own scenarios
         clients=0,
         has_data_client=False,
         operator_pause_us=(100_000, 1_000_000),
@@ -190,7 +190,7 @@ def test_each_bug_fits_the_text_of_its_function() -> None:
 @pytest.mark.parametrize("name", BUGS)
 def test_a_workload_finds_the_bug(name: str, monkeypatch) -> None:
     bug, others = BUGS[name], set()
-    for seed in range(8):
+    for seed in range(24):  # most bugs need one or two
         scenario = with_only(bug.workload, seed)
         with monkeypatch.context() as patch:
             put_back(patch, bug.function, bug.right, bug.wrong)
