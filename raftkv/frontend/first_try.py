@@ -6,7 +6,7 @@
 
 This member's state may be behind. So it may see an element that is gone already. Then the write finds nothing, and the
 client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears
-that the client waits.
+that the client waits, or sends it back if the key has another type.
 
 The dispatcher submits a first try alone (`execute`). The fast path adds it to the batch of its pass.
 """

@@ -62,6 +62,11 @@ class Waiting:
         """
         return False
 
+    def failing_read(self, waiter: Waiter) -> list[bytes] | None:
+        """If this client's command would fail as a new command, return a read that fails with the same error, such as
+        WRONGTYPE. Its member may have been behind when it asked `can_answer`."""
+        return None
+
     def side_effects(self, command: list[bytes], database: int, now_ms: int) -> list[list[bytes]]:
         """Return the writes that record a blocking command which finds nothing, because blocking writes no log entry.
         They must be idempotent, and are not retried. `now_ms` is the running time."""

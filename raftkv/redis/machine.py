@@ -432,6 +432,12 @@ class WaitingForKeys(Waiting):
         wait = wait_of(command)
         return wait is not None and wait.may_be_answered(self._machine.keyspace.databases[database])
 
+    def failing_read(self, waiter: Waiter) -> list[bytes] | None:
+        wait, databases = wait_of(waiter.command), self._machine.keyspace.databases
+        if wait is None or not 0 <= waiter.database < len(databases):
+            return None
+        return wait.failing_read(databases[waiter.database])
+
     def side_effects(self, command: list[bytes], database: int, now_ms: int) -> list[list[bytes]]:
         wait = wait_of(command)
         return [] if wait is None else wait.side_effects(self._machine.keyspace.databases[database], now_ms)

@@ -12,6 +12,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.failures import OUTCOME_UNKNOWN
+from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.frontend.parts.stopping import HOLD_MS
@@ -40,6 +41,48 @@ def test_an_element_that_is_there_is_taken_at_once(cluster: Cluster) -> None:
     assert client.ask("BLPOP none q 0") == [b"q", b"a"]
     assert client.ask("BLMOVE q other RIGHT LEFT 0") == b"d"
     assert client.ask("BLMPOP 0 1 q LEFT COUNT 5") == [b"q", [b"b", b"c"]]
+
+
+def send_before_a_string_is_applied(cluster: Cluster, line: str) -> Client:
+    """The leader acknowledges a SET. Member 2 gets the command before it has applied that."""
+    writer, client = cluster.connect(at=1), cluster.connect(at=2)
+    writer.post([b"SET", b"q", b"text"])
+    cluster.event_loop._pass(0.0)
+    for member in (1, 3) * 3:
+        cluster.turn(member, quiet=True)
+    assert writer.receive() == OK
+    assert not cluster.keys_at(2, 0)
+    client.post(line.encode().split())
+    return client
+
+
+@pytest.mark.parametrize("line", ["BLPOP q 0", "BZPOPMIN none q 0", "BLMOVE q other LEFT LEFT 0"])
+def test_a_follower_that_is_behind_reports_a_wrong_type(make_cluster: Make, line: str) -> None:
+    cluster = make_cluster(voters=3)
+    assert send_before_a_string_is_applied(cluster, line).wait(500) == WRONG_TYPE
+
+
+@pytest.mark.slow
+def test_a_client_blocks_if_the_wrong_type_is_gone_when_its_member_checks(make_cluster: Make) -> None:
+    replies = []
+    for steps in range(8):
+        cluster = make_cluster(voters=3)
+        other, client = cluster.connect(), send_before_a_string_is_applied(cluster, "BLPOP q 0")
+        for _ in range(steps):
+            cluster.step()
+        assert other.pipeline("DEL q", "RPUSH q a") == [1, 1]
+        replies.append(client.wait(500))
+        assert (replies[-1], other.ask("LLEN q")) in [(WRONG_TYPE, 1), ([b"q", b"a"], 0)]
+    assert replies[0] != replies[-1]
+
+
+def test_a_numbered_command_reports_a_wrong_type_unless_it_is_a_retry(cluster: Cluster) -> None:
+    client = cluster.connect()
+    session, _ = client.pipeline("RAFT.SESSION OPEN", "RPUSH q a")
+    assert client.ask(f"RAFT.ONCE {session} 1 BLPOP q 0") == [b"q", b"a"]
+    client.ask("SET q text")
+    assert client.ask(f"RAFT.ONCE {session} 1 BLPOP q 0") == [b"q", b"a"]
+    assert client.ask(f"RAFT.ONCE {session} 2 BLPOP q 0") == WRONG_TYPE
 
 
 def test_a_push_serves_the_client_that_has_waited_longest(cluster: Cluster) -> None:

@@ -65,12 +65,14 @@ class Wait(ABC):
     keys: the keys, in the client's order.
     timeout_ms: how long the client wants to wait. 0 means for ever.
     value_type: the type that a key must hold.
+    length_command: a read that fails for other types. Empty: `take` reports these itself, or they are no error.
     nothing: the reply of a command that must not wait.
     needs_growth: whether a key that has elements may still have too few.
     gives_back: whether `give_back` returns a command.
     """
 
     value_type: ClassVar[type[Collection]]
+    length_command: ClassVar[bytes] = b""
     nothing: ClassVar[Reply] = NULL_ARRAY
     needs_growth = False
     gives_back: ClassVar[bool] = False
@@ -92,6 +94,13 @@ class Wait(ABC):
         """Whether an ordinary write would have a reply other than `nothing`: an element, or the error for a key of
         another type."""
         return any(db.peek_stored(name) is not None for name in self.keys)
+
+    def failing_read(self, db: Database) -> list[bytes] | None:
+        """See `Waiting.failing_read`. The first key that exists decides."""
+        for name in self.keys if self.length_command else ():
+            if (value := db.peek_stored(name)) is not None:
+                return None if type_name(value) == self.value_type.type_name else [self.length_command, name]
+        return None
 
     def side_effects(self, db: Database, now_ms: int) -> list[list[bytes]]:  # noqa: ARG002
         """See `Waiting.side_effects`."""
@@ -119,6 +128,7 @@ class _Elements(Wait):
     """Elements from one end of a list. `count`: how many at most; None for one element without an array around it."""
 
     value_type = List
+    length_command = b"LLEN"
     gives_back = True
 
     def __init__(self, keys: list[bytes], timeout_ms: int, *, left: bool, count: int | None = None) -> None:
@@ -141,6 +151,7 @@ class _Move(Wait):
     """One element, which goes to another list."""
 
     value_type = List
+    length_command = b"LLEN"
     nothing = None
 
     def __init__(self, source: bytes, target: bytes, timeout_ms: int, *, from_left: bool, to_left: bool) -> None:
@@ -157,6 +168,7 @@ class _MoveBatch(Wait):
     """Several elements, which go to another list together."""
 
     value_type = List
+    length_command = b"LLEN"
 
     def __init__(self, source: bytes, target: bytes, timeout_ms: int, batch: lists.MoveOptions) -> None:
         super().__init__([source], timeout_ms)
@@ -183,6 +195,7 @@ class _Scored(Wait):
     """Members of a sorted set with the lowest or the highest scores. `count`: as for `_Elements`."""
 
     value_type = SortedSet
+    length_command = b"ZCARD"
     gives_back = True
 
     def __init__(self, keys: list[bytes], timeout_ms: int, *, lowest: bool, count: int | None = None) -> None:

@@ -19,12 +19,16 @@ The queue is lost with its leader, and entries of a lost leader may still be com
 There is one more rule. When a client stops waiting, an entry on its way may still serve it. So the leader forgets the
 client, and answers with the index of the newest entry that names a client of this member. Once the member has applied
 this entry, it is certain whether the client was served. So even a member that gets no entries can end a wait.
+
+The leader also forgets a new client whose key has the wrong type, which a member that is behind cannot see. The member
+confirms the error with a linearizable read, because that leader may be deposed.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -37,7 +41,7 @@ from raftkv.group.callbacks import internal_error
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
 from raftkv.group.forwarding.leader_sync import KnownLeader, LeaderSyncReceiver
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
-from raftkv.group.request import refusal_to_wait, waiting_bytes
+from raftkv.group.request import INTERNAL, ErrorResponder, Request, Submit, refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
 from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
@@ -61,7 +65,7 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     command: as it was given to `begin`.
     since_ms: when it began to wait.
     size_bytes: its `waiting_bytes`.
-    is_reported: whether any leader was told. Only then may an entry serve the client.
+    is_reported: whether any leader was told, and has not sent it back. Only then may an entry serve the client.
     """
 
     waiter: Waiter
@@ -71,9 +75,28 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     is_reported: bool = False
 
 
+def failing_read(group: ReplicaContext, waiter: Waiter) -> list[bytes] | None:
+    """See `Waiting.failing_read`. If that raises, the client waits."""
+    try:
+        return group.state.system_machine.failing_read(waiter)
+    except (Fatal, MemoryError):
+        raise
+    except Exception as error:
+        group.report("failing_read", error)
+        return None
+
+
 class WaitingClients(Part):
-    def __init__(self, group: ReplicaContext, leader: KnownLeader, sync_receiver: LeaderSyncReceiver) -> None:
+    def __init__(
+        self,
+        group: ReplicaContext,
+        leader: KnownLeader,
+        sync_receiver: LeaderSyncReceiver,
+        submit: Submit | None = None,
+    ) -> None:
+        """`submit`: None for another group, whose keys this member does not have."""
         super().__init__(group)
+        self._submit = submit
         sync_receiver.settling.append(self._on_settled)
         self._node = group.node
         self._leader = leader
@@ -189,7 +212,7 @@ class WaitingClients(Part):
         self.wake()
 
     def on_forgotten(self, _leader_id: int, message: WaitsForgotten) -> None:
-        """The leader has forgotten clients that have stopped waiting, or that wait in the wrong group."""
+        """The leader has forgotten clients that have stopped waiting, that wait in the wrong group, or that fail."""
         leader_sync = self._sync_receiver.leader_sync
         if (message.term, message.number) == (leader_sync.term, leader_sync.number):
             self._sync_receiver.after(message.index, lambda: self._on_not_served(message.tickets))
@@ -197,11 +220,29 @@ class WaitingClients(Part):
     def _on_not_served(self, tickets: list[int]) -> None:
         self._end([ticket for ticket in tickets if ticket in self._leaving or ticket in self.listeners])
         for ticket in tickets:
-            if (client := self._clients.get(ticket)) is not None:
-                self._forget(ticket)
-                others = self.group.other_groups
-                wait_again = self.begin if others is None else others.wait_again
-                wait_again(ticket, client.waiter.database, client.command)
+            if (client := self._clients.get(ticket)) is None:
+                continue
+            if self._submit is not None and (read := failing_read(self.group, client.waiter)) is not None:
+                client.is_reported = False
+                responder, databases = ErrorResponder(partial(self._on_checked, client)), {0: client.waiter.database}
+                self._submit(Request(Kind.READ, [read], databases, sum(map(len, read)), responder, INTERNAL))
+            else:
+                self._wait_again(client)
+
+    def _on_checked(self, client: _Client, error: Error | None) -> None:
+        ticket = client.waiter.ticket
+        if self._clients.get(ticket) is not client or client.is_reported:
+            return  # it has ended meanwhile, or a new leader may serve it
+        if error is None:
+            self._wait_again(client)
+        else:
+            self._end([ticket], error)
+
+    def _wait_again(self, client: _Client) -> None:
+        self._forget(client.waiter.ticket)
+        others = self.group.other_groups
+        wait_again = self.begin if others is None else others.wait_again
+        wait_again(client.waiter.ticket, client.waiter.database, client.command)
 
     def poll(self) -> bool:
         """Tell the leader who has begun to wait, and who has stopped, as soon as its leader sync is settled."""

@@ -34,7 +34,7 @@ from raftkv.errors import Fatal, ProtocolError
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.hooks import OwnerCheck
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
-from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
+from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX, failing_read
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, Request, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
@@ -108,7 +108,7 @@ class _Reporter(msgspec.Struct):
     leader_sync: term and number of the one that its reports follow.
     since_ms: when its last reported client began to wait. A later report never gets an earlier time. So messages that
         take different times cannot change the order of one member's clients.
-    named_index: the newest entry that names one of its clients.
+    named_index: the newest entry that names one of its clients, or whose state has made one fail.
     """
 
     leader_sync: tuple[int, int]
@@ -232,6 +232,11 @@ class WaitingQueue(Part):
             self._reported += 1
             waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq, foreign)
             self._add(_Client(waiter, member, (reporter.since_ms, self._reported), size_bytes))
+            if not foreign and failing_read(self.group, waiter) is not None:
+                forgotten.append(new.ticket)
+                reporter.named_index = max(reporter.named_index, self._state.applied)
+                if member != self._node.id:
+                    self._node.on_asked(member)
         if forgotten:
             self._give_up(member, forgotten)
 
