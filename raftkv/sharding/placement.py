@@ -113,8 +113,11 @@ class Placement:
         self._shares: dict[tuple[int, int | None], bytes] = {}
 
     def is_for_first_group(self, command: list[bytes]) -> bool:
-        """Whether a command goes to group 1, which has what all groups share."""
-        return _scope_of(self.keys.resolve(command)) == "first group"
+        """Whether a command, or one in its transaction, goes to group 1, which has what all groups share."""
+        resolved = self.keys.resolve(command)
+        queued = resolved.transaction.commands if resolved.transaction else []
+        inner = (self.keys.resolve(each) for each in queued if each and each[0] not in self.keys.with_one_key)
+        return any(_scope_of(each) == "first group" for each in (resolved, *inner))
 
     def group_of_plain(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
         """Return the group of all these commands, if it is one and their databases and keys tell it. Hot."""
@@ -132,6 +135,8 @@ class Placement:
             if len(routes) == 1 and len(commands) > _FEW:
                 routes = set(self.routes_of(commands, databases))
         route = routes.pop() if len(routes) == 1 else None
+        if are_transactions and route == FIRST_GROUP and any(map(self.is_for_first_group, commands)):
+            return None  # its reply has to wait for the other groups
         return route if isinstance(route, int) else None
 
     def _group_of_transactions(self, transactions: list[list[bytes]]) -> int | None:

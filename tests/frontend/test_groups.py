@@ -121,6 +121,21 @@ def test_scripts_and_functions_are_loaded_once(groups, at) -> None:
 
 
 @pytest.mark.long
+@EVERYWHERE
+def test_all_shards_have_the_libraries_of_a_transaction_when_it_is_answered(groups, at) -> None:
+    client = groups.connect(at=at)
+    for change, count in (([b"LOAD", LIBRARY], 1), ([b"DELETE", b"lib"], 0)):
+        client.send([b"MULTI"], [b"FUNCTION", *change])
+        assert [client.wait(), client.wait()] == [OK, QUEUED]
+        client.post([b"EXEC"])
+        while client.is_silent:
+            groups.now_ms += 1
+            groups.step()
+        assert client.receive() == [b"lib" if count else OK]
+        assert {len(each.machine.keyspace.scripts.libraries) for each in groups.replicas.values()} == {count}
+
+
+@pytest.mark.long
 def test_script_exists_tells_whether_evalsha_would_find_it(groups) -> None:
     client = groups.connect(at=1, db=1)
     assert client.ask("EVAL return(7) 0") == 7
