@@ -135,9 +135,7 @@ class History:
         self.until(lambda: leader.applied > follower.node.log.last_index)
         self.moving.pipeline(client, "SAVE")
         leader.node.compact(leader.snapshots.newest.meta.index)
-        cluster.cut_off.clear()
-        for peer in cluster.replicas.keys() - {behind}:
-            cluster.relink(behind, peer)
+        cluster.cut_off_only(set())
         self.until(lambda: follower.machine.keyspace is not before)
         self.check(at=behind)
 
