@@ -232,7 +232,8 @@ class WaitingQueue(Part):
             self._reported += 1
             waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq, foreign)
             self._add(_Client(waiter, member, (reporter.since_ms, self._reported), size_bytes))
-            if not foreign and failing_read(self.group, waiter) is not None:
+            # A member that gets no entries could not end its other waits if they depended on this index.
+            if not foreign and failing_read(self.group, waiter) is not None and self.group.keeps_up(member):
                 forgotten.append(new.ticket)
                 reporter.named_index = max(reporter.named_index, self._state.applied)
                 if member != self._node.id:
