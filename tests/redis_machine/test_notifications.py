@@ -129,6 +129,13 @@ def test_the_events_of_a_move_have_the_order_of_redis_8_10(line: str, events: li
     assert [text for _, text, _ in entry.published] == events
 
 
+def test_a_bitfield_that_overflows_tells_only_of_its_new_key() -> None:
+    machine, entry = RedisMachine(), context(1)
+    changes_of(machine).report_events("KAn", lambda channel, text: None)
+    machine.handle_write(entry, [(b"BITFIELD a OVERFLOW FAIL SET u3 %d -2" % offset).split() for offset in (0, 80)])
+    assert [text for _, text, _ in entry.published] == [b"new"]
+
+
 @pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("family", FAMILIES)

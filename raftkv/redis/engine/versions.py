@@ -154,5 +154,8 @@ MOVES_AT_LIMIT_SINCE: Final = 16
 MODEL_REPLIES_SINCE: Final = 17
 """A command of an extension can return a Pydantic model."""
 
+BITFIELD_NEW_SINCE: Final = 17
+"""BITFIELD has the event `new` even if all its writes overflow."""
+
 NEWEST: Final = 17
 """Versions 11 to 16 are those of raftkv 0.3.0 to 0.8.0. 17 is unreleased."""

@@ -23,7 +23,7 @@ from raftkv.compiled import has_compiled
 from raftkv.portable.numpy_import import OPTIONAL_NUMPY
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_cost
-from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
+from raftkv.redis.engine.versions import BITFIELD_NEW_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, remembering
 from raftkv.redis.types.string.rope import CHUNK_BYTES, ROPE_BYTES_MIN, STRING_BYTES_MAX, Rope, String, overwritten
@@ -474,6 +474,8 @@ def bitfield(db: Database, argv: list[bytes]) -> Reply:
     if is_change:
         db.put(argv[1], data)
     elif is_longer:  # Only zeros were added. Redis does not count this as a change of a watched key.
+        if argv[1] not in db.values and not db.keyspace.is_before(BITFIELD_NEW_SINCE):
+            db.tell(argv[1], b"new", "n")
         db.put_unnoticed(argv[1], data)
     return replies
 
