@@ -382,10 +382,17 @@ class BackupWriter:
                 self._patience_s *= PATIENCE_FACTOR
             began_ms = clock.now_ms()
 
-        def run() -> T:
-            result = work(tell)
-            tell()
-            return result
+        # A failure is taken out of its list. In a variable, also one of trio, it would form a cycle with its traceback.
+        results: list[T] = []
+        failures: list[Exception] = []
+
+        def run() -> None:
+            try:
+                results.append(work(tell))
+            except Exception as error:
+                failures.append(error)
+            else:
+                tell()
 
         async def complain() -> None:
             while True:
@@ -393,16 +400,17 @@ class BackupWriter:
                 if (took_s := (clock.now_ms() - began_ms) / 1000) > SLOW_S:
                     self._fail(f"{self._settings.directory} is slow, or hangs", is_able=took_s <= self._patience_s)
 
-        failure: Exception
         async with trio.open_nursery() as nursery:
             nursery.start_soon(complain)
             try:
-                return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
-            except Exception as error:
-                failure = error  # raised outside, because a nursery would wrap it in a group
+                await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+            except Exception as error:  # no thread could be started
+                failures.append(error)
             finally:
                 nursery.cancel_scope.cancel()
-        raise failure
+        if failures:
+            raise failures.pop()  # outside, because a nursery would wrap it in a group
+        return results[0]
 
     async def _pause(self, seconds: float) -> None:
         """Wait until this member is chosen or stops, but no longer than `seconds`."""

@@ -25,6 +25,7 @@ import trio
 import raftkv
 from raftkv.net.event_loop import EventLoop
 from raftkv.redis.machine import RedisMachine
+from raftkv.runtime.backups import BackupWriter
 from raftkv.server import collector
 from raftkv.server.collector import Collector
 from raftkv.web.console import TOKEN_HEADER
@@ -287,8 +288,23 @@ def reconnecting_members(members: Members) -> None:
                 pass
 
 
+def failing_archive(members: Members) -> None:
+    fail, failed = BackupWriter._fail, []
+
+    def frozen_fail(writer: BackupWriter, *args: Any, **options: Any) -> None:
+        freeze()
+        failed.append(writer)
+        fail(writer, *args, **options)
+
+    def lose_backup(writer: BackupWriter) -> None:
+        raise FileNotFoundError
+
+    with mock.patch.multiple(BackupWriter, _fail=frozen_fail, _look_for_backup=lose_backup):
+        wait_until("archiving fails", lambda: failed)
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("act", [connections, http, reconnecting_members])
+@pytest.mark.parametrize("act", [connections, http, reconnecting_members, failing_archive])
 def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None]) -> None:
     authority, [http_port] = CertificateAuthority(tmp_path), free_ports(1)
     settings = {"tls.clients": "optional", "tls.cert_file": authority.member_file, "storage.fsync": "off"}
@@ -296,6 +312,8 @@ def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None])
     settings |= {"tls.member_names": "localhost"}
     settings |= {"tls.auth_clients": "no", "backup.directory": str(tmp_path / "b")}
     settings |= {"peer.secret_file": str(tmp_path / "secret")}
+    if act is failing_archive:
+        settings["backup.log_every"] = "100ms"
     (tmp_path / "secret").write_text("0123456789abcdef" * 4)
     (tmp_path / "secret").chmod(0o600)
 
