@@ -12,7 +12,7 @@ import pytest
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.machine.envelope import Envelope
-from raftkv.redis.engine import database
+from raftkv.redis.engine import database, lazy_free
 from raftkv.redis.engine.database import SWEEP_FIELDS_MAX
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.machine import RedisMachine
@@ -331,6 +331,10 @@ def test_passing_over_expired_fields_is_work(overdue: Client) -> None:
 def memory_after(*lines: str) -> int:
     """Return the memory of a machine that has got each line for 5,000 names. Each word is an object of its own."""
     client = MachineClient()
+    gc.collect()
+    while lazy_free.free_some():
+        pass
+    gc.collect()  # earlier machines have filled the free lists, whose objects would not be traced
     tracemalloc.start()
     try:
         for index, line in enumerate(lines, 1):

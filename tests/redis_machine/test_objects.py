@@ -78,7 +78,7 @@ CASES = cases(
         ],
         "access": [
             ("SET a x", OK),
-            ("OBJECT IDLETIME a", Near(0)),
+            ("OBJECT IDLETIME a", Near(1, slack=1)),  # Redis's clock may just have reached the next second
             ("OBJECT IDLETIME missing", None),
             ("OBJECT FREQ a", NOT_TRACKED),
             ("OBJECT FREQ missing", None),
