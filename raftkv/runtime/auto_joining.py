@@ -35,6 +35,7 @@ from raftkv.runtime.joining import (
     status_of,
 )
 from raftkv.runtime.peers.histories import Histories
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -148,7 +149,7 @@ async def keep_place(settings: Settings, node: Node, cluster_id: str, histories:
     while True:
         if history() and not is_noted:
             with suppress(OSError):
-                await trio.to_thread.run_sync(origin.note_history, Files(), settings.node.data_dir, history().hex())
+                await in_thread(origin.note_history, Files(), settings.node.data_dir, history().hex())
                 is_noted = True
         for address in addresses_in(settings.cluster.join) if had_no_leader and node.leader_id is None else ():
             view = None

@@ -28,6 +28,7 @@ from raftkv.raft.messages import Entry
 from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import FIRST_GROUP, NO_ENCRYPTION, BackupSettings, milliseconds
 from raftkv.storage.archive import (
     Archive,
@@ -382,17 +383,10 @@ class BackupWriter:
                 self._patience_s *= PATIENCE_FACTOR
             began_ms = clock.now_ms()
 
-        # A failure is taken out of its list. In a variable, also one of trio, it would form a cycle with its traceback.
-        results: list[T] = []
-        failures: list[Exception] = []
-
-        def run() -> None:
-            try:
-                results.append(work(tell))
-            except Exception as error:
-                failures.append(error)
-            else:
-                tell()
+        def run() -> T:
+            result = work(tell)
+            tell()
+            return result
 
         async def complain() -> None:
             while True:
@@ -400,17 +394,16 @@ class BackupWriter:
                 if (took_s := (clock.now_ms() - began_ms) / 1000) > SLOW_S:
                     self._fail(f"{self._settings.directory} is slow, or hangs", is_able=took_s <= self._patience_s)
 
+        failures: list[Exception] = []  # a variable would form a reference cycle with the traceback
         async with trio.open_nursery() as nursery:
             nursery.start_soon(complain)
             try:
-                await trio.to_thread.run_sync(run, abandon_on_cancel=True)
-            except Exception as error:  # no thread could be started
+                return await in_thread(run, abandon_on_cancel=True)
+            except Exception as error:
                 failures.append(error)
             finally:
                 nursery.cancel_scope.cancel()
-        if failures:
-            raise failures.pop()  # outside, because a nursery would wrap it in a group
-        return results[0]
+        raise failures.pop()  # outside, because a nursery would wrap it in a group
 
     async def _pause(self, seconds: float) -> None:
         """Wait until this member is chosen or stops, but no longer than `seconds`."""

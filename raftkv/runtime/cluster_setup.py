@@ -31,6 +31,7 @@ from raftkv.runtime.joining import (
     cluster_id_at,
     peer_address,
 )
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import FIRST_GROUP, Settings
 from raftkv.storage.files import Files
 
@@ -153,7 +154,7 @@ class UnassignedMember(SetupRequests):
         """Give this member its cluster, unless another task was first. Raises OSError."""
         async with self._deciding:
             if self.decided is None:
-                await trio.to_thread.run_sync(self._store, began)
+                await in_thread(self._store, began)
                 self._log.info("joining" if began.began_empty else "founded", cluster_id=began.cluster_id)
                 self.decided = request, began
         for _ in range(self._requests.statistics().current_buffer_used):

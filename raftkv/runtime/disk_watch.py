@@ -9,6 +9,7 @@ import trio
 
 from raftkv.runtime.disk_thread import DiskThread
 from raftkv.runtime.member import Member
+from raftkv.runtime.threads import in_thread
 from raftkv.storage import disk_space
 from raftkv.storage.files import Files
 
@@ -31,8 +32,12 @@ class DiskWatch:
     async def run(self, disk: DiskThread) -> None:
         """Look until cancelled."""
         while True:
-            # Another thread does this, because a disk that hangs must not delay the clients.
-            self._take(await trio.to_thread.run_sync(self._look, disk))
+            try:
+                found = await in_thread(self._look, disk)  # a disk that hangs must not delay the clients
+            except OSError as error:
+                self._take(error)
+            else:
+                self._take(found)
             await trio.sleep(self._pause_s())
 
     def _pause_s(self) -> float:
@@ -43,12 +48,9 @@ class DiskWatch:
         seconds = (self.found.free - self.found.reserve) / FILLED_BYTES_PER_S_MAX
         return min(max(seconds, LOOK_S_MIN), LOOK_S_MAX)
 
-    def _look(self, disk: DiskThread) -> disk_space.DiskSpace | OSError:
+    def _look(self, disk: DiskThread) -> disk_space.DiskSpace:
         settings = self._member.settings
-        try:
-            found = disk_space.measure(Files(), settings.node.data_dir, settings.storage)
-        except OSError as error:
-            return error
+        found = disk_space.measure(Files(), settings.node.data_dir, settings.storage)
         # The system may refuse writes although space is free, for example beyond the quota of this user.
         return msgspec.structs.replace(found, free=0) if disk.is_full else found
 

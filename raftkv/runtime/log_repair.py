@@ -18,6 +18,7 @@ import trio
 
 from raftkv.errors import NotDone, StorageCorrupt
 from raftkv.runtime.member import Member
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import milliseconds
 from raftkv.storage.interface import SnapshotInfo
 from raftkv.storage.scrub import check_snapshot
@@ -114,10 +115,10 @@ class LogRepair:
         store = self._snapshots.store
         assert isinstance(store, SnapshotFiles)
         try:
-            with closing(await trio.to_thread.run_sync(store.open, info)) as file:
-                await trio.to_thread.run_sync(file.sync)  # with fsync off, only the page cache may have it
+            with closing(await in_thread(store.open, info)) as file:
+                await in_thread(file.sync)  # with fsync off, only the page cache may have it
                 steps = check_snapshot(file)
-                while await trio.to_thread.run_sync(next, steps, None) is not None:
+                while await in_thread(next, steps, None) is not None:
                     pass
         except (StorageCorrupt, OSError) as error:
             self._snapshots.replace_all()

@@ -16,6 +16,7 @@ import trio
 
 from raftkv.errors import StorageCorrupt
 from raftkv.runtime import clock
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import StorageSettings
 from raftkv.storage import scrub
 from raftkv.storage.files import Files
@@ -59,7 +60,7 @@ class Scrub:
         ]
         for steps, on_damaged in checks:
             try:
-                while (step := await trio.to_thread.run_sync(next, steps, None)) is not None:
+                while (step := await in_thread(next, steps, None)) is not None:
                     read_bytes += step
                     await trio.sleep(step / bytes_per_s)
             except (StorageCorrupt, OSError) as error:

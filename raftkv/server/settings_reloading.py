@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-import trio
-
 from raftkv import config
 from raftkv.errors import ConfigError
 from raftkv.runtime.certificates import make_contexts
+from raftkv.runtime.threads import in_thread
 from raftkv.settings import BY_NAME, SETTINGS, Settings
 
 
@@ -23,8 +22,8 @@ async def reload(
     """`used`: what the settings file said until now. `change` gives the running member other values. Returns `used` for
     the next call."""
     try:
-        loaded = await trio.to_thread.run_sync(load)
-        await trio.to_thread.run_sync(make_contexts, loaded.tls)  # raises ConfigError if a certificate is wrong
+        loaded = await in_thread(load)
+        await in_thread(make_contexts, loaded.tls)  # raises ConfigError if a certificate is wrong
     except ConfigError as error:
         log.error("settings_not_reloaded", reason=f"{error}; the member goes on with its old settings")  # noqa: TRY400
         return used

@@ -24,6 +24,7 @@ import trio
 
 import raftkv
 from raftkv.net.event_loop import EventLoop
+from raftkv.net.tls import TlsSocket
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime.backups import BackupWriter
 from raftkv.server import collector
@@ -303,8 +304,26 @@ def failing_archive(members: Members) -> None:
         wait_until("archiving fails", lambda: failed)
 
 
+def failing_peer_handshake(members: Members) -> None:
+    shake_hands = TlsSocket.shake_hands
+
+    def frozen_handshake(sock: TlsSocket) -> int:
+        try:
+            return shake_hands(sock)
+        finally:
+            members.freeze()
+
+    with (
+        mock.patch.object(TlsSocket, "shake_hands", frozen_handshake),
+        socket.create_connection(("127.0.0.1", members.servers[0].peer_port)) as sock,
+    ):
+        sock.sendall(b"\x16\3\1\0\4none")
+        while sock.recv(100):
+            pass
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("act", [connections, http, reconnecting_members, failing_archive])
+@pytest.mark.parametrize("act", [connections, http, reconnecting_members, failing_archive, failing_peer_handshake])
 def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None]) -> None:
     authority, [http_port] = CertificateAuthority(tmp_path), free_ports(1)
     settings = {"tls.clients": "optional", "tls.cert_file": authority.member_file, "storage.fsync": "off"}

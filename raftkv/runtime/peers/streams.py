@@ -16,6 +16,7 @@ from raftkv.errors import ProtocolError
 from raftkv.net.tls import TlsSocket, why_failed
 from raftkv.portable.polling import ARRIVED
 from raftkv.portable.sockets import set_keepalive, set_no_delay, set_user_timeout
+from raftkv.runtime.threads import in_thread
 
 KEEPALIVE_S: Final = 6
 """The time after which the kernel ends a connection if the other machine does not answer. It does the same if the other
@@ -79,7 +80,7 @@ async def encrypted(
     assert isinstance(plain, socket.socket)
     try:
         sock = TlsSocket(plain, context, server_side=server_side)
-        while event := await trio.to_thread.run_sync(sock.shake_hands, limiter=limiter):
+        while event := await in_thread(sock.shake_hands, limiter=limiter):
             wait = trio.lowlevel.wait_readable if event == ARRIVED else trio.lowlevel.wait_writable
             await wait(plain)
     except BaseException as error:
