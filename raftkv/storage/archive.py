@@ -129,8 +129,11 @@ class Archive:
 
         This is the first file. So a directory in which files cannot be renamed fails before it gets a large one."""
         mark = f"{self.directory}/{history}{_HISTORY}"
-        with self.store.put(mark):
-            pass
+        try:
+            with self.store.put(mark):
+                pass
+        except FileNotFoundError:
+            self.store.size(mark)  # raises unless another member has renamed the same temporary file
         self.read_names()
         if self.histories != {history}:
             self.store.delete(mark)

@@ -97,6 +97,18 @@ def test_two_clusters_that_begin_at_the_same_moment_do_not_share_a_folder(tmp_pa
     assert os.listdir(tmp_path / "shop-1") == ["bb.history"]
 
 
+def test_two_members_that_begin_at_the_same_moment_share_a_folder(tmp_path):
+    owner = ArchiveOwner("shop", "aa", str)
+
+    class Overtaken(Files):
+        def rename(self, source, target):
+            archive_of(Directory(Files()), str(tmp_path), owner)
+            super().rename(source, target)
+
+    assert archive_of(Directory(Overtaken()), str(tmp_path), owner).directory.endswith("shop-1")
+    assert os.listdir(tmp_path / "shop-1") == ["aa.history"]
+
+
 def test_the_group_of_the_directory_may_write_the_archive(tmp_path):
     tmp_path.chmod(0o2775)
     (tmp_path / "old-1").mkdir(0o750)
