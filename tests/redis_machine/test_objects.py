@@ -112,6 +112,12 @@ def test_case(case: Case) -> None:
     run_on_machine(case)
 
 
+def test_a_new_key_has_no_idle_time() -> None:
+    client = MachineClient()
+    client.call(b"SET", b"a", b"x")
+    assert client.call(b"OBJECT", b"IDLETIME", b"a") == 0
+
+
 def test_help_names_each_subcommand() -> None:
     client = MachineClient()
     for container, words in (("OBJECT", "ENCODING FREQ IDLETIME REFCOUNT HELP"), ("MEMORY", "USAGE HELP")):
