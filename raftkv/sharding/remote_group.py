@@ -61,7 +61,7 @@ class RemoteGroup:
         submit: Submit,
         wake: Callable[[], None],
     ) -> None:
-        """`submit`: takes commands that were deferred. `wake`: makes sure that `poll` is called."""
+        """`submit`: takes new and deferred commands. `wake`: makes sure that `poll` is called."""
         self.number = number
         self.term = self.applied = 0
         self.state = NOT_LEADING
@@ -99,7 +99,7 @@ class RemoteGroup:
         self._sync_receiver = LeaderSyncReceiver(context, self, self)
         self._sync_receiver.settling.append(self._on_settled)
         self.forwarder = Forwarder(own.random, own.settings.message_bytes_max, context.named, is_foreign=True)
-        self.waiting = WaitingClients(context, self, self._sync_receiver)
+        self.waiting = WaitingClients(context, self, self._sync_receiver, submit)
 
     @property
     def leader_id(self) -> int | None:

@@ -394,12 +394,14 @@ class WaitsForgotten(msgspec.Struct, array_like=True, frozen=True, gc=False, tag
     """The leader has forgotten clients that have stopped waiting. Entries up to `index` may still serve them.
 
     term, number: the leader sync that the receiver has answered.
+    failing_reads: ticket -> `Waiting.failing_read`, for those that are forgotten because their command would fail.
     """
 
     term: int
     number: int
     index: int
     tickets: list[int]
+    failing_reads: dict[int, Annotated[list[bytes], msgspec.Meta(min_length=1)]] = {}
 
 
 class SubscriberCounts(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=31):

@@ -128,7 +128,8 @@ def test_all_shards_have_the_libraries_of_a_transaction_when_it_is_answered(grou
         client.send([b"MULTI"], [b"FUNCTION", *change])
         assert [client.wait(), client.wait()] == [OK, QUEUED]
         client.post([b"EXEC"])
-        while client.is_silent:
+        end_ms = groups.now_ms + 10_000
+        while client.is_silent and groups.now_ms < end_ms:
             groups.now_ms += 1
             groups.step()
         assert client.receive() == [b"lib" if count else OK]
@@ -278,6 +279,12 @@ def test_a_numbered_command_waits_in_another_group(groups) -> None:
     client.send(line.encode().split())
     assert groups.connect(at=1, db=1).ask("RPUSH q a b") == 2
     assert [client.wait(), client.ask(line), client.ask("LLEN q")] == [[b"q", b"a"], [b"q", b"a"], 1]
+
+
+def test_a_numbered_command_reports_a_wrong_type_in_another_group(groups) -> None:
+    client = groups.connect(at=2, db=1)
+    session, _ = client.pipeline("RAFT.SESSION OPEN", "SET q text")
+    assert says(client.ask(f"RAFT.ONCE {session} 1 BLPOP none q 1"), "WRONGTYPE")
 
 
 # ---- failures

@@ -11,6 +11,7 @@ from itertools import count
 
 import pytest
 
+from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY
 from raftkv.frontend import fast_path
 from raftkv.frontend.client_batch import ClientBatch
@@ -18,7 +19,7 @@ from raftkv.frontend.fast_path import FastPath
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.machine.interface import Context
 from raftkv.redis import machine
-from tests.frontend.test_random_sessions import SETTINGS, Run
+from tests.frontend.test_random_sessions import SETTINGS, STEPS, Run
 from tests.frontend.test_random_watches import count_calls
 from tests.simulation.text_mutants import put_back
 from tests.support import internal_errors
@@ -134,6 +135,28 @@ def run_seeds(seeds):
 def test_no_client_is_overtaken_or_answered_early():
     paths = {"batched first try", "blocked at once", "served behind others", "timed out"}
     assert run_seeds(range(6)).keys() >= paths | {"move", "crash", "partition", "failed"}
+
+
+def pop_from_a_string():
+    """RAFT.ONCE has no first try, so only the leader can notice the type."""
+    _, session = yield [f"SET {KEY}:done text", "RAFT.SESSION OPEN"]
+    assert (yield [f"RAFT.ONCE {session} 1 BLPOP {KEY}:done 0"]) == [WRONG_TYPE]
+
+
+@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(3, 13))])
+def test_no_client_stays_blocked_on_a_wrong_type(seed):
+    with closing(Cluster(voters=3, **SETTINGS)) as cluster:
+        run = QueueRun(cluster, seed)
+        run.sessions.kinds = [pop_from_a_string]
+        for _ in range(STEPS):
+            run.change_faults()
+            run.change_clients()
+            run.step()
+        cluster.cut_off_only(set())
+        for _ in range(STEPS):
+            run.step()
+        assert "pop_from_a_string" not in [each.name for each in run.connections]
+        assert run.counts["pop_from_a_string"]
 
 
 @pytest.mark.deep

@@ -20,8 +20,8 @@ There is one more rule. When a client stops waiting, an entry on its way may sti
 client, and answers with the index of the newest entry that names a client of this member. Once the member has applied
 this entry, it is certain whether the client was served. So even a member that gets no entries can end a wait.
 
-The leader also forgets a new client whose key has the wrong type, which a member that is behind cannot see. The member
-confirms the error with a linearizable read, because that leader may be deposed.
+The leader also forgets a new client whose key has the wrong type, which a member cannot see if it is behind or in
+another group. The member confirms the error with a linearizable read, because that leader may be deposed.
 """
 
 from __future__ import annotations
@@ -75,26 +75,10 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     is_reported: bool = False
 
 
-def failing_read(group: ReplicaContext, waiter: Waiter) -> list[bytes] | None:
-    """See `Waiting.failing_read`. If that raises, the client waits."""
-    try:
-        return group.state.system_machine.failing_read(waiter)
-    except (Fatal, MemoryError):
-        raise
-    except Exception as error:
-        group.report("failing_read", error)
-        return None
-
-
 class WaitingClients(Part):
     def __init__(
-        self,
-        group: ReplicaContext,
-        leader: KnownLeader,
-        sync_receiver: LeaderSyncReceiver,
-        submit: Submit | None = None,
+        self, group: ReplicaContext, leader: KnownLeader, sync_receiver: LeaderSyncReceiver, submit: Submit
     ) -> None:
-        """`submit`: None for another group, whose keys this member does not have."""
         super().__init__(group)
         self._submit = submit
         sync_receiver.settling.append(self._on_settled)
@@ -215,14 +199,14 @@ class WaitingClients(Part):
         """The leader has forgotten clients that have stopped waiting, that wait in the wrong group, or that fail."""
         leader_sync = self._sync_receiver.leader_sync
         if (message.term, message.number) == (leader_sync.term, leader_sync.number):
-            self._sync_receiver.after(message.index, lambda: self._on_not_served(message.tickets))
+            self._sync_receiver.after(message.index, lambda: self._on_not_served(message))
 
-    def _on_not_served(self, tickets: list[int]) -> None:
-        self._end([ticket for ticket in tickets if ticket in self._leaving or ticket in self.listeners])
-        for ticket in tickets:
+    def _on_not_served(self, message: WaitsForgotten) -> None:
+        self._end([ticket for ticket in message.tickets if ticket in self._leaving or ticket in self.listeners])
+        for ticket in message.tickets:
             if (client := self._clients.get(ticket)) is None:
                 continue
-            if self._submit is not None and (read := failing_read(self.group, client.waiter)) is not None:
+            if (read := message.failing_reads.get(ticket)) is not None:
                 client.is_reported = False
                 responder, databases = ErrorResponder(partial(self._on_checked, client)), {0: client.waiter.database}
                 self._submit(Request(Kind.READ, [read], databases, sum(map(len, read)), responder, INTERNAL))

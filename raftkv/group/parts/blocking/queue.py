@@ -34,7 +34,7 @@ from raftkv.errors import Fatal, ProtocolError
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.hooks import OwnerCheck
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
-from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX, failing_read
+from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, Request, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
@@ -108,7 +108,7 @@ class _Reporter(msgspec.Struct):
     leader_sync: term and number of the one that its reports follow.
     since_ms: when its last reported client began to wait. A later report never gets an earlier time. So messages that
         take different times cannot change the order of one member's clients.
-    named_index: the newest entry that names one of its clients, or whose state has made one fail.
+    named_index: the newest entry that names one of its clients.
     """
 
     leader_sync: tuple[int, int]
@@ -219,6 +219,7 @@ class WaitingQueue(Part):
         reporter = self._reporters.setdefault(member, _Reporter((report.term, report.number)))
         check, foreign = self.group.owner_check, member if member in self.group.links.foreign else 0
         forgotten = report.stopped.copy()
+        failing_reads: dict[int, list[bytes]] = {}
         for new in report.begun:
             if check is not None and not check.is_here(new.command, new.database):
                 forgotten.append(new.ticket)
@@ -232,22 +233,29 @@ class WaitingQueue(Part):
             self._reported += 1
             waiter = Waiter(new.ticket, new.database, new.command, new.session, new.seq, foreign)
             self._add(_Client(waiter, member, (reporter.since_ms, self._reported), size_bytes))
-            # A member that gets no entries could not end its other waits if they depended on this index.
-            if not foreign and failing_read(self.group, waiter) is not None and self.group.keeps_up(member):
+            if (read := self._failing_read(waiter)) is not None:
                 forgotten.append(new.ticket)
-                reporter.named_index = max(reporter.named_index, self._state.applied)
-                if member != self._node.id:
-                    self._node.on_asked(member)
+                failing_reads[new.ticket] = read
         if forgotten:
-            self._give_up(member, forgotten)
+            self._give_up(member, forgotten, failing_reads)
 
-    def _give_up(self, member: int, tickets: list[int]) -> None:
+    def _failing_read(self, waiter: Waiter) -> list[bytes] | None:
+        """See `Waiting.failing_read`. If that raises, the client waits."""
+        try:
+            return self._state.system_machine.failing_read(waiter)
+        except (Fatal, MemoryError):
+            raise
+        except Exception as error:
+            self.group.report("failing_read", error)
+            return None
+
+    def _give_up(self, member: int, tickets: list[int], failing_reads: dict[int, list[bytes]]) -> None:
         for ticket in tickets:
             client = self.clients.get(ticket)
             if client is not None and client.member == member:
                 self._forget(client)
         reporter = self._reporters[member]
-        message = WaitsForgotten(*reporter.leader_sync, reporter.named_index, tickets)
+        message = WaitsForgotten(*reporter.leader_sync, reporter.named_index, tickets, failing_reads)
         self._sync_sender.when_known(member, partial(self.group.send, member, message))
 
     def send_back(self, check: OwnerCheck) -> None:
@@ -257,7 +265,7 @@ class WaitingQueue(Part):
             if not check.is_here(client.waiter.command, client.waiter.database):
                 tickets.setdefault(client.member, []).append(ticket)
         for member, each in tickets.items():
-            self._give_up(member, each)
+            self._give_up(member, each, {})
 
     def _add(self, client: _Client) -> None:
         waiter = client.waiter
