@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from raftkv.commands.command import Kind
 from raftkv.group.settings import SnapshotSettings
 from raftkv.testing.failure import RuleBroken
+from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of
 
@@ -81,3 +82,11 @@ def test_the_time_for_the_recovery_begins_after_the_last_slow_sync() -> None:
     leader.disk.slow_factor = 1
     assert leader.disk.sync_left_us() > PATIENCE_MS * 1000
     simulation.converge()
+
+
+@pytest.mark.long
+def test_the_progress_of_a_member_that_starts_after_the_last_fault_counts() -> None:
+    """With this seed, its snapshot takes longer than the time that may pass without progress."""
+    simulation = Simulation(draw_scenario(2026123101216))
+    simulation.run()
+    assert simulation.schedule.now_us > 3 * simulation.scenario.converge_ms_max * 1000

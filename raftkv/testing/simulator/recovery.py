@@ -7,16 +7,17 @@ number of times: endless elections and a snapshot transfer that restarts for eve
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 
 from raftkv.testing.simulator.member import SimulatedMember
 
 
 class RecoveryProgress:
-    """Watches the members that exist when it is created, and the entries that their logs have by then."""
+    """Watches the entries that the logs have when it is created. `members` may grow, because a member can be replaced
+    after the last fault."""
 
-    def __init__(self, members: Iterable[SimulatedMember]) -> None:
-        self._members = list(members)
+    def __init__(self, members: Collection[SimulatedMember]) -> None:
+        self._members = members
         self._last_index = max(len(member.log) for member in self._members)
         self._marks: Counter[tuple[int, str]] = Counter()
 
