@@ -61,7 +61,7 @@ def _from_redis_7(line: Argv, ours: Any, theirs: Any) -> Any:
             is_known = theirs in (0, -1) or said.startswith(("WRONGTYPE", *_BAD_ARGUMENT))
         case [b"lpos", *options]:
             is_known = b"-9223372036854775808" in options and here.startswith("ERR value is out of range")
-        case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- ":
+        case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- \0":
             is_known = "ERR invalid cursor" in (said, here)
         case [b"xinfo", *_]:
             return _counters(ours, theirs)

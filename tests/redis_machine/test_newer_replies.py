@@ -45,6 +45,7 @@ def execute(machine: RedisMachine, lines: str, version: int = 12, time_ms: int =
         ("BITPOS none 1 a", -1, NOT_INTEGER),
         ("EVAL return(redis.error_reply(string.char(10,120)).err) 0", b"ERR \nx", b"ERR x"),
         ('SCAN ""', [b"0", []], error("invalid cursor")),
+        (r'SSCAN none "\x00"', [b"0", []], error("invalid cursor")),
         ("SSCAN none -1", [b"0", []], error("invalid cursor")),
         ("XREAD STREAMS a b c", error(UNBALANCED.format("XREAD", "")), error(UNBALANCED.format("'xread'", ", '+',"))),
         ("ZADD z 0.1 m; ZSCAN z 0", [b"0", [b"m", b"0.10000000000000001"]], [b"0", [b"m", b"0.1"]]),
