@@ -15,7 +15,7 @@ async def in_thread(
 ) -> T:
     """Like `trio.to_thread.run_sync`, but an exception leaves no reference cycle (`server/collector.py`).
 
-    trio keeps the exception in a variable of a frame of its own traceback. So it bypasses trio, in a list."""
+    trio would keep the exception in a frame that its traceback refers to. So a list carries it instead."""
     results: list[T] = []
     failures: list[Exception] = []
 
