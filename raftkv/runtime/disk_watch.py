@@ -35,7 +35,9 @@ class DiskWatch:
             try:
                 found = await in_thread(self._look, disk)  # a disk that hangs must not delay the clients
             except OSError as error:
-                self._take(error)
+                if not self._has_failed:
+                    self._log.warning("disk_not_measured", reason=error.strerror, file=error.filename)
+                self._has_failed = True
             else:
                 self._take(found)
             await trio.sleep(self._pause_s())
@@ -54,12 +56,7 @@ class DiskWatch:
         # The system may refuse writes although space is free, for example beyond the quota of this user.
         return msgspec.structs.replace(found, free=0) if disk.is_full else found
 
-    def _take(self, found: disk_space.DiskSpace | OSError) -> None:
-        if isinstance(found, OSError):
-            if not self._has_failed:
-                self._log.warning("disk_not_measured", reason=found.strerror, file=found.filename)
-            self._has_failed = True
-            return
+    def _take(self, found: disk_space.DiskSpace) -> None:
         self.found, self._has_failed = found, False
         was_low, was_filling_up = self._is_low, self._is_filling_up
         self._is_low = not found.is_enough if was_low else found.is_low
