@@ -4,12 +4,14 @@ A call is submitted to the Raft group like a client's request. The waker wakes t
 everything that tasks and sockets have brought into one log entry. Replies come as values. They are the same whichever
 member has answered, because even this member's own replies are encoded and decoded.
 
-A task that is cancelled while it waits leaves its call behind. A write may then still be executed.
+A task that is cancelled while it waits leaves its call behind. A write may then still be executed. The job of a
+blocking pop is put back.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import hiredis
@@ -48,6 +50,9 @@ Value = None | bytes | int | float | bool | list[Any] | dict[Any, Any]
 
 Outcome = list[Value | RaftkvError]
 
+OnUnread = Callable[[Outcome], None]
+"""Gets an outcome that its caller never sees."""
+
 _METHODS: Final = {Kind.WRITE: "write", Kind.READ: "read", Kind.DIRTY: "read_dirty"}
 
 
@@ -58,13 +63,20 @@ class EmbeddedCall:
     remote = False
     readonly = False
 
-    __slots__ = ("_count", "done", "kind", "outcome")
+    __slots__ = ("_count", "_on_unread", "done", "kind", "outcome")
 
     def __init__(self, kind: Kind, count: int) -> None:
         self.kind = kind
         self.done = trio.Event()
         self.outcome: Outcome = []
         self._count = count
+        self._on_unread: OnUnread | None = None
+
+    def abandon(self, on_unread: OnUnread) -> None:
+        """The caller was cancelled. The outcome may have arrived since then."""
+        self._on_unread = on_unread
+        if self.done.is_set():
+            on_unread(self.outcome)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self.on_encoded([encode(reply, True) for reply in replies[start:stop]])
@@ -88,6 +100,8 @@ class EmbeddedCall:
         if not self.done.is_set():
             self.outcome = outcome
             self.done.set()
+            if self._on_unread is not None:
+                self._on_unread(outcome)
 
 
 class WaitingCall(EmbeddedCall):
@@ -159,15 +173,22 @@ class Calls:
             timeout_ms = wait_ms(argv)
         except Refused as refused:
             return [CommandError(refused.reply.text)]
+        put_back = partial(self._put_back, argv)
         if timeout_ms is None or frontend.replica.keys.can_answer(argv, 0) is not False:
-            outcome = await self._execute(Kind.WRITE, [argv])
+            outcome = await self._execute(Kind.WRITE, [argv], put_back)
             if timeout_ms is None or outcome != [None]:
                 return outcome
         else:
             frontend.waiting.write_side_effects(argv, 0)
         call = WaitingCall(frontend)
         frontend.waiting.begin(call, argv, timeout_ms)
-        return await self._outcome_of(call, on_end=lambda: frontend.waiting.on_closed(call))
+        return await self._outcome_of(call, put_back, on_end=lambda: frontend.waiting.on_closed(call))
+
+    def _put_back(self, argv: list[bytes], outcome: Outcome) -> None:
+        put_backs, reply = self._frontend.waiting.put_backs, outcome[0]
+        if isinstance(reply, list) and put_backs.has_job(argv, reply):
+            put_backs.submit(argv, 0, reply)
+            self._waker.wake()
 
     def _parts(self, commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:
         settings = self._frontend.settings
@@ -186,7 +207,7 @@ class Calls:
         if part:
             yield part
 
-    async def _execute(self, kind: Kind, commands: list[list[bytes]]) -> Outcome:
+    async def _execute(self, kind: Kind, commands: list[list[bytes]], on_unread: OnUnread | None = None) -> Outcome:
         if self._frontend.is_stopping:
             return [ServerStopped("the member is stopping")] * len(commands)
         call = EmbeddedCall(kind, len(commands))
@@ -196,14 +217,20 @@ class Calls:
         specs = [self._frontend.commands.lookup(argv[0]) for argv in commands]
         system = any(spec is not None and spec.is_system for spec in specs)
         replica.router.submit(Request(kind, commands, IN_DATABASE_0, size_bytes, call, INTERNAL, system))
-        return await self._outcome_of(call)
+        return await self._outcome_of(call, on_unread)
 
-    async def _outcome_of(self, call: EmbeddedCall, on_end: Callable[[], object] = lambda: None) -> Outcome:
+    async def _outcome_of(
+        self, call: EmbeddedCall, on_unread: OnUnread | None, on_end: Callable[[], object] = lambda: None
+    ) -> Outcome:
         """Wait until the call is answered. `on_end` is called then, and also if the task is cancelled."""
         self._waker.wake()
         self._waiting.add(call)
         try:
             await call.done.wait()
+        except trio.Cancelled:
+            if on_unread is not None:
+                call.abandon(on_unread)
+            raise
         finally:
             self._waiting.discard(call)
             on_end()

@@ -154,11 +154,16 @@ class ClientBatch(SharedBatch, eq=False):
         self.event_loop.send_at_end(self)
 
     def _block_unserved(self) -> None:
-        """Block the clients whose first try has found nothing."""
+        """Block the clients whose first try has found nothing, and end the other first tries."""
         for position, (client, data) in enumerate(zip(self.clients, self.encoded, strict=True)):
-            if client in self.first_tries and data in NULLS:
+            first_try = self.first_tries.get(client)
+            if first_try is None:
+                continue
+            if data in NULLS:
                 self.encoded[position] = None
-                self.first_tries[client].on_encoded([data])
+                first_try.on_encoded([data])
+            else:
+                first_try.end()
 
     def _encode(self, replies: list[Reply]) -> None:
         try:
@@ -181,7 +186,7 @@ class ClientBatch(SharedBatch, eq=False):
             else:
                 ends.append(None)
                 if data is not None:
-                    client.on_encoded([joined(data)])
+                    self.first_tries.get(client, client).on_encoded([joined(data)])
         sent_bytes, rest = send_each(ends, encoded)
         if clients:
             clients[0].traffic.sent_bytes += sent_bytes

@@ -365,4 +365,6 @@ def _request_of(kind: Kind, batch: ClientBatch | TransactionBatch) -> Request:
 
 def _hand_back(batch: ClientBatch) -> None:
     for client, commands in zip(batch.clients, batch.shares(batch.commands), strict=True):
+        if client in batch.first_tries:
+            batch.first_tries[client].end()
         client.on_commands(list(commands))

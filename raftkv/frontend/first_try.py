@@ -8,7 +8,8 @@ This member's state may be behind. So it may see an element that is gone already
 client waits, too. Or it may not see an element that is there. Then the leader serves the client as soon as it hears
 that the client waits, or sends it back if the key has another type.
 
-The dispatcher submits a first try alone (`execute`). The fast path adds it to the batch of its pass.
+The dispatcher submits a first try alone (`execute`). The fast path adds it to the batch of its pass. If its client
+leaves meanwhile, see `parts/blocking/first_tries.py`.
 """
 
 from __future__ import annotations
@@ -98,6 +99,15 @@ class FirstTry(InternalRequest):
         super().__init__(client, argv)
         self._spec = spec
         self._timeout_ms = timeout_ms
+        client.frontend.first_tries.in_flight.add(client)
+
+    def end(self) -> None:
+        """The command is no longer in flight."""
+        self.client.frontend.first_tries.in_flight.discard(self.client)
+
+    def fail(self, error: Error) -> None:
+        self.end()
+        super().fail(error)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         reply = replies[start]
@@ -107,9 +117,10 @@ class FirstTry(InternalRequest):
         self._answer(Encoded(replies[0]), is_null=replies[0] in NULLS)
 
     def _answer(self, reply: Reply, *, is_null: bool) -> None:
+        self.end()
         client = self.client
         if is_null and not client.closed:
             client.pipeline = []
             _wait(client, self._spec, self.argv, self._timeout_ms)
         else:
-            client.answer(reply, self.resp3)
+            client.frontend.first_tries.answer(client, self.argv, reply)

@@ -30,6 +30,7 @@ from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.audit import Audit, AuditedCommand
 from raftkv.frontend.parts.blocking.clients import BlockedClients, WaitingClient
+from raftkv.frontend.parts.blocking.first_tries import FirstTries
 from raftkv.frontend.parts.copies import RdbCopies
 from raftkv.frontend.parts.ended_watches import EndedWatches
 from raftkv.frontend.parts.housekeeping import ServerCron
@@ -148,6 +149,7 @@ class Frontend(Member):
         self.tracking = TrackingTable(self, self.clients, self.staleness)
         self.pause = Pause(self)
         self.waiting = BlockedClients(self, self.tracking.report_also)
+        self.first_tries = FirstTries(self, self.waiting.put_backs)
         self.client_counts = ClientCounts(self.clients, self.commands, self.waiting)
         self.ended_watches = EndedWatches(self)
         self.watch_recovery = WatchRecovery(self, self.ended_watches)
@@ -170,6 +172,7 @@ class Frontend(Member):
             self.tracking,  # before `waiting`: caches hear of a change before a reply shows it
             self.pause,
             self.waiting,
+            self.first_tries,
             self.ended_watches,
             self.watch_recovery,
             self.copies,
@@ -229,11 +232,16 @@ class Frontend(Member):
         return any(each.last_command in blocking and each not in held for each in self.clients.values())
 
     @property
+    def unsettled_pops(self) -> int:
+        """How many jobs may have been popped for clients that are gone, and are not put back yet."""
+        return self.waiting.unsettled + self.first_tries.unsettled
+
+    @property
     def has_work_in_flight(self) -> bool:
         """Whether commands, put-backs or messages of clients are unfinished, or procedures for other members."""
         return bool(
             self.stopping.unanswered
-            or self.waiting.unsettled
+            or self.unsettled_pops
             or self.publishing.broadcast.unsent
             or self.procedures.peers.serving
         )
@@ -450,23 +458,24 @@ class ClientState(Transport, ABC):
             self.close_when_sent = True
         self.finish(b"")
 
-    def answer_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> NoReply:
+    def answer_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int, *, is_deferred: bool = False) -> NoReply:
         """Like `answer`, for a reply that is encoded piece by piece. Each piece is the work of a few milliseconds. The
-        `poll` of `answer_when` may return the result."""
+        `poll` of `answer_when` may return the result. `is_deferred`: begin only when `huge_reply` is scheduled."""
         self.frontend.polling.clients.pop(self, None)
         if self.audited is not None:
             self.audited.end("done")
             self.audited = None
-        self._send_in_pieces(pieces if self.shows_next_reply() else iter(()), reply_bytes)
+        self._send_in_pieces(pieces if self.shows_next_reply() else iter(()), reply_bytes, is_deferred=is_deferred)
         return NO_REPLY
 
-    def _send_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int) -> None:
+    def _send_in_pieces(self, pieces: Iterator[bytes], reply_bytes: int, *, is_deferred: bool = False) -> None:
         """The client's next commands wait until all pieces are sent."""
         if not self.closed:
             self.can_take_fast_path, self.busy = False, True
             self.huge_reply = HugeReplySender(self, pieces, reply_bytes, self._on_pieces_sent, self.fail)
             self.weigh()
-            self.huge_reply.go_on()
+            if not is_deferred:
+                self.huge_reply.go_on()
 
     def _on_pieces_sent(self, messages: bytes) -> None:
         self.huge_reply = None

@@ -73,8 +73,8 @@ class Waiting:
         return []
 
     def give_back(self, command: list[bytes], reply: Reply) -> list[bytes] | None:
-        """Return the command that requeues what was popped for a client that has since disconnected, or None if nothing
-        was consumed."""
+        """Return the command that requeues what was popped for a blocked client that has since disconnected, or None if
+        nothing was consumed."""
         return None
 
     def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:

@@ -51,7 +51,7 @@ async def drain(frontend: Frontend, calls: Calls) -> None:
     stopping.release()
     await _until(replica.wind_down, WIND_DOWN_MS)
     await _until(lambda: not frontend.is_sending, left_ms(DRAIN_MS_MAX))
-    given_up = calls.waiting + stopping.unanswered + stopping.undelivered + frontend.waiting.unsettled
+    given_up = calls.waiting + stopping.unanswered + stopping.undelivered + frontend.unsettled_pops
     took_ms = frontend.now_ms() - began_ms
     if given_up:
         reason = "the commands of these replies may have been executed"

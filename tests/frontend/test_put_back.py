@@ -58,6 +58,14 @@ def test_sorted_sets(cluster, line, left):
     assert put_back_after(cluster, f"ZADD q 1 a 2 b; {line}", "BZPOPMIN q 0").ask("ZRANGE q 0 -1") == left
 
 
+def test_a_put_back_does_not_hide_the_warning_of_a_loss(cluster):
+    warnings = []
+    cluster.open(2)._frontend.log.warning = lambda event, **_: warnings.append(event)
+    put_back_after(cluster, "RPUSH kept a", "BLPOP kept 0")
+    put_back_after(cluster, "RPUSH q a; DEL q")
+    assert warnings == ["element_lost"]
+
+
 def test_a_queue_returns_with_its_ttl(cluster):
     assert 90 < put_back_after(cluster, "MULTI; RPUSH q a; EXPIRE q 100; EXEC").ask("TTL q") <= 100
 

@@ -16,6 +16,7 @@ from raftkv.commands.replies import NULL_ARRAY
 from raftkv.frontend import fast_path
 from raftkv.frontend.client_batch import ClientBatch
 from raftkv.frontend.fast_path import FastPath
+from raftkv.frontend.parts.blocking.put_backs import PutBacks
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.machine.interface import Context
 from raftkv.redis import machine
@@ -24,6 +25,7 @@ from tests.frontend.test_random_watches import count_calls
 from tests.simulation.text_mutants import put_back
 from tests.support import internal_errors
 from tests.support.cluster import Cluster
+from tests.support.leftovers import leftovers
 from tests.support.sessions import PREFIXES, Sessions
 
 pytestmark = pytest.mark.long
@@ -50,7 +52,7 @@ class QueueSessions(Sessions):
         self.kinds = [self.work, self.work, self.produce]
         self._run = run
         self._push, self._pops = QUEUES[seed % len(QUEUES)]
-        self._jobs, self._delivered = count(), set()
+        self._jobs, self._pushed, self._delivered = count(), set(), set()
 
     def set_up(self):
         yield from super().set_up()
@@ -64,7 +66,14 @@ class QueueSessions(Sessions):
     def produce(self):
         yield ["PING"]  # the first command of a connection never takes the fast path
         for _ in range(4):
-            yield [self._push.format(key=KEY, job=f"job-{next(self._jobs)}") for _ in range(self._chance.randint(1, 3))]
+            jobs = [f"job-{next(self._jobs)}" for _ in range(self._chance.randint(1, 3))]
+            yield [self._push.format(key=KEY, job=job) for job in jobs]
+            self._pushed.update(jobs)
+
+    def count_jobs(self):
+        replies = yield [f"LRANGE {KEY} 0 -1", f"LRANGE {KEY}:done 0 -1", f"ZRANGE {KEY} 0 -1"]
+        assert self._delivered
+        assert not self._pushed - self._delivered - set(re.findall(r"job-\d+", repr(replies))), "lost"
 
     def work(self):
         run = self._run
@@ -137,9 +146,34 @@ def test_no_client_is_overtaken_or_answered_early():
     assert run_seeds(range(6)).keys() >= paths | {"move", "crash", "partition", "failed"}
 
 
+def check_that_no_job_is_lost(seed):
+    """Workers leave at any moment, and keys move. There are no faults, because a crash may lose a popped job."""
+    with closing(Cluster(voters=3, **WITH_FAST_PATH)) as cluster:
+        run = QueueRun(cluster, seed)
+        run.change_faults = lambda: None
+        run.blocked_clients = set  # the order of workers is not checked here
+        run.serve_clients()
+        cluster.advance(3000, 100)
+        run.complete(run.sessions.count_jobs())
+        run.check_end()
+
+
+@pytest.mark.parametrize(
+    "seed", [0, 1, 6, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(7, 40) if seed % len(QUEUES) < 2)]
+)
+def test_workers_that_leave_lose_no_job(seed):
+    check_that_no_job_is_lost(seed)
+
+
+def test_a_lost_job_is_found(monkeypatch):
+    monkeypatch.setattr(PutBacks, "has_job", lambda *_: False)
+    with pytest.raises(AssertionError, match="lost"):
+        check_that_no_job_is_lost(0)
+
+
 def pop_from_a_string():
     """RAFT.ONCE has no first try, so only the leader can notice the type."""
-    _, session = yield [f"SET {KEY}:done text", "RAFT.SESSION OPEN"]
+    _, session = yield [f"SET {KEY}:done text EX 3600", "RAFT.SESSION OPEN"]
     assert (yield [f"RAFT.ONCE {session} 1 BLPOP {KEY}:done 0"]) == [WRONG_TYPE]
 
 
@@ -157,6 +191,7 @@ def test_no_client_stays_blocked_on_a_wrong_type(seed):
             run.step()
         assert "pop_from_a_string" not in [each.name for each in run.connections]
         assert run.counts["pop_from_a_string"]
+        assert "waiter" not in leftovers(cluster)
 
 
 @pytest.mark.deep

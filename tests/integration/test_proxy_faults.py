@@ -1,6 +1,8 @@
 """deploy/haproxy.cfg closes connections only at a member that cannot serve them, and keeps a host at one member."""
 
+import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count, islice
@@ -9,7 +11,7 @@ import pytest
 import redis
 
 from tests.faults.topology import PATIENT, check_out
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import Client, Cluster
 from tests.support.proxy import HOSTS, Proxy
 from tests.support.waiting import TIMEOUT_S, wait_until
 
@@ -20,6 +22,8 @@ FALL_S = 5
 """Longer than the proxy needs to mark a member down."""
 
 RECONNECT_S = 0.02
+FORWARD_S = 0.3
+"""Longer than the proxy needs to pass on the end of a connection."""
 
 
 @contextmanager
@@ -115,6 +119,27 @@ def test_a_follower_with_a_full_disk_keeps_its_clients_until_it_is_partitioned(t
             assert idle.info("server")["tcp_port"] == follower.port
             assert follower not in map(proxy.member_of, hosts)
             check_that_a_partition_moves(proxy, follower, hosts[0], idle)
+
+
+def test_only_a_worker_that_still_reads_gets_a_job(tmp_path):
+    """The members are paused, so they find each pop together with the end of its connection."""
+    with proxied(tmp_path) as (proxy, follower):
+        for port in (follower.port, proxy.port):
+            with Client(port) as producer, Client(port) as closed, Client(port) as half_closed:
+                producer("RPUSH", "first", "a")
+                producer("RPUSH", "second", "b")
+                assert closed("LLEN", "first") == half_closed("LLEN", "second") == 1
+                for member in proxy.cluster:
+                    member.pause()
+                closed.send("BLPOP", "first", 0)
+                closed.sock.close()
+                half_closed.send("BLPOP", "second", 0)
+                half_closed.sock.shutdown(socket.SHUT_WR)
+                time.sleep(FORWARD_S)
+                for member in proxy.cluster:
+                    member.resume()
+                assert half_closed.receive() == [b"second", b"b"]
+                assert producer("BLPOP", "second", "first", 5) == [b"first", b"a"]
 
 
 @pytest.mark.deep

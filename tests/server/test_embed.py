@@ -731,3 +731,13 @@ async def test_a_task_can_wait_for_an_element(opened: Callable[..., Any]) -> Non
         assert await server.read("LLEN", "q") == 1, "the task that was cancelled takes nothing"
         with pytest.raises(CommandError, match="timeout is negative"):
             await server.write("BLPOP", "q", -1)
+
+
+async def test_the_job_of_a_cancelled_pop_is_put_back(opened):
+    async with opened("redis") as server:
+        await server.write("RPUSH", "q", "a")
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            await server.write("BLPOP", "q", 0)
+        await server.write("DEL", "other")  # follows the pop in the log
+        assert await server.write("BLPOP", "q", 5) == [b"q", b"a"]

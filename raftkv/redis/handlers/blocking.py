@@ -215,7 +215,8 @@ class _Scored(Wait):
     def give_back(self, reply: Any) -> list[bytes] | None:
         """A member that somebody has added again meanwhile keeps its new score."""
         taken = [reply[1:]] if self._count is None else reply[1]
-        return [b"ZADD", reply[0], b"NX", *(arg for member, score in taken for arg in (b"%.17g" % score, member))]
+        pairs = ((b"%.17g" % float(score), member) for member, score in taken)  # RESP2 has scores as strings
+        return [b"ZADD", reply[0], b"NX", *(arg for pair in pairs for arg in pair)]
 
 
 class _GroupEntries(Wait):

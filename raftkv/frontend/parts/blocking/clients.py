@@ -9,9 +9,7 @@
 A client that stops waiting may still be served by an entry that is in flight. So it gets its null only with the event
 WaitEnded, which comes when this is certain.
 
-**A client that is gone.** An entry may serve a client that has closed its connection. The element is then put back at
-the end that it came from, by a later write (`redis/put_back.py`). This is only done if the client certainly never got
-the reply. If the queue was purged meanwhile or the write fails, the element is lost, as it would be in Redis.
+**A client that is gone.** An entry may serve a client that has closed its connection. See `put_backs.py`.
 
 **A member that cannot serve them** withdraws its blocked clients in the same way, and then disconnects them. Libraries
 then connect to another member, and wait there. That applies to a member that stops, and to one whose disk is so full or
@@ -33,15 +31,14 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
 from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.part import EventHandlers, FrontendPart
+from raftkv.frontend.parts.blocking.put_backs import PutBacks
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.health.problems import STALLED_MS
-from raftkv.machine.envelope import Envelope, inside_once, is_once
+from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
-from raftkv.redis.engine.versions import PUT_BACK_SINCE
-from raftkv.redis.handlers.blocking import wait_of
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.limits import command_bytes
@@ -138,13 +135,10 @@ class BlockedClients(FrontendPart[BlockedClient]):
         self.deadlines: list[tuple[int, int]] = []
         """Heap of (time, ticket). It may have entries of clients that no longer wait."""
 
-        self._put_backs = 0
-        """How many are in flight."""
-
+        self.put_backs = PutBacks(member, self._write)
         self.is_holding = False
         self.held: set[BlockedClient] = set()
 
-        self._returns = RateLimit()
         self._disconnections = RateLimit()
 
     def __len__(self) -> int:
@@ -154,7 +148,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
     @property
     def unsettled(self) -> int:
         """How many elements may have been taken for clients that are gone, and are not put back yet."""
-        return len(self._clients) - len(self._connected) + self._put_backs
+        return len(self._clients) - len(self._connected) + self.put_backs.in_flight
 
     @property
     def _cannot_serve(self) -> bool:
@@ -279,7 +273,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if waiting.is_denied and waiting.client is not None:  # -NOPERM would say that nothing was done
             waiting.client.close("the user has lost the right to a command that was executed meanwhile")
         if waiting.client is None:
-            self._give_back(waiting, reply)
+            self.put_backs.submit(waiting.argv, waiting.database, reply, waiting.ticket)
         self._answer(waiting, reply, was_served=True)
 
     def _answer(self, waiting: WaitingClient, reply: Reply, *, was_served: bool) -> None:
@@ -333,29 +327,3 @@ class BlockedClients(FrontendPart[BlockedClient]):
             if late is not None:
                 self.stop(late)
         return True
-
-    # ---- elements that nobody got
-
-    def _give_back(self, waiting: WaitingClient, reply: Reply) -> None:
-        """Put back what was taken for a client that is gone."""
-        replica = self.member.replica
-        command = replica.machine_view.give_back(waiting.argv, reply)
-        if command is None:
-            return
-        is_built_in = replica.machine_view.can_have_groups and wait_of(waiting.argv) is not None
-        if is_built_in and replica.groups.cluster_version >= PUT_BACK_SINCE:
-            command = Envelope(command, put_back_ticket=waiting.ticket).encode()
-        self._put_backs += 1
-        self._write(command, waiting.database, self._report_return)
-
-    def _report_return(self, error: Error | None) -> None:
-        """Log that an element was put back, or is lost."""
-        self._put_backs -= 1
-        if count := self._returns.count(self.member.now_ms()):
-            log = self.member.log
-            if error is None:
-                log.info("element_put_back", reason="the client was gone when it was served", elements=count)
-            else:
-                log.warning(
-                    "element_lost", reason="its client was gone, and it could not be put back", error=error.text
-                )

@@ -1,0 +1,63 @@
+"""Requeues what a blocking command has popped for a client that is gone.
+
+A later write puts the element back at the end that it came from (`redis/put_back.py`). This is only done if the client
+certainly never got the reply. If the queue was purged meanwhile or the write fails, the element is lost, as it would be
+in Redis.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.commands.replies import Error, Reply
+from raftkv.machine.envelope import Envelope
+from raftkv.net.rate_limit import RateLimit
+from raftkv.redis.engine.versions import PUT_BACK_SINCE
+from raftkv.redis.handlers.blocking import Wait, wait_of
+from raftkv.runtime.member import Member
+from raftkv.wire.resp_values import is_array, value_of
+
+NEVER_BLOCKED: Final = 0
+"""A ticket that no client has, so the shard has no record of its pop."""
+
+Write = Callable[[list[bytes], int, Callable[[Error | None], None]], None]
+"""Submits a command in a database, and reports its outcome."""
+
+
+class PutBacks:
+    def __init__(self, member: Member, write: Write) -> None:
+        self.in_flight = 0
+        self._member = member
+        self._write = write
+        self._returns = RateLimit()
+        self._losses = RateLimit()
+
+    def has_job(self, argv: list[bytes], reply: Reply) -> bool:
+        """Whether the reply of a first try has something to put back. It may be encoded, which loses types that the
+        `give_back` of another machine may rely on."""
+        wait = self._built_in_wait(argv)
+        return wait is not None and wait.gives_back and is_array(reply)
+
+    def submit(self, argv: list[bytes], database: int, reply: Reply, ticket: int = NEVER_BLOCKED) -> None:
+        replica, is_built_in = self._member.replica, self._built_in_wait(argv) is not None
+        command = replica.machine_view.give_back(argv, value_of(reply) if is_built_in else reply)
+        if command is None:
+            return
+        if is_built_in and replica.groups.cluster_version >= PUT_BACK_SINCE:
+            command = Envelope(command, put_back_ticket=ticket).encode()
+        self.in_flight += 1
+        self._write(command, database, self._on_written)
+
+    def _built_in_wait(self, argv: list[bytes]) -> Wait | None:
+        return wait_of(argv) if self._member.replica.machine_view.can_have_groups else None
+
+    def _on_written(self, error: Error | None) -> None:
+        self.in_flight -= 1
+        log, now_ms = self._member.log, self._member.now_ms()
+        if error is None:
+            if count := self._returns.count(now_ms):
+                log.info("element_put_back", reason="the client was gone when it was served", elements=count)
+        elif count := self._losses.count(now_ms):
+            reason = "its client was gone, and it could not be put back"
+            log.warning("element_lost", reason=reason, error=error.text, elements=count)

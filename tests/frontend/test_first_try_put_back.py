@@ -1,0 +1,131 @@
+"""A worker leaves while its blocking pop is in flight as an ordinary write, so it was never blocked."""
+
+import socket
+
+import pytest
+
+from raftkv.commands.replies import Push
+from raftkv.frontend.parts.blocking.first_tries import PROBE_BYTES, PROBE_INTERVAL_MS
+from tests.frontend.test_fast_path import idle
+from tests.frontend.test_stopping import acting, pause, stop, words
+from tests.support.leftovers import leftovers
+from tests.support.two_groups import groups as groups
+
+PROBE_MS = PROBE_BYTES * PROBE_INTERVAL_MS
+LIST = "RPUSH q a b c", "LRANGE q 0 -1"
+SORTED_SET = "ZADD q 0.1 a 2 b inf c", "ZRANGE q 0 -1 WITHSCORES"
+
+
+def submit(cluster, worker, *lines):
+    """Let the member read the commands, but commit nothing."""
+    worker.post(*words(*lines))
+    while not worker.connection.busy:
+        cluster.event_loop._pass(0.0)
+
+
+def half_close_after(cluster, worker, *lines):
+    submit(cluster, worker, *lines)
+    worker._socket.shutdown(socket.SHUT_WR)
+    cluster.run()
+
+
+@pytest.mark.parametrize("at", [pytest.param(1, marks=pytest.mark.long), 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("is_batched", [False, True])
+@pytest.mark.parametrize("resp3", [False, True])
+def test_the_job_returns(make_cluster, at, is_batched, resp3):
+    cluster = make_cluster(voters=3, at=at)
+    client = cluster.connect()
+    for pop, (push, look) in {
+        "BLPOP q 0": LIST,
+        "brpop none q 0": LIST,
+        "BLMPOP 0 1 q RIGHT COUNT 5": LIST,
+        "BZPOPMIN q 0": SORTED_SET,
+        "BZMPOP 0 1 q MAX COUNT 2": SORTED_SET,
+    }.items():
+        *_, jobs = client.pipeline("DEL q", push, look)
+        cluster.advance(100)
+        [worker] = idle(cluster, 1, resp3) if is_batched else [cluster.connect(resp3)]
+        submit(cluster, worker, pop)
+        worker.close()
+        cluster.run()
+        assert client.ask(look) == jobs, pop
+
+
+@pytest.mark.parametrize("at", [1, 5])
+@pytest.mark.parametrize("pop", ["BLPOP {a} 0", "BLPOP {b} {a} 0", "BLMPOP 0 2 {b} {a} LEFT COUNT 2"])
+def test_the_job_returns_across_shards(groups, at, pop):
+    worker, client = groups.connect(at=at), groups.connect()
+    client.ask("RPUSH {a} x y")
+    groups.advance(100)
+    submit(groups, worker, pop)
+    worker.close()
+    groups.advance(200)
+    assert client.ask("LRANGE {a} 0 -1") == [b"x", b"y"]
+
+
+@pytest.mark.parametrize("reset_ms", [0, PROBE_MS - PROBE_INTERVAL_MS])
+def test_the_job_returns_if_the_probe_resets_the_connection(make_cluster, reset_ms):
+    """With TCP, a closed connection looks half-closed until the member sends something."""
+    cluster = make_cluster()
+    worker, client = cluster.connect(db=3), cluster.connect(db=3)
+    client.ask("RPUSH q a")
+    half_close_after(cluster, worker, "BLPOP q 0")
+    cluster.advance(reset_ms)
+    worker.close()
+    cluster.run()
+    assert client.ask("LRANGE q 0 -1") == [b"a"]
+
+
+@pytest.mark.parametrize("resp3", [False, True])
+def test_a_half_closed_client_gets_all_jobs_after_one_probe(make_cluster, resp3):
+    cluster = make_cluster()
+    worker, client = idle(cluster, 2, resp3)
+    client.ask("RPUSH q a b c d")
+    half_close_after(cluster, worker, *["BLPOP q 0"] * 3)
+    cluster.advance(PROBE_MS + PROBE_INTERVAL_MS)
+    assert worker.connection.closed
+    assert [worker.receive()[1] for _ in range(3)] == [b"a", b"b", b"c"]
+    assert client.ask("LRANGE q 0 -1") == [b"d"]
+    assert leftovers(cluster).keys() == {"connected_clients"}
+
+
+def test_a_message_does_not_interrupt_the_probe(make_cluster):
+    cluster = make_cluster()
+    worker, client = cluster.connect(resp3=True), cluster.connect()
+    worker.ask("SUBSCRIBE news")
+    client.ask("RPUSH q a")
+    half_close_after(cluster, worker, "BLPOP q 0")
+    client.ask("PUBLISH news text")
+    cluster.advance(2 * PROBE_MS)
+    assert [worker.receive(), worker.receive()] == [[b"q", b"a"], Push([b"message", b"news", b"text"])]
+
+
+@pytest.mark.parametrize("lines", [["BLMOVE q r LEFT LEFT 0"], ["LPOP q"], ["CLIENT REPLY OFF", "BLPOP q 0"]])
+def test_other_commands_take_effect(make_cluster, lines):
+    cluster = make_cluster()
+    worker, client = cluster.connect(), cluster.connect()
+    client.ask("RPUSH q a")
+    submit(cluster, worker, *lines)
+    worker.close()
+    cluster.run()
+    assert client.ask("LLEN q") == 0
+
+
+def test_a_stop_waits_for_the_put_back(make_cluster):
+    cluster = make_cluster(voters=3)
+    worker, client = cluster.connect(at=2), cluster.connect()
+    client.ask("RPUSH q a")
+    cluster.advance(100)
+    submit(cluster, worker, "BLPOP q 0")
+    cluster.turn(2, quiet=True)
+    cluster.cut_off_only({2})
+    worker.close()
+    cluster.advance(50)
+    assert client.ask("LLEN q") == 0
+
+    def heal():
+        yield from pause(cluster, 100)
+        cluster.cut_off_only(set())
+
+    assert stop(cluster, 2, acting(cluster, heal())).replies_given_up == 0
+    assert client.ask("LRANGE q 0 -1") == [b"a"]
