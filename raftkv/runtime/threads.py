@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -15,9 +16,9 @@ async def in_thread(
 ) -> T:
     """Like `trio.to_thread.run_sync`, but an exception leaves no reference cycle (`server/collector.py`).
 
-    trio would keep the exception in a frame that its traceback refers to. So a list carries it instead."""
+    trio would keep the exception in a frame that its traceback refers to. So a queue carries it instead."""
     results: list[T] = []
-    failures: list[Exception] = []
+    failures: deque[Exception] = deque()
 
     def run() -> None:
         try:
@@ -25,7 +26,11 @@ async def in_thread(
         except Exception as error:
             failures.append(error)
 
-    await trio.to_thread.run_sync(run, limiter=limiter, abandon_on_cancel=abandon_on_cancel)
+    try:
+        await trio.to_thread.run_sync(run, limiter=limiter, abandon_on_cancel=abandon_on_cancel)
+    except trio.Cancelled:
+        failures = deque(maxlen=0)  # discards the exception of an abandoned thread
+        raise
     if failures:
         raise failures.pop()
     return results.pop()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -63,3 +64,13 @@ def test_a_disk_that_refuses_writes_is_full_whatever_it_says(
     assert not watch._look(disk).is_low
     disk.is_full = True
     assert watch._look(disk).is_low
+
+
+async def test_failed_measurements_are_logged_once_and_repeated(cluster, monkeypatch):
+    watch, log, space = cluster.frontend.disk_watch, NotingLog(), DiskSpace(free=100, reserve=10, total=1000)
+    monkeypatch.setattr(watch, "_log", log)
+    monkeypatch.setattr(watch, "_look", Mock(side_effect=[OSError, OSError, space, EOFError]))
+    monkeypatch.setattr(watch, "_pause_s", lambda: 0)
+    with pytest.raises(EOFError):
+        await watch.run(None)
+    assert (log.events, watch.found) == (["disk_not_measured"], space)
