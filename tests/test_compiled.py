@@ -420,8 +420,27 @@ def test_hyperloglogs(registers: dict[int, int], index: int, place: int, wrong: 
     at = hll.HEADER_BYTES + place % (len(data) - hll.HEADER_BYTES)
     for each_data in (data, data[:at] + wrong + data[at + len(wrong) :], data[:at] + wrong, hll.dense(data)):
         check("_find_run", each_data, index, None)
-        check("murmur64a", each_data[: index % 50])
+        check("place_of", each_data[: index % 50])
         check("registers_of", each_data)
+
+
+def element_with_hash(hashed):
+    """Invert `hll.murmur64a` for eight bytes."""
+    inverse = pow(hll._MULTIPLIER, -1, 2**64)
+
+    def unmix(value):
+        return (value ^ value >> hll._SHIFT) * inverse % 2**64
+
+    word = unmix(unmix(hashed)) ^ hll._SEED ^ 8 * hll._MULTIPLIER % 2**64
+    return unmix(word * inverse % 2**64).to_bytes(8, "little")
+
+
+def test_every_value_of_a_hyperloglog_register():
+    """Random elements never reach the high values."""
+    for value in range(1, 52):
+        element = element_with_hash((hll.REGISTERS << value - 1) % 2**64 + 77)
+        assert hll.place_of(element) == (77, value)
+        check("place_of", element)
 
 
 ELEMENTS = st.one_of(

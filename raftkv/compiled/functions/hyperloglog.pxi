@@ -2,6 +2,7 @@
 
 cdef enum:
     HLL_HEADER_BYTES = 16
+    HLL_INDEX_BITS = 14
     REGISTERS = 16384
     SPARSE = 1
 
@@ -56,13 +57,20 @@ def registers_of(data):
     return found if first == REGISTERS else python["registers_of"](data)
 
 
-def murmur64a(data):
+def place_of(element):
+    cdef unsigned long long hashed
+    cdef int bit = HLL_INDEX_BITS
+    if type(element) is not bytes:
+        return python["place_of"](element)
+    hashed = _murmur64a(<const unsigned char *>PyBytes_AsString(element), PyBytes_Size(element))
+    while bit < 64 and not hashed >> bit & 1:
+        bit += 1
+    return hashed & (REGISTERS - 1), bit - HLL_INDEX_BITS + 1
+
+
+cdef unsigned long long _murmur64a(const unsigned char *text, Py_ssize_t size) noexcept:
     cdef unsigned long long hashed, word, multiplier = 0xC6A4A7935BD1E995
-    cdef Py_ssize_t at = 0, place, size
-    cdef const unsigned char *text
-    if type(data) is not bytes:
-        return python["murmur64a"](data)
-    text, size = <const unsigned char *>PyBytes_AsString(data), PyBytes_Size(data)
+    cdef Py_ssize_t at = 0, place
     hashed = 0xADC83B19 ^ <unsigned long long>size * multiplier
     while at < size:
         word = 0

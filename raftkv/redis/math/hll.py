@@ -82,6 +82,7 @@ def invalidated(data: bytes) -> bytes:
     return b"".join((data[:15], bytes((data[15] | 0x80,)), data[HEADER_BYTES:]))
 
 
+@has_compiled
 def place_of(element: bytes) -> tuple[int, int]:
     """Return (register, value) for an element. The register must have at least this value."""
     hashed = murmur64a(element)
@@ -89,7 +90,6 @@ def place_of(element: bytes) -> tuple[int, int]:
     return hashed & (REGISTERS - 1), (rest & -rest).bit_length()
 
 
-@has_compiled
 def murmur64a(data: bytes) -> int:
     """MurmurHash64A, little-endian, with Redis's seed."""
     length = len(data)
