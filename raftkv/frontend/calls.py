@@ -144,12 +144,13 @@ class Calls:
         self._frontend = frontend
         self._waker = Waker(frontend.event_loop, self._on_wake)
         self._waiting: set[EmbeddedCall] = set()
+        self._abandoned_pops = 0
         self._pings: list[trio.Event] = []
 
     @property
     def waiting(self) -> int:
-        """How many callers are waiting."""
-        return len(self._waiting)
+        """How many calls a stop must wait for: those with a caller, and those whose job may have to be put back."""
+        return len(self._waiting) + self._abandoned_pops
 
     async def execute(self, kind: Kind, commands: list[list[bytes]]) -> Outcome:
         """Execute `commands`. Returns one value or error for each. A list that is too long for one turn goes in
@@ -173,16 +174,28 @@ class Calls:
             timeout_ms = wait_ms(argv)
         except Refused as refused:
             return [CommandError(refused.reply.text)]
-        put_back = partial(self._put_back, argv)
         if timeout_ms is None or frontend.replica.keys.can_answer(argv, 0) is not False:
-            outcome = await self._execute(Kind.WRITE, [argv], put_back)
+            outcome = await self._first_try(argv)
             if timeout_ms is None or outcome != [None]:
                 return outcome
         else:
             frontend.waiting.write_side_effects(argv, 0)
         call = WaitingCall(frontend)
         frontend.waiting.begin(call, argv, timeout_ms)
-        return await self._outcome_of(call, put_back, on_end=lambda: frontend.waiting.on_closed(call))
+        return await self._outcome_of(
+            call, partial(self._put_back, argv), on_end=lambda: frontend.waiting.on_closed(call)
+        )
+
+    async def _first_try(self, argv: list[bytes]) -> Outcome:
+        def on_unread(outcome: Outcome) -> None:
+            self._abandoned_pops -= 1
+            self._put_back(argv, outcome)
+
+        try:
+            return await self._execute(Kind.WRITE, [argv], on_unread)
+        except trio.Cancelled:
+            self._abandoned_pops += 1
+            raise
 
     def _put_back(self, argv: list[bytes], outcome: Outcome) -> None:
         put_backs, reply = self._frontend.waiting.put_backs, outcome[0]

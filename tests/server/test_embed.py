@@ -739,5 +739,7 @@ async def test_the_job_of_a_cancelled_pop_is_put_back(opened):
         with trio.CancelScope() as scope:
             scope.cancel()
             await server.write("BLPOP", "q", 0)
+        assert server._calls.waiting == 1, "a stop would wait for it"
         await server.write("DEL", "other")  # follows the pop in the log
+        assert server._calls.waiting == 0
         assert await server.write("BLPOP", "q", 5) == [b"q", b"a"]
