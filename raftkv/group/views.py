@@ -158,7 +158,10 @@ class MachineView:
     # ---- the data of this member
 
     def info(self, section: str) -> dict[str, str]:
-        return self._machine.info().get(section, {})
+        return self.info_sections().get(section, {})
+
+    def info_sections(self) -> Mapping[str, dict[str, str]]:
+        return self._machine.info()
 
     def overhead(self) -> Mapping[str, int | Mapping[str, int]]:
         return self._machine.overhead()

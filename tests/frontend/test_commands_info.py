@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 
@@ -476,3 +477,12 @@ def test_waitaof_counts_the_members_that_have_synced(make_cluster: Callable[...,
     unsynced = make_cluster(storage_fsync="off").connect()
     assert unsynced.ask("waitaof 0 0 0") == [0, 0]
     assert "storage.fsync is off" in unsynced.ask("waitaof 1 0 0").text
+
+
+def test_info_asks_the_machine_at_most_once(cluster, client):
+    machine = cluster.replicas[1].machine
+    with mock.patch.object(type(machine), "info", wraps=machine.info) as asked:
+        info(client, "server")
+        assert asked.call_count == 0
+        info(client, "everything")
+        assert asked.call_count == 1

@@ -32,6 +32,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.groups import fields_of_locks
 from raftkv.frontend.handlers.snapshots import last_save
 from raftkv.frontend.handlers.unused_names import PERCENTILES, ZONE, value_of
+from raftkv.frontend.info_sources import InfoSources
 from raftkv.frontend.parts.limits import clients_max
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, SHARD_CHANNEL
 from raftkv.frontend.specs import LocalSpecs
@@ -60,10 +61,10 @@ def info(client: ClientState, argv: list[bytes]) -> Reply:
         wanted |= SECTIONS.keys()
     elif not wanted or "default" in wanted:
         wanted |= SECTIONS.keys() - NOT_BY_DEFAULT
-    texts = []
+    sources, texts = InfoSources(client.frontend), []
     for name, fields in SECTIONS.items():
         if name in wanted:
-            lines = [f"{field}:{value}\r\n" for field, value in fields(client.frontend).items()]
+            lines = [f"{field}:{value}\r\n" for field, value in fields(sources).items()]
             if name == "modules":
                 lines += _module_lines(client.frontend)
             texts.append(f"# {name.capitalize() if name != 'cpu' else 'CPU'}\r\n{''.join(lines)}")
@@ -90,7 +91,8 @@ def _module_lines(frontend: Frontend) -> list[str]:
 
 def fields_of(frontend: Frontend, *sections: str) -> Fields:
     """Return the fields of some sections."""
-    return {name: value for section in sections for name, value in SECTIONS[section](frontend).items()}
+    sources = InfoSources(frontend)
+    return {name: value for section in sections for name, value in SECTIONS[section](sources).items()}
 
 
 def databases_of(frontend: Frontend) -> dict[str, dict[str, str]]:
@@ -171,15 +173,16 @@ def _clients(frontend: Frontend) -> Fields:
     }
 
 
-def _memory(frontend: Frontend) -> Fields:
+def _memory(sources: InfoSources) -> Fields:
     """`used_memory` is an estimate: see `runtime/memory.py`. Some libraries send INFO on each new connection, so the
     clients of one pass of the event loop share it."""
+    frontend = sources.frontend
     state, in_ram_bytes = (frontend.event_loop.passes, frontend.replica.applied), resident_bytes()
     used_bytes = min(in_ram_bytes, frontend.memory.shared_used_bytes(state, frontend.now_ms()))
     peak_bytes = max(in_ram_bytes, peak_resident_bytes())
     system_bytes = available_bytes()
     limit_bytes = frontend.settings.redis.memory_bytes_max
-    beside = overhead(frontend)
+    beside = overhead(sources)
     beside_bytes = sum(each if isinstance(each, int) else sum(each.values()) for each in beside.values())
     dataset_bytes = max(0, used_bytes - beside_bytes)
     return {
@@ -194,7 +197,7 @@ def _memory(frontend: Frontend) -> Fields:
         "used_memory_startup": PROGRAM.size_bytes,
         "used_memory_dataset": dataset_bytes,
         "used_memory_dataset_perc": f"{100 * dataset_bytes / max(1, used_bytes - PROGRAM.size_bytes):.2f}%",
-        **frontend.replica.machine_view.info("Memory"),
+        **sources.of_machine("Memory"),
         "total_system_memory": system_bytes,
         "total_system_memory_human": human(system_bytes),
         "container_memory_limit": container_limit_bytes(),
@@ -215,11 +218,12 @@ def _memory(frontend: Frontend) -> Fields:
     }
 
 
-def overhead(frontend: Frontend) -> dict[str, int | Mapping[str, int]]:
+def overhead(sources: InfoSources) -> dict[str, int | Mapping[str, int]]:
     """The bytes of everything but keys and values, with the names of MEMORY STATS."""
+    frontend = sources.frontend
     return {
         "startup.allocated": PROGRAM.size_bytes,
-        "replication.backlog": frontend.replica.status().uncounted_bytes,
+        "replication.backlog": sources.status.uncounted_bytes,
         "clients.slaves": 0,
         "clients.normal": frontend.limits.clients_bytes,
         "cluster.links": 0,
@@ -236,14 +240,15 @@ def human(size_bytes: int) -> str:
     return f"{size_bytes / 1024**power:.2f}{_UNITS[power - 1]}"
 
 
-def _persistence(frontend: Frontend) -> Fields:
+def _persistence(sources: InfoSources) -> Fields:
     """The log is what Redis calls the append-only file. It is always on, and if it had failed, nobody would answer."""
-    status, snapshots = frontend.replica.status(), frontend.replica.snapshots
+    frontend = sources.frontend
+    status, snapshots = sources.status, frontend.replica.snapshots
     return {
         "loading": 0,
         "async_loading": 0,
         "rdb_changes_since_last_save": 0,
-        **frontend.replica.machine_view.info("Persistence"),
+        **sources.of_machine("Persistence"),
         "rdb_bgsave_in_progress": int(snapshots.is_taking),
         "rdb_last_save_time": last_save(frontend),
         "rdb_last_bgsave_status": "err" if snapshots.last_failed else "ok",
@@ -316,7 +321,8 @@ def _shedding(frontend: Frontend) -> Fields:
     return {"commands_shed": stats.commands_shed, **age}
 
 
-def _stats(frontend: Frontend) -> Fields:
+def _stats(sources: InfoSources) -> Fields:
+    frontend = sources.frontend
     stats, memory = frontend.stats, frontend.memory
     full_ms, rates = memory.full_for_ms(frontend.now_ms()), stats.rates(frontend.now_ms())
     links = frontend.links.traffic
@@ -338,7 +344,7 @@ def _stats(frontend: Frontend) -> Fields:
         "client_query_buffer_limit_disconnections": stats.query_buffer_limit_disconnections,
         "client_output_buffer_limit_disconnections": stats.output_buffer_limit_disconnections,
         **NO_KEYS,
-        **frontend.replica.machine_view.info("Stats"),
+        **sources.of_machine("Stats"),
         "evicted_clients": stats.evicted_clients,
         "total_eviction_exceeded_time": memory.exceeded_ms + full_ms,
         "current_eviction_exceeded_time": full_ms,
@@ -359,9 +365,10 @@ def _stats(frontend: Frontend) -> Fields:
     }
 
 
-def _replication(frontend: Frontend) -> Fields:
+def _replication(sources: InfoSources) -> Fields:
     """An offset is an index of the log. What Redis calls the backlog is the log, so its length counts entries."""
-    status = frontend.replica.status()
+    frontend = sources.frontend
+    status = sources.status
     common = {
         "master_failover_state": "no-failover",
         "master_replid": forty_digits(frontend.cluster_id),
@@ -452,8 +459,9 @@ def _cluster(frontend: Frontend) -> Fields:
     return {"cluster_enabled": int(is_cluster(frontend))}
 
 
-def _raft(frontend: Frontend) -> Fields:
-    status, groups = frontend.replica.status(), frontend.replica.groups
+def _raft(sources: InfoSources) -> Fields:
+    frontend = sources.frontend
+    status, groups = sources.status, frontend.replica.groups
     offsets_ms, membership = status.clock_offsets_ms, status.membership
     return {
         "raft_id": status.member_id,
@@ -521,17 +529,19 @@ def _histories(frontend: Frontend) -> Fields:
     return {"raft_history_differs": ",".join(map(str, sorted(frontend.histories.differing))) or "no"}
 
 
-def _keyspace(frontend: Frontend) -> Fields:
+def _keyspace(sources: InfoSources) -> Fields:
     """A member that calls itself standalone serves the keys of all groups, so it counts them all."""
-    own = frontend.replica.machine_view.info("Keyspace")
+    frontend = sources.frontend
+    own = sources.of_machine("Keyspace")
     if is_cluster(frontend) or not frontend.replica.groups.are_several:
         return own
     return keyspace_fields(frontend.reports.add_other_groups(own_key_counts(own)))
 
 
-def _shard(frontend: Frontend) -> Fields:
+def _shard(sources: InfoSources) -> Fields:
     """This member's work for its shard, and the keys of that shard."""
-    keyspace = frontend.replica.machine_view.info("Keyspace")
+    frontend = sources.frontend
+    keyspace = sources.of_machine("Keyspace")
     return {**_shard_work(frontend), **{f"shard_{db}": counts for db, counts in keyspace.items()}}
 
 
@@ -595,7 +605,7 @@ def health_fields(frontend: Frontend) -> Fields:
         **frontend.user_code.fields(frontend.now_ms()),
         **partial_write_fields(frontend),
         **_index_builds(frontend),
-        **(_shard(frontend) if replica.groups.are_several else _shard_work(frontend)),
+        **(_shard(InfoSources(frontend)) if replica.groups.are_several else _shard_work(frontend)),
     }
 
 
@@ -604,24 +614,24 @@ def _types(frontend: Frontend) -> Fields:
     return {f"type_{name}": count for name, count in frontend.replica.machine_view.count_types(TYPES_KEYS_MAX).items()}
 
 
-SECTIONS: Final[Mapping[str, Callable[[Frontend], Fields]]] = {
-    "server": _frontend,
-    "clients": _clients,
+SECTIONS: Final[Mapping[str, Callable[[InfoSources], Fields]]] = {
+    "server": lambda sources: _frontend(sources.frontend),
+    "clients": lambda sources: _clients(sources.frontend),
     "memory": _memory,
     "persistence": _persistence,
     "stats": _stats,
     "replication": _replication,
-    "cpu": _cpu,
-    "modules": _modules,
-    "commandstats": _commandstats,
-    "errorstats": _errorstats,
-    "latencystats": _latencystats,
-    "cluster": _cluster,
+    "cpu": lambda sources: _cpu(sources.frontend),
+    "modules": lambda sources: _modules(sources.frontend),
+    "commandstats": lambda sources: _commandstats(sources.frontend),
+    "errorstats": lambda sources: _errorstats(sources.frontend),
+    "latencystats": lambda sources: _latencystats(sources.frontend),
+    "cluster": lambda sources: _cluster(sources.frontend),
     "raft": _raft,
     "shard": _shard,
-    "settings": _settings,
+    "settings": lambda sources: _settings(sources.frontend),
     "keyspace": _keyspace,
-    "types": _types,
+    "types": lambda sources: _types(sources.frontend),
 }
 
 

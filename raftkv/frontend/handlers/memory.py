@@ -13,6 +13,7 @@ from raftkv.commands.replies import OK, Reply, Verbatim
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.info import databases_of, fields_of, human, overhead
 from raftkv.frontend.health_watch import own_report
+from raftkv.frontend.info_sources import InfoSources
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.health.problems import NEARLY_FULL
 from raftkv.runtime.memory import PROGRAM
@@ -51,7 +52,7 @@ def stats(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     fields: dict[str, Any] = {
         "peak.allocated": peak_bytes,
         "total.allocated": used_bytes,
-        **overhead(frontend),
+        **overhead(InfoSources(frontend)),
         "overhead.total": sizes["used_memory_overhead"],
         "keys.count": keys,
         "keys.bytes-per-key": data_bytes // keys if keys else 0,
