@@ -123,3 +123,18 @@ def test_certificates_change_under_load(redirecting: Cluster, ca: CertificateAut
             thread.join()
     assert failures == []
     assert all(counts)
+
+
+@pytest.mark.long
+def test_the_job_of_a_worker_that_has_left_is_put_back(redirecting, ca):
+    leader = redirecting.wait_leader()
+    with connect(leader, ca) as client:
+        worker = client.connection_pool.make_connection()
+        worker.connect()
+        client.rpush("left", "job")
+        leader.pause()
+        worker.send_command("BLPOP", "left", 0)
+        worker.disconnect()
+        leader.resume()
+        wait_until("the job is put back", lambda: "element_put_back" in leader.log_text())
+        assert client.lpop("left", 2) == [b"job"]

@@ -48,6 +48,15 @@ def test_a_blocked_client_that_leaves_takes_no_element(cluster, blocked):
     assert other.ask("LLEN jobs") == 1
 
 
+def test_a_client_that_leaves_during_its_first_try_takes_no_element(cluster, client):
+    client.ask("RPUSH jobs job")
+    client.post([b"BLPOP", b"jobs", b"0"])
+    cluster.event_loop._pass(0.0)
+    client.close()
+    assert_settles(cluster)
+    assert cluster.connect().ask("LLEN jobs") == 1
+
+
 @pytest.mark.parametrize("is_half_closed", [False, True])
 @pytest.mark.parametrize("last", [b"PING", b"QUIT"])
 def test_a_client_that_does_not_read_causes_no_events(cluster, client, last, is_half_closed):
