@@ -1,11 +1,14 @@
 """A worker leaves while its blocking pop is in flight as an ordinary write, so it was never blocked."""
 
 import socket
+from unittest import mock
 
 import pytest
 
 from raftkv.commands.replies import Push
+from raftkv.frontend.parts.blocking import put_backs
 from raftkv.frontend.parts.blocking.first_tries import PROBE_BYTES, PROBE_INTERVAL_MS
+from raftkv.wire.limits import command_bytes
 from tests.frontend.test_fast_path import idle
 from tests.frontend.test_stopping import acting, pause, stop, words
 from tests.support.leftovers import leftovers
@@ -109,6 +112,43 @@ def test_other_commands_take_effect(make_cluster, lines):
     worker.close()
     cluster.run()
     assert client.ask("LLEN q") == 0
+
+
+def leave_with_a_small_limit(cluster, monkeypatch, pop):
+    """Return the sizes of the commands that put the jobs back."""
+    monkeypatch.setattr(put_backs, "command_bytes_max", lambda _: 200)
+    worker, part = cluster.connect(), cluster.frontend.waiting.put_backs
+    with mock.patch.object(part, "_write", wraps=part._write) as write:
+        submit(cluster, worker, pop)
+        worker.close()
+        cluster.run()
+    assert not cluster.frontend.unsettled_pops
+    return [command_bytes(call.args[0]) for call in write.call_args_list]
+
+
+@pytest.mark.parametrize(
+    ("push", "pop", "look"),
+    [
+        ("RPUSH q {0}", "BLMPOP 0 1 q LEFT COUNT 25", LIST[1]),
+        ("RPUSH q {0}", "BLMPOP 0 1 q RIGHT COUNT 25", LIST[1]),
+        ("ZADD q {0} {0}", "BZMPOP 0 1 q MIN COUNT 25", SORTED_SET[1]),
+    ],
+)
+def test_many_jobs_return_in_commands_that_fit_into_a_frame(make_cluster, monkeypatch, push, pop, look):
+    cluster = make_cluster()
+    client = cluster.connect()
+    *_, jobs = client.pipeline(*map(push.format, range(30)), look)
+    assert max(leave_with_a_small_limit(cluster, monkeypatch, pop)) <= 200
+    assert client.ask(look) == jobs
+
+
+def test_a_job_that_fits_into_no_frame_is_reported_and_the_others_return(make_cluster, monkeypatch):
+    cluster, warnings = make_cluster(), []
+    cluster.frontend.log.warning = lambda event, **_: warnings.append(event)
+    client = cluster.connect()
+    client.ask(f"RPUSH q a {'x' * 200} b")
+    assert max(leave_with_a_small_limit(cluster, monkeypatch, "BLMPOP 0 1 q LEFT COUNT 3")) <= 200
+    assert (client.ask("LRANGE q 0 -1"), warnings) == ([b"a", b"b"], ["element_lost"])
 
 
 def test_a_stop_waits_for_the_put_back(make_cluster):

@@ -7,19 +7,24 @@ in Redis.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
 
 from raftkv.commands.replies import Error, Reply
+from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.envelope import Envelope
 from raftkv.net.rate_limit import RateLimit
 from raftkv.redis.engine.versions import PUT_BACK_SINCE
 from raftkv.redis.handlers.blocking import Wait, wait_of
 from raftkv.runtime.member import Member
+from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_values import is_array, value_of
 
 NEVER_BLOCKED: Final = 0
 """A ticket that no client has, so the shard has no record of its pop."""
+
+TOO_LARGE: Final = Error("ERR it is too large for peer.frame_bytes_max")
 
 Write = Callable[[list[bytes], int, Callable[[Error | None], None]], None]
 """Submits a command in a database, and reports its outcome."""
@@ -34,26 +39,49 @@ class PutBacks:
         self._losses = RateLimit()
 
     def has_job(self, argv: list[bytes], reply: Reply) -> bool:
-        """Whether the reply of a first try has something to put back. It may be encoded, which loses types that the
-        `give_back` of another machine may rely on."""
+        """Whether the reply of a first try has something to put back. Only built-in commands count: the reply may
+        come as RESP, which loses the Python types that a custom machine's `give_back` expects."""
         wait = self._built_in_wait(argv)
         return wait is not None and wait.gives_back and is_array(reply)
 
     def submit(self, argv: list[bytes], database: int, reply: Reply, ticket: int = NEVER_BLOCKED) -> None:
+        self._write_next(self._commands(argv, reply, ticket), database)
+
+    def _commands(self, argv: list[bytes], reply: Any, ticket: int) -> Iterator[list[bytes]]:
+        """A pop with COUNT can take more than fits into a frame between members. Its halves then return separately."""
         replica, is_built_in = self._member.replica, self._built_in_wait(argv) is not None
-        command = replica.machine_view.give_back(argv, value_of(reply) if is_built_in else reply)
+        reply = value_of(reply) if is_built_in else reply
+        command = replica.machine_view.give_back(argv, reply)
         if command is None:
             return
         if is_built_in and replica.groups.cluster_version >= PUT_BACK_SINCE:
             command = Envelope(command, put_back_ticket=ticket).encode()
-        self.in_flight += 1
-        self._write(command, database, self._on_written)
+        if command_bytes(command) <= command_bytes_max(self._member.settings):
+            yield command
+        elif is_built_in and not isinstance(reply[1], bytes) and len(reply[1]) > 1:
+            key, jobs = reply[0], list(reply[1])
+            middle = len(jobs) // 2
+            yield from self._commands(argv, [key, jobs[middle:]], ticket)
+            yield from self._commands(argv, [key, jobs[:middle]], ticket)
+        else:
+            self._report(TOO_LARGE)
 
     def _built_in_wait(self, argv: list[bytes]) -> Wait | None:
         return wait_of(argv) if self._member.replica.machine_view.can_have_groups else None
 
-    def _on_written(self, error: Error | None) -> None:
+    def _write_next(self, commands: Iterator[list[bytes]], database: int) -> None:
+        """One at a time, so that the jobs keep their order, and none follows a refusal for a purged queue."""
+        if (command := next(commands, None)) is not None:
+            self.in_flight += 1
+            self._write(command, database, partial(self._on_written, commands, database))
+
+    def _on_written(self, commands: Iterator[list[bytes]], database: int, error: Error | None) -> None:
         self.in_flight -= 1
+        self._report(error)
+        if error is None:
+            self._write_next(commands, database)
+
+    def _report(self, error: Error | None) -> None:
         log, now_ms = self._member.log, self._member.now_ms()
         if error is None:
             if count := self._returns.count(now_ms):
