@@ -4,6 +4,7 @@ python -m tests.frontend.test_random_blocking COUNT FIRST_SEED
 """
 
 import re
+import socket
 import sys
 from collections import Counter
 from contextlib import closing
@@ -16,6 +17,7 @@ from raftkv.commands.replies import NULL_ARRAY
 from raftkv.frontend import fast_path
 from raftkv.frontend.client_batch import ClientBatch
 from raftkv.frontend.fast_path import FastPath
+from raftkv.frontend.parts.blocking.first_tries import FirstTries
 from raftkv.frontend.parts.blocking.put_backs import PutBacks
 from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.machine.interface import Context
@@ -39,6 +41,9 @@ QUEUES = [
     ),
 ]
 """How a producer adds a job, and the ways to wait for one."""
+
+SEEDS_WITH_POPS = [seed for seed in range(40) if seed % len(QUEUES) < 2]
+"""Reading a stream removes no job."""
 
 WITH_FAST_PATH = {"log_slow_us_min": "-1"}
 """A slow log for every command would send them all through the dispatcher."""
@@ -146,10 +151,42 @@ def test_no_client_is_overtaken_or_answered_early():
     assert run_seeds(range(6)).keys() >= paths | {"move", "crash", "partition", "failed"}
 
 
-def check_that_no_job_is_lost(seed):
+class HalfClosingRun(QueueRun):
+    """As with TCP, a member sees a client's FIN first, and the reset only later."""
+
+    def __init__(self, cluster, seed):
+        super().__init__(cluster, seed)
+        self._resets = []
+
+    def start(self, name, session):
+        super().start(name, session)
+        client = self.cluster.clients[-1]
+
+        def half_close():
+            del client.close
+            client._socket.shutdown(socket.SHUT_WR)
+            self._resets.append(client)
+
+        client.close = half_close
+
+    def step(self):
+        super().step()
+        if self.cluster.now_ms % 150 == 0:
+            self._reset_all()
+
+    def serve_clients(self):
+        super().serve_clients()
+        self._reset_all()
+
+    def _reset_all(self):
+        while self._resets:
+            self._resets.pop().close()
+
+
+def check_that_no_job_is_lost(seed, run_class):
     """Workers leave at any moment, and keys move. There are no faults, because a crash may lose a popped job."""
     with closing(Cluster(voters=3, **WITH_FAST_PATH)) as cluster:
-        run = QueueRun(cluster, seed)
+        run = run_class(cluster, seed)
         run.change_faults = lambda: None
         run.blocked_clients = set  # the order of workers is not checked here
         run.serve_clients()
@@ -159,16 +196,20 @@ def check_that_no_job_is_lost(seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, 6, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(7, 40) if seed % len(QUEUES) < 2)]
+    "seed", [seed if seed < 7 else pytest.param(seed, marks=pytest.mark.deep) for seed in SEEDS_WITH_POPS]
 )
-def test_workers_that_leave_lose_no_job(seed):
-    check_that_no_job_is_lost(seed)
+@pytest.mark.parametrize("run_class", [QueueRun, HalfClosingRun])
+def test_workers_that_leave_lose_no_job(seed, run_class):
+    check_that_no_job_is_lost(seed, run_class)
 
 
-def test_a_lost_job_is_found(monkeypatch):
-    monkeypatch.setattr(PutBacks, "has_job", lambda *_: False)
+@pytest.mark.parametrize(
+    ("run_class", "owner", "method"), [(QueueRun, PutBacks, "has_job"), (HalfClosingRun, FirstTries, "on_closed")]
+)
+def test_a_lost_job_is_found(monkeypatch, run_class, owner, method):
+    monkeypatch.setattr(owner, method, lambda *_: False)
     with pytest.raises(AssertionError, match="lost"):
-        check_that_no_job_is_lost(0)
+        [check_that_no_job_is_lost(seed, run_class) for seed in SEEDS_WITH_POPS]
 
 
 def pop_from_a_string():

@@ -2,10 +2,10 @@
 
 import socket
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count, islice
+from pathlib import Path
 
 import pytest
 import redis
@@ -22,8 +22,7 @@ FALL_S = 5
 """Longer than the proxy needs to mark a member down."""
 
 RECONNECT_S = 0.02
-FORWARD_S = 0.3
-"""Longer than the proxy needs to pass on the end of a connection."""
+CLOSE_WAIT = "08"
 
 
 @contextmanager
@@ -121,6 +120,12 @@ def test_a_follower_with_a_full_disk_keeps_its_clients_until_it_is_partitioned(t
             check_that_a_partition_moves(proxy, follower, hosts[0], idle)
 
 
+def count_half_closed(cluster):
+    ports = tuple(f":{member.port:04X}" for member in cluster)
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+    return sum(local.endswith(ports) and state == CLOSE_WAIT for _, local, _, state, *_ in rows)
+
+
 def test_only_a_worker_that_still_reads_gets_a_job(tmp_path):
     """The members are paused, so they find each pop together with the end of its connection."""
     with proxied(tmp_path) as (proxy, follower):
@@ -129,13 +134,14 @@ def test_only_a_worker_that_still_reads_gets_a_job(tmp_path):
                 producer("RPUSH", "first", "a")
                 producer("RPUSH", "second", "b")
                 assert closed("LLEN", "first") == half_closed("LLEN", "second") == 1
+                wait_until("earlier connections are closed", lambda: not count_half_closed(proxy.cluster))
                 for member in proxy.cluster:
                     member.pause()
                 closed.send("BLPOP", "first", 0)
                 closed.sock.close()
                 half_closed.send("BLPOP", "second", 0)
                 half_closed.sock.shutdown(socket.SHUT_WR)
-                time.sleep(FORWARD_S)
+                wait_until("both FINs have reached the members", lambda: count_half_closed(proxy.cluster) == 2)
                 for member in proxy.cluster:
                     member.resume()
                 assert half_closed.receive() == [b"second", b"b"]
