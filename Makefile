@@ -159,7 +159,7 @@ test-full-disks: env ## as root: fill real file systems under three members
 test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
 	@$(PROVIDE) minio
 	@tests/kubernetes/lab up && trap 'tests/kubernetes/lab down' EXIT && tests/kubernetes/lab image . raftkv:test && \
-		tests/kubernetes/lab image 46b5b564 raftkv:46b5b564 && tests/kubernetes/lab image a7aabdea raftkv:a7aabdea && \
+		tests/kubernetes/lab image 46b5b564 raftkv:46b5b564 && tests/kubernetes/lab image 5546a5f1 raftkv:5546a5f1 && \
 		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
 # A failed test must not hide the report.

@@ -38,7 +38,8 @@ def today() -> set[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "version", ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
+    "version",
+    ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"],
 )
 def test_nothing_that_users_can_name_is_gone(version: str, today: set[str]) -> None:
     lines = (DATA / version / "surface.txt").read_text("utf-8").splitlines()

@@ -7,6 +7,7 @@ A line on its archive follows.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
@@ -90,7 +91,8 @@ def _show_releases(answers: Answers) -> None:
     for status in statuses_in(answers.values()):
         if release := status.fields.get("release"):
             members.setdefault(release, set()).add(status.id)
-    for release, ids in sorted(members.items()):
+    for release in sorted(members, key=lambda name: [int(number) for number in re.findall(r"\d+", name)]):
+        ids = members[release]
         print_line(f"release {release}: {'member' if len(ids) == 1 else 'members'} {as_ranges(sorted(ids))}")
 
 

@@ -24,14 +24,14 @@ def upgraded_leader(follower_address):
         "client_address": follower_address,
         "connected": int(bool(follower_address)),
     }
-    with member(replies(1, "0.6.0", peers=[peer], **HELD)) as address:
+    with member(replies(1, "0.10.0", peers=[peer], **HELD)) as address:
         yield address
 
 
 def test_status_shows_releases_and_what_is_pending():
     with member(replies(2, "0.5.0")) as follower, upgraded_leader(follower) as leader:
         _, output = run(leader)
-    assert "release 0.5.0: member 2\nrelease 0.6.0: member 1\n" in output
+    assert "release 0.5.0: member 2\nrelease 0.10.0: member 1\n" in output
     assert "upgrade: held until `raftkv upgrade finalize`\npending: data format 1\nrollback: possible\n" in output
 
 

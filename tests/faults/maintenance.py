@@ -40,7 +40,7 @@ def upgrade(bed: Testbed) -> bool:
         _restart(bed, member)
     if _outdated(bed):
         return True
-    bed.wait("all members use the new version", lambda: reported(bed, "machine_version_effective") == {NEWEST})
+    wait_until_finalized(bed)
     bed.wait("all members serve JSON", lambda: all(map(_serves_json, bed.cluster)))
     return False
 
@@ -77,6 +77,11 @@ def _serves_json(member: Member) -> bool:
 
 def _outdated(bed: Testbed) -> list[Member]:
     return [member for member in bed.cluster if member.checkout]
+
+
+def wait_until_finalized(bed: Testbed) -> None:
+    bed.wait("all members use the new version", lambda: reported(bed, "machine_version_effective") == {NEWEST})
+    bed.wait("nothing is pending", lambda: not any(member.status()["versions_pending"] for member in bed.cluster))
 
 
 def reported(bed: Testbed, field: str) -> set[int]:

@@ -6,9 +6,8 @@ import time
 from pathlib import Path
 
 from raftkv.group.parts.consistency_check import COMPARABLE_SINCE
-from raftkv.redis.engine.versions import NEWEST
 from tests.faults.failures import offer_leadership
-from tests.faults.maintenance import reported, start_until_ready
+from tests.faults.maintenance import reported, start_until_ready, wait_until_finalized
 from tests.faults.testbed import SLOW_S, Testbed
 from tests.integration.cluster import Member
 from tests.support.archives import archived_until_ms, restored
@@ -40,7 +39,7 @@ def rollback(bed: Testbed) -> None:
     assert reported(bed, "machine_version_effective") == versions
 
     _run("upgrade", "finalize", "--yes", "--at", _address(bed))
-    bed.wait("all members use the new version", lambda: reported(bed, "machine_version_effective") == {NEWEST})
+    wait_until_finalized(bed)
     _verify(bed, "finalized")
     assert "rollback: not possible" in _run("status", _address(bed))
 

@@ -31,7 +31,8 @@ from_sharded_releases = pytest.mark.parametrize(
         pytest.param("255a8354", 13, marks=pytest.mark.deep),
         pytest.param("906ae97a", 14, marks=pytest.mark.deep),
         pytest.param("1b0beb6d", 15, marks=pytest.mark.deep),
-        pytest.param(LAST_RELEASE, 16, marks=pytest.mark.deep),
+        pytest.param("a7aabdea", 16, marks=pytest.mark.deep),
+        pytest.param(LAST_RELEASE, 17, marks=pytest.mark.deep),
     ],
 )
 """In CI, the rollback test upgrades the last release."""
@@ -191,7 +192,7 @@ def test_a_large_database_is_upgraded_and_moved(tmp_path):
     topology = Topology(shards=2, release=LAST_RELEASE, flags=PATIENT)
     workloads = [Bulk(80_000), Dataset(1000), Counters(), Transfers(scripts=True, ttls=True), Queues()]
     counts = run(tmp_path, workloads, topology, [*["upgrade"] * 3, "merge", "kill-leader", "split"])
-    assert counts["members upgraded from machine version 16"] == 6
+    assert counts["members upgraded from machine version 17"] == 6
 
 
 @deep

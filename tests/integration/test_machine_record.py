@@ -50,6 +50,7 @@ def run(*words):
         ("906ae97a", 14),
         ("1b0beb6d", 15),
         ("a7aabdea", 16),
+        ("5546a5f1", 17),
     ],
 )
 @pytest.mark.parametrize(

@@ -21,10 +21,10 @@ from tests.support.archives import restored
 pytestmark = pytest.mark.processes
 
 DATA = Path(__file__).parent.parent / "data"
-OLDER_RELEASES = ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"]
+OLDER_RELEASES = ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
 
 
-@pytest.fixture(params=[*(pytest.param(each, marks=pytest.mark.long) for each in OLDER_RELEASES), "a7aabdea"])
+@pytest.fixture(params=[*(pytest.param(each, marks=pytest.mark.long) for each in OLDER_RELEASES), "5546a5f1"])
 def old(request: pytest.FixtureRequest) -> Path:
     """The data of one released version."""
     return DATA / request.param
@@ -83,7 +83,9 @@ def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"])
+@pytest.mark.parametrize(
+    "version", ["74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"]
+)
 def test_an_archive_is_restored(version: str, tmp_path: Path) -> None:
     archive = DATA / version / "archive"
     assert "log:fields: HPERSIST" in raftkv("history", archive, "--keys", "*:fields")

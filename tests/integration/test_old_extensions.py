@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 DATA = Path(__file__).parent.parent / "data"
 
 
-@pytest.fixture(params=["255a8354", "906ae97a", "1b0beb6d", "a7aabdea"])
+@pytest.fixture(params=["255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"])
 def release(request):
     return request.param
 

@@ -27,7 +27,7 @@ from tests.support.archives import restored
 
 pytestmark = [
     pytest.mark.processes,
-    pytest.mark.parametrize("version", ["46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]),
+    pytest.mark.parametrize("version", ["46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"]),
 ]
 
 DATA = Path(__file__).parent.parent / "data"

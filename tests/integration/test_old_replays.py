@@ -15,7 +15,7 @@ DATA = Path(__file__).parent.parent / "data"
 
 
 @pytest.mark.parametrize("name", MACHINES)
-@pytest.mark.parametrize("release", ["906ae97a", "1b0beb6d", "a7aabdea"])
+@pytest.mark.parametrize("release", ["906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"])
 def test_the_replay_gives_the_acknowledged_data(tmp_path, release, name):
     shutil.unpack_archive(DATA / release / "replays.zip", tmp_path)
     expected = json.loads((tmp_path / name / "read.json").read_text("utf-8"))

@@ -49,7 +49,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
     use_release(member, checkout)
     with cluster:
         call(cluster, write)
-        knows_formats = release in ("906ae97a", "1b0beb6d", LAST_RELEASE)
+        knows_formats = release in ("906ae97a", "1b0beb6d", "a7aabdea", LAST_RELEASE)
         answer = "nothing is pending" if knows_formats else "member 1 runs 0.5.0 or earlier"
         assert answer in finalize(member, "--yes")[1]
 

@@ -89,7 +89,7 @@ COMMANDS_OF_VERSION: Final = {
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 16
+RELEASED: Final = 17
 """The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
 
 PINNED: Final = {

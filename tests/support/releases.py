@@ -8,8 +8,8 @@ from pathlib import Path
 
 from tests.integration.cluster import Member
 
-LAST_RELEASE = "a7aabdea"
-EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d"]
+LAST_RELEASE = "5546a5f1"
+EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
 """Those that support a rolling upgrade."""
 
 

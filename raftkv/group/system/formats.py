@@ -12,7 +12,8 @@ FORMAT_0_6: Final = 1
 FORMAT_0_7: Final = 2
 FORMAT_0_8: Final = 3
 FORMAT_0_9: Final = 4
-NEWEST_FORMAT: Final = FORMAT_0_9
+FORMAT_0_10: Final = 5
+NEWEST_FORMAT: Final = FORMAT_0_10
 
 
 def needs_finalization(feature: str) -> str:

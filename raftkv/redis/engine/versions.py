@@ -158,4 +158,4 @@ BITFIELD_NEW_SINCE: Final = 17
 """BITFIELD has the event `new` even if all its writes overflow."""
 
 NEWEST: Final = 17
-"""Versions 11 to 16 are those of raftkv 0.3.0 to 0.8.0. 17 is unreleased."""
+"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0."""
