@@ -2,12 +2,17 @@
 #
 # The virtual environment is in .venv. If you may not write to this checkout, because it belongs to another user, the
 # environment and all files that a run creates are in your cache directory instead. The environment is made anew when
-# pyproject.toml or the version of Python has changed.
+# pyproject.toml, constraints.txt or the version of Python has changed.
 #
 # This file and .ci/make-env must work with the versions that macOS has: make 3.81 and bash 3.2.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
+# Prerequisites rely on their order, also if MAKEFLAGS has -j.
+.NOTPARALLEL:
+# These would hide the checkout from Python, disable assertions, or install outside the virtual environment.
+unexport PYTHONSAFEPATH PYTHONOPTIMIZE PIP_PREFIX PIP_TARGET
+export PIP_USER := no
 
 # If no Python on PATH is suitable, .ci/make-env explains what is wrong with python3.
 ifndef PYTHON
@@ -27,16 +32,17 @@ PROVIDE = "$(PYTHON)" -m tests.support.programs
 # Compiled modules are cached for development (hatch_build.py). Packages are always built from scratch.
 CACHED = BUILD_CACHE="$(CACHE)/compiled"
 
+# Only the command line can set VENV, because an outdated environment is deleted.
 # Many container images switch the cache of bytecode off. Then each process of a test would compile raftkv again.
 ifeq ($(OWN),yes)
-VENV ?= .venv
+VENV = .venv
 DATA ?= data
 DIST ?= dist
 SITE ?= build/docs
 PYTEST = "$(VENV)/bin/python" -m pytest
 export PYTHONDONTWRITEBYTECODE :=
 else
-VENV ?= $(CACHE)/venv-$(firstword $(shell pwd | cksum))
+VENV = $(CACHE)/venv-$(firstword $(shell pwd | cksum))
 DATA ?= $(CACHE)/data
 DIST ?= $(CACHE)/dist
 SITE ?= $(CACHE)/docs
@@ -75,7 +81,7 @@ PLATFORMS ?= linux/amd64,linux/arm64
 .PHONY: help env compiler programs programs-long run quick test test-standalone smoke test-long test-timed test-pure \
 	test-deep test-monitoring test-full-disks test-kubernetes faults fuzz coverage applications differential hostile \
 	hostile-long sanitize try-pythons try-lowest lint verify fix docs package wheels image chart check-tag push bench sim \
-	sim-long clean
+	sim-long clean test-desktop test-hypothesis constraints
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
@@ -104,6 +110,9 @@ quick: programs env ## run the quick tests; or some of them: make quick ARGS=tes
 test: programs env ## run all but the long tests; or any that you name: make test ARGS="tests/raft -k vote"
 	@$(PYTEST) $(or $(ARGS),$(PARALLEL) $(WORKERS) -m "not long")
 
+test-desktop: programs env ## run `make test` with a locale, a proxy, colors and a password in the environment
+	@"$(VENV)/bin/python" -m tests.support.desktop $(MAKE) --no-print-directory test
+
 test-standalone: compiler env ## run the tests of `make test` that need neither Redis nor other external tools
 	@$(PYTEST) $(PARALLEL) $(WORKERS) -m "not (long or redis or tools)" $(ARGS)
 
@@ -123,12 +132,15 @@ test-pure: programs env ## run all tables of cases, the parsers and the fast pat
 	@RAFTKV_PURE=1 $(PYTEST) $(PARALLEL) $(CORES) -m "not deep" $$(grep -rl --include='test_*.py' '^CASES' tests) tests/wire \
 		tests/frontend/test_fast_path.py $(ARGS)
 
+test-hypothesis: programs env ## run the tests that use Hypothesis with other examples: make test-hypothesis SEED=7
+	@$(PYTEST) $(PARALLEL) $(CORES) -m "hypothesis and not timed" --hypothesis-seed "$(SEED)" $(ARGS)
+
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
 test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
 	for part in test-{long,timed}" DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
-		applications "applications ARGS=--"{groups,spread,prefix,backlog} fuzz sanitize; do \
+		applications "applications ARGS=--"{groups,spread,prefix,backlog} test-hypothesis fuzz sanitize; do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 
@@ -217,6 +229,15 @@ fix: env ## correct what a tool can correct, and write the generated files
 	@"$(VENV)/bin/python" -m tests.support.compatibility > docs/reference/redis-compatibility.md
 	@"$(VENV)/bin/python" -m docs.references
 
+# .ci/make-env also installs build, editables and pip. Intel Macs must not hold cbor2 back on other systems.
+constraints: override VENV := $(VENV)-package
+constraints: ## update constraints.txt after a change of pyproject.toml; for the newest versions: ARGS=--upgrade
+	@[ -x "$(VENV)/bin/pip" ] || .ci/make-env "$(PYTHON)" "$(VENV)" package
+	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0
+	@printf '%s\n' build editables pip "cbor2>=6; sys_platform != 'darwin' or platform_machine != 'x86_64'" | \
+		"$(VENV)/bin/uv" pip compile pyproject.toml - --all-extras --universal --quiet \
+		--python-version 3.11 --no-annotate --custom-compile-command "make constraints" --output-file constraints.txt $(ARGS)
+
 docs: override VENV := $(VENV)-docs
 docs: ## build the manual as a searchable site; fails on dead links
 	@.ci/make-env "$(PYTHON)" "$(VENV)" docs
@@ -229,7 +250,7 @@ package: ## make a wheel and a source package in dist/
 	@.ci/make-env "$(PYTHON)" "$(VENV)" package
 	@echo "Building the packages in $(DIST). This compiles for a minute or two."
 	@rm -f "$(DIST)"/raftkv-*.whl "$(DIST)"/raftkv-*.tar.gz
-	@"$(VENV)/bin/python" -m build --quiet --quiet --outdir "$(DIST)"
+	@"$(VENV)/bin/python" -m build --quiet --quiet --no-isolation --outdir "$(DIST)"
 	@ls "$(DIST)"/raftkv-*
 	@! compgen -G "$(DIST)/raftkv-*-none-any.whl" >/dev/null || \
 		echo "warning: this wheel is slower, because nothing could be compiled. Install gcc and python3-dev" >&2

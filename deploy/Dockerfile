@@ -4,7 +4,9 @@
 # This image has a C compiler, which makes raftkv faster.
 FROM python:3.12 AS build
 COPY . /source
-RUN pip wheel --no-cache-dir --wheel-dir /wheels "/source[s3,age,kubernetes]"
+ENV PIP_CONSTRAINT=/source/constraints.txt
+RUN pip install --no-cache-dir hatchling cython packaging \
+    && pip wheel --no-cache-dir --no-build-isolation --wheel-dir /wheels "/source[s3,age,kubernetes]"
 
 FROM python:3.12-slim
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \

@@ -9,20 +9,16 @@ from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from hypothesis import settings
 
 from raftkv.redis.engine import lazy_free
-from tests.support import programs
+from tests.support import programs, shell
 
 if TYPE_CHECKING:
     from tests.support.cluster import Client, Cluster
 
-pytest_plugins = ["tests.support.internal_errors", "tests.support.standalone"]
+pytest_plugins = ["tests.support.hypothesis_profile", "tests.support.internal_errors", "tests.support.standalone"]
 
-# A slow machine is no failure: hypothesis would fail an example that takes longer than 200 ms.
-settings.register_profile("untimed", deadline=None)
-settings.load_profile("untimed")
-
+shell.isolate(os.environ)
 programs.put_on_path()
 
 SHOWN_LINES = 25

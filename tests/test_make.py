@@ -6,9 +6,12 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
 
@@ -64,7 +67,7 @@ def test_a_step_that_fails_shows_its_output_and_is_repeated(tmp_path: Path) -> N
 def test_package_installs_only_its_tool_and_leaves_one_wheel(tmp_path: Path) -> None:
     (tmp_path / "raftkv-1.whl").touch()
     _, [install] = make("package", tmp_path)
-    assert install.endswith("--disable-pip-version-check build>=1.4")
+    assert install.endswith("--constraint constraints.txt hatchling cython>=3.1 packaging build")
     assert [path.name for path in tmp_path.glob("*.whl")] == ["raftkv-2.whl"]
 
 
@@ -75,6 +78,25 @@ def test_the_environment_of_a_running_cluster_is_extended_and_not_deleted(tmp_pa
     _, [libraries, _] = make("env", tmp_path)
     assert "pytest" in libraries
     assert (tmp_path / "venv/in-use").exists()
+
+
+def test_the_constraints_pin_every_package_and_name_no_index() -> None:
+    lines = (ROOT / "constraints.txt").read_text("utf-8").splitlines()
+    pins = [line for line in lines if not line.startswith("#")]
+    assert all(re.fullmatch(r"[\w-]+==[\w.]+( ; .+)?", pin) for pin in pins)
+    versions = {pin.name: str(pin.specifier).removeprefix("==") for pin in applicable(pins)}
+
+    file = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    project = file["project"]
+    for group in file["build-system"]["requires"], project["dependencies"], *project["optional-dependencies"].values():
+        for wanted in applicable(group):
+            version = versions.get(canonicalize_name(wanted.name))
+            assert version is not None, f"{wanted} is not pinned: run `make constraints`"
+            assert version in wanted.specifier, f"{wanted} is pinned to {version}: run `make constraints`"
+
+
+def applicable(lines: list[str]) -> list[Requirement]:
+    return [each for each in map(Requirement, lines) if each.marker is None or each.marker.evaluate()]
 
 
 @pytest.mark.parametrize("name", ["Makefile", ".ci/make-env"])

@@ -88,7 +88,7 @@ def seen(number: int) -> Any:
 
 
 @pytest.mark.long
-@settings(max_examples=150, derandomize=True, database=None)
+@settings(max_examples=150)
 @given(
     pipelines=st.lists(st.tuples(st.integers(1, 6), st.booleans()), min_size=1, max_size=12),
     cuts=st.lists(st.integers(1, 40), max_size=60),

@@ -195,7 +195,7 @@ CHOICES = st.lists(st.tuples(st.integers(0, 1), st.booleans(), ACTIONS), min_siz
 
 @pytest.mark.long
 @pytest.mark.redis
-@settings(max_examples=150, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=150, suppress_health_check=list(HealthCheck))
 @given(lines=st.one_of(*families(REDIS_7).values()), choices=CHOICES)
 def test_random_sequences_of_two_clients(redis_port: int, lines: Any, choices: Any) -> None:
     """Commands of all families, alone and in transactions. Each reply inside an EXEC is compared."""

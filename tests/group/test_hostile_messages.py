@@ -159,7 +159,7 @@ def test_a_forward_cannot_choose_the_database_of_another_clients_command(positio
 
 @pytest.mark.long
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.LEADER])
-@settings(max_examples=400, derandomize=True, database=None)
+@settings(max_examples=400)
 @given(messages=st.lists(st.one_of(*MESSAGES.values()), min_size=1, max_size=6))
 def test_any_message_costs_at_most_the_senders_link(role: Role, messages: list[peer.PeerMessage]) -> None:
     member = OneOfThree(role)

@@ -410,7 +410,7 @@ class Model:
 
 
 @pytest.mark.long
-@settings(max_examples=200, derandomize=True, database=None)
+@settings(max_examples=200)
 @given(replies_max=st.integers(1, 4), seqs=st.lists(st.integers(1, 9), max_size=30), restored_at=st.integers(0, 30))
 def test_sessions_behave_as_their_model(replies_max: int, seqs: list[int], restored_at: int) -> None:
     log, model = Log(replies_max=replies_max), Model(replies_max)

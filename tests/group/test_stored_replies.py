@@ -43,7 +43,7 @@ _REPLIES = st.recursive(
 
 
 @pytest.mark.long
-@settings(max_examples=300, derandomize=True, database=None)
+@settings(max_examples=300)
 @given(_REPLIES)
 def test_every_reply_comes_back_unchanged(reply: Reply) -> None:
     again = unpack(pack(reply))

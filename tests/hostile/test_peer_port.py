@@ -144,7 +144,7 @@ def without_first(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
         yield cluster
 
 
-@settings(max_examples=150, derandomize=True, suppress_health_check=list(HealthCheck), database=None)
+@settings(max_examples=150, suppress_health_check=list(HealthCheck), database=None)
 @given(messages=st.lists(st.one_of(*MESSAGES.values()), min_size=1, max_size=5), number=st.integers(2, 3))
 def _send(cluster: Cluster, let_in: list[int], messages: list[raft.RaftMessage], number: int) -> None:
     member = cluster.members[number]

@@ -41,11 +41,13 @@ def received(subscriber: Client, last: set[str]) -> dict[int, list[int]]:
     return numbers
 
 
-def test_all_messages_arrive_in_order_while_the_leader_is_killed(cluster: Cluster) -> None:
+def test_messages_arrive_in_order_while_the_leader_is_killed(cluster: Cluster, request: pytest.FixtureRequest) -> None:
+    """All messages of the survivors arrive. Delivery is at most once, so the killed member's last ones may be lost."""
     leader = cluster.wait_leader()
     survivors = [member for member in cluster if member is not leader]
     subscribers = [member.client() for member in survivors]
     for subscriber in subscribers:
+        request.addfinalizer(subscriber.sock.close)
         subscriber("SUBSCRIBE", "news")
     publishers = [Publisher(member) for member in cluster]
     for publisher in publishers:
@@ -63,14 +65,12 @@ def test_all_messages_arrive_in_order_while_the_leader_is_killed(cluster: Cluste
         publisher.must_stop = True
         publisher.join()
     leader.start()
-    last = {f"{publisher.member.id}:{publisher.acknowledged - 1}" for publisher in publishers}
+    required = {each.member.id: 1 if each.member is leader else each.acknowledged for each in publishers}
+    last = {f"{member_id}:{count - 1}" for member_id, count in required.items()}
     for subscriber in subscribers:
-        with subscriber:
-            found = received(subscriber, last)
-        for publisher in publishers:
-            numbers = found[publisher.member.id]
+        for member_id, numbers in received(subscriber, last).items():
             assert numbers == list(range(len(numbers)))
-            assert len(numbers) >= publisher.acknowledged
+            assert len(numbers) >= required[member_id]
 
 
 def test_a_message_arrives_right_after_the_subscription(cluster: Cluster) -> None:

@@ -213,7 +213,7 @@ class LogBesideModel(RuleBasedStateMachine):
 
 
 TestLogBesideModel = pytest.mark.slow(LogBesideModel.TestCase)
-TestLogBesideModel.settings = settings(max_examples=60, stateful_step_count=40, derandomize=True)
+TestLogBesideModel.settings = settings(max_examples=60, stateful_step_count=40)
 
 
 def test_after_a_restart_the_commit_index_is_within_the_log() -> None:

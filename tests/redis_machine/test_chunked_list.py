@@ -102,7 +102,7 @@ class BesideModel(RuleBasedStateMachine):
 
 
 TestBesideModel: Any = pytest.mark.slow(BesideModel.TestCase)
-TestBesideModel.settings = settings(max_examples=60, stateful_step_count=30, derandomize=True)
+TestBesideModel.settings = settings(max_examples=60, stateful_step_count=30)
 
 
 @pytest.mark.slow

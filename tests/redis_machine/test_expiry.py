@@ -287,7 +287,7 @@ def test_many_expired_keys_are_removed_in_steps_and_invisible_at_once() -> None:
 
 
 @pytest.mark.long
-@settings(max_examples=300, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=300, suppress_health_check=[HealthCheck.too_slow])
 @given(first=st.one_of(list(LINES.values())), sequence=sequences)
 def test_every_command_treats_an_expired_key_as_missing(first: Argv, sequence: list[tuple[int, Argv]]) -> None:
     unswept, clean = MachineClient(), MachineClient()

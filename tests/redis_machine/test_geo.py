@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Pairs, Simple, SpelledDouble
@@ -245,7 +245,6 @@ def test_case(case: Case) -> None:
 
 
 @pytest.mark.slow
-@settings(derandomize=True)
 @given(st.integers(0, 2**26 - 1), st.integers(0, 2**26 - 1))
 def test_longitude_and_latitude_alternate_in_the_bits(x: int, y: int) -> None:
     longitude, latitude = (
@@ -296,7 +295,6 @@ def test_stored_distances_do_not_depend_on_the_c_library(monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-@settings(derandomize=True)
 @given(st.lists(st.integers(0, 9).map(float), max_size=120), st.integers(1, 60))
 def test_first_in_order_finds_the_smallest_keys(keys: list[float], count: int) -> None:
     found = first_in_order(keys, count)

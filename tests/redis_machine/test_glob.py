@@ -86,6 +86,6 @@ def test_random_patterns_against_redis() -> None:
 def test_the_matcher_for_channels_agrees() -> None:
     chance = random.Random(1)
     for _ in range(5000):
-        pattern = bytes(chance.choices(b"ab*?", k=random.randrange(7)))
-        name = bytes(chance.choices(b"ab", k=random.randrange(8)))
+        pattern = bytes(chance.choices(b"ab*?", k=chance.randrange(7)))
+        name = bytes(chance.choices(b"ab", k=chance.randrange(8)))
         assert steady_matcher(pattern)(name) == glob_matcher(pattern)(name), (pattern, name)

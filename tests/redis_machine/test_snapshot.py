@@ -397,7 +397,7 @@ def digest(machine: RedisMachine) -> int:
 
 
 @pytest.mark.long
-@settings(max_examples=40, derandomize=True, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(sequence=sequences)
 def test_a_hash_has_the_state_at_its_beginning_in_any_order(sequence: list[tuple[int, Argv]]) -> None:
     """Writes between its parts do not change the hash."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from decimal import Decimal, localcontext
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.lua.elementary import arc_sine, cosine, sine
@@ -40,14 +40,12 @@ def test_known_values(function: Callable[[float], float], number: float, expecte
 
 
 @pytest.mark.long
-@settings(derandomize=True)
 @given(ANGLES)
 def test_sine_and_cosine_are_correctly_rounded(angle: float) -> None:
     assert sine(angle) == float(_series(Decimal(angle), 1))
     assert cosine(angle) == float(_series(Decimal(angle), 0))
 
 
-@settings(derandomize=True)
 @given(NUMBERS)
 def test_arc_sine_differs_by_at_most_one_bit_from_the_c_library(number: float) -> None:
     assert abs(arc_sine(number) - math.asin(number)) <= math.ulp(math.asin(number))

@@ -109,7 +109,7 @@ def small_histories(draw: st.DrawFn) -> list[KeyOperation]:
 
 
 @pytest.mark.long
-@settings(max_examples=400, derandomize=True, database=None)
+@settings(max_examples=400)
 @given(small_histories())
 def test_the_checker_agrees_with_trying_every_order(operations: list[KeyOperation]) -> None:
     try:

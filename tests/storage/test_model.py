@@ -114,5 +114,5 @@ def scatter(path: str, data: bytes, offset: int, arrived: list[bool]) -> None:
     files.close(fd)
 
 
-BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
+BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
 TestBesideModel = pytest.mark.long(BesideModel.TestCase)

@@ -267,5 +267,5 @@ class BesideModel(RuleBasedStateMachine):
         shutil.rmtree(self.directory)
 
 
-BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25, derandomize=True)
+BesideModel.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
 TestBesideModel = pytest.mark.long(BesideModel.TestCase)

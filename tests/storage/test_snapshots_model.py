@@ -131,4 +131,4 @@ class BesideModel(RuleBasedStateMachine):
 
 
 TestBesideModel = pytest.mark.long(BesideModel.TestCase)
-TestBesideModel.settings = settings(max_examples=60, stateful_step_count=20, derandomize=True)
+TestBesideModel.settings = settings(max_examples=60, stateful_step_count=20)

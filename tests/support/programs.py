@@ -52,7 +52,7 @@ REQUIREMENTS = {
     "pip": Requirement(
         "pip or Python's venv module (python3-venv)",
         programs="pip",
-        check="pip --help | grep -e '--python '",
+        check="pip --help | grep -e '--python[^-]'",
         apt="python3-pip-whl",
         apt_launcher=f'exec {PYTHON} "$(echo "$root"/usr/share/python-wheels/pip-*.whl)/pip"',
     ),

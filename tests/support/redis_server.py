@@ -8,6 +8,7 @@ null and a null array, or a map and a flat array.
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import subprocess
 import tempfile
@@ -54,6 +55,7 @@ def _start(program: str, directory: str, options: tuple[str, ...]) -> tuple[subp
         [program, *fixed, "--enable-debug-command", "yes", *options],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
+        env=os.environ | {"LC_ALL": "C"},  # SORT ALPHA and Lua's `<` follow the locale
     )
     assert process.stdout is not None
     if any(_READY in line for line in process.stdout):

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import ProtocolError
@@ -19,7 +19,6 @@ from raftkv.raft import messages as raft
 from raftkv.wire import peer
 from raftkv.wire.peer import FrameParser, PeerMessage, encode_frame
 from tests.support.frames import frame, frame_header
-from tests.wire.conftest import steady
 
 KIB = 1024
 MESSAGES: list[PeerMessage] = [
@@ -221,7 +220,7 @@ any_message = st.one_of(
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(st.lists(any_message), st.integers(1, 300))
 def test_any_messages_in_any_pieces(messages: list[PeerMessage], size: int) -> None:
     data = b"".join(map(encode_frame, messages))
@@ -237,7 +236,7 @@ payloads = st.one_of(
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(st.lists(payloads.map(frame) | st.binary(max_size=12) | any_message.map(encode_frame)), st.integers(1, 50))
 def test_any_bytes(pieces: list[bytes], size: int) -> None:
     data = b"".join(pieces)

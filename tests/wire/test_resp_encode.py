@@ -9,7 +9,7 @@ from typing import Any
 
 import hiredis
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import (
@@ -37,7 +37,7 @@ from raftkv.wire.resp_encode import (
     encode_separately,
     encode_together,
 )
-from tests.wire.conftest import Exchange, steady
+from tests.wire.conftest import Exchange
 
 TABLE: list[tuple[Reply, bytes, bytes]] = [
     (OK, b"+OK\r\n", b"+OK\r\n"),
@@ -120,14 +120,14 @@ doubles = st.floats(allow_nan=False, allow_infinity=False)
 
 
 @pytest.mark.slow
-@steady
+@settings(max_examples=300)
 @given(doubles)
 def test_a_double_comes_back_exactly(number: float) -> None:
     assert struct.pack("d", float(double_text(number))) == struct.pack("d", number)
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(st.recursive(
     st.none() | st.integers(-(2**63), 2**63 - 1) | st.binary() | st.booleans() | doubles,
     lambda inner: st.lists(inner) | st.dictionaries(st.binary(), inner),
@@ -152,7 +152,7 @@ REDIS: list[tuple[bytes, Reply]] = [
     (b"DEBUG PROTOCOL verbatim", Verbatim(b"This is a verbatim\nstring")),
     (b"DEBUG PROTOCOL true", True),
     (b"DEBUG PROTOCOL false", False),
-    (b"CONFIG GET port", {b"port": b"0"}),
+    (b"CONFIG GET databases", {b"databases": b"16"}),
     (b"EVAL \"return {err='ERR a\\\\nb\\\\r\\\\n'}\" 0", Error("ERR a\nb\r\n")),
     (b"EVAL \"return {'a', 1, false, {}}\" 0", [b"a", 1, None, []]),
     (b"get", Error("ERR wrong number of arguments for 'get' command")),

@@ -10,13 +10,13 @@ from collections.abc import Iterable
 from itertools import chain
 
 import pytest
-from hypothesis import example, given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import ProtocolError
 from raftkv.wire.limits import ARG_BYTES
 from raftkv.wire.resp_parse import RequestParser, TooLarge, whole_commands
-from tests.wire.conftest import Exchange, steady
+from tests.wire.conftest import Exchange
 
 Outcome = tuple[list[list[bytes]], str | None]
 
@@ -315,7 +315,7 @@ streams = st.lists(st.one_of(odd_bits, commands.map(lambda argv: command(*argv))
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(st.lists(commands))
 def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
     data = b"".join(command(*argv) for argv in argvs)
@@ -324,7 +324,7 @@ def test_what_was_encoded_comes_back(argvs: list[list[bytes]]) -> None:
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(streams, st.lists(st.integers(1, 6000), min_size=1, max_size=5), st.integers(1, 5))
 @example(b"*1\r\n$1\r\na\r\x00PING\n", [1], 1)
 def test_any_bytes(data: bytes, sizes: list[int], commands_max: int) -> None:
@@ -340,7 +340,7 @@ def test_any_bytes(data: bytes, sizes: list[int], commands_max: int) -> None:
 
 
 @pytest.mark.long
-@steady
+@settings(max_examples=300)
 @given(st.lists(commands, min_size=1, max_size=4), st.data())
 def test_one_wrong_byte(argvs: list[list[bytes]], data: st.DataObject) -> None:
     stream = bytearray(b"".join(command(*argv) for argv in argvs))

@@ -30,7 +30,7 @@ def test_known_bytes_of_a_listpack() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=100, derandomize=True)
+@settings(max_examples=100)
 @given(elements=elements)
 def test_packed_elements_are_unpacked_unchanged(elements: list[bytes]) -> None:
     assert listpack.unpack(listpack.pack(elements)) == elements

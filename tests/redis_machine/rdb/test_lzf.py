@@ -19,7 +19,7 @@ def test_known_bytes() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=500, derandomize=True)
+@settings(max_examples=500)
 @given(packed=st.binary(max_size=40), length=st.integers(1, 400))
 def test_random_bytes_are_unpacked_or_refused(packed: bytes, length: int) -> None:
     with suppress(Malformed):

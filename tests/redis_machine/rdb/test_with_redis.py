@@ -109,7 +109,6 @@ FILLINGS = {
 
 FEW = settings(
     max_examples=60,
-    derandomize=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture, HealthCheck.differing_executors],
 )
 
