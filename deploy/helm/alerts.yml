@@ -83,6 +83,14 @@ groups:
         annotations:
           summary: "Member {{ $labels.member }} is {{ $value }} entries behind"
 
+      - alert: RaftkvApplyBacklog
+        expr: max by (job, group) (raftkv_problem{kind="apply_backlog"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that applies writes late"
+          description: "raftkv status names the member. See docs/operations/troubleshooting.md, \"Slow member\"."
+
       - alert: RaftkvSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(raftkv_disk_sync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

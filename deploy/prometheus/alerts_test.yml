@@ -391,6 +391,20 @@ tests:
               summary: "Shard 2 commits nothing: writes wait or fail"
               description: "Check the disks and the load of its members."
 
+  - name: apply backlog
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="apply_backlog", severity="warning"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvApplyBacklog}
+      - eval_time: 2m
+        alertname: RaftkvApplyBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a member that applies writes late"
+              description: "raftkv status names the member. See docs/operations/troubleshooting.md, \"Slow member\"."
+
   - name: disk stalled
     interval: 1m
     input_series:

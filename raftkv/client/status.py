@@ -146,6 +146,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     caught_up: bool = True
     link_failures: tuple[LinkFailure, ...] = ()
     expects_peers: bool = False
+    backlog_ms: int = 0
+    stays_behind: bool = False
     fields: dict[str, Any] = {}
 
     @property

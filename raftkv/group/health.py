@@ -1,5 +1,6 @@
 """What members tell each other once a second, and at once on a new link or with a new leader: their wall-clock time,
-the running time, and whether their disks have room (`Health`). The leader also tells how far each member is.
+the running time, whether their disks have room, and what they have applied (`Health`). The leader also tells how far
+each member is.
 
 A link keeps its order. So a member knows the running time before it gets the entries of a term, and a new leader has
 heard from a quorum before its first entry is committed (`log_time.py`).
@@ -60,6 +61,9 @@ class HealthExchange(Part):
         self.matches: dict[int, int] = {}
         """How far the members were when a leader last told this one."""
 
+        self.applied: dict[int, int] = {}
+        """Member -> the last entry that it has applied, if it has told that on its present link."""
+
         self._due_ms = 0
         self._wrong_looks = 0
         self._may_hand_over_ms = 0
@@ -82,6 +86,7 @@ class HealthExchange(Part):
         return {Health: self._on_health}
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
+        self.applied.pop(peer, None)
         if is_up:
             self._links.send(peer, self._health())
 
@@ -95,6 +100,9 @@ class HealthExchange(Part):
             self.clocks.on_date(sender, health.date_ms - time.read_clock())
         (self.without_room.discard if health.has_room else self.without_room.add)(sender)
         (self.blank.add if health.is_blank else self.blank.discard)(sender)
+        (node.behind.add if health.is_behind else node.behind.discard)(sender)
+        if health.applied is not None:
+            self.applied[sender] = health.applied
         self.matches = health.matches or self.matches
         if sender == node.leader_id:
             self.is_lagging = node.id in health.lagging
@@ -124,8 +132,18 @@ class HealthExchange(Part):
         progress = self._node.progress if self._node.leads_and_is_ready else {}
         matches = {member: each.match for member, each in progress.items()}
         term, sampled_ms, time_ms = self._time.tell()
-        is_blank, lagging = self._node.is_blank, sorted(self.group.lagging)
-        return Health(max(0, date_ms), time_ms, self.has_room, matches, term, sampled_ms, is_blank, lagging)
+        return Health(
+            date_ms=max(0, date_ms),
+            time_ms=time_ms,
+            has_room=self.has_room,
+            matches=matches,
+            term=term,
+            sampled_ms=sampled_ms,
+            is_blank=self._node.is_blank,
+            lagging=sorted(self.group.lagging),
+            applied=self.group.state.applied,
+            is_behind=self._node.is_behind,
+        )
 
     # ---- wrong clocks
 
@@ -150,7 +168,7 @@ class HealthExchange(Part):
             self.group.events.append(WrongClock(offset_ms, offsets_ms, successor))
 
     def _successor(self, offsets_ms: dict[int, int]) -> int | None:
-        """The voter that lacks least, of those with a right clock. None: there is none, or this member should not hand
+        """The best successor among the voters with a right clock. None: there is none, or this member should not hand
         over now."""
         node = self._node
         if (
@@ -164,6 +182,7 @@ class HealthExchange(Part):
             peer
             for peer in node.voter_peers
             if peer in self._links.connected
+            and peer not in node.behind  # a wrong clock does less harm than a pause of all writes
             and abs(offsets_ms.get(peer, self._offset_ms_max + 1)) <= self._offset_ms_max
         ]
-        return max(able, key=lambda peer: (node.progress[peer].match, -peer), default=None)
+        return node.best_successor(able)

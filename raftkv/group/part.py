@@ -51,7 +51,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
         answers them.
     lagging: at the leader, the members that do not keep up with the log (`parts/lagging.py`).
-    is_catching_up: whether this member is far behind (`parts/catching_up.py`). The leader then answers, too.
+    is_catching_up: whether this member has a backlog (`parts/backlog.py`). The leader then answers, too.
     doubts_state, is_outvoted: whether this member's state may be wrong, so that the leader answers its clients; and
         whether it differs from that of a majority (`changes/comparison.py`).
     views_are_behind: whether writes have to wait for the views of extensions (`parts/view_upkeep.py`).
@@ -109,7 +109,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         )
 
     @property
-    def is_behind(self) -> bool:
+    def is_outdated(self) -> bool:
         """Whether this member's state may be seconds old."""
         return self.is_catching_up or not self.gets_entries
 
@@ -118,7 +118,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         member that is being removed may not."""
         node = self.node
         stays = member in node.membership.voters or member in node.membership.learners
-        return stays and member not in self.lagging and not node.has_full_window(member)
+        return stays and member not in self.lagging and member not in node.behind and not node.has_full_window(member)
 
     def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
         """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""

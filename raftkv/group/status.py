@@ -56,6 +56,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
     disk_stalled_ms, commits_stalled_ms: see `parts/stalls.py`.
+    backlog_ms, stays_behind: see `parts/backlog.py`.
     has_compared: whether this member has compared its change digests with the others since its start.
     is_outvoted, divergence: whether they differ from those of a majority, and where they differ from any.
     backups: who writes the archive, and how far it is. None: no member has a `backup.directory`.
@@ -92,6 +93,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     backups: BackupPlan | None = None
     disk_stalled_ms: int = 0
     commits_stalled_ms: int = 0
+    backlog_ms: int = 0
+    stays_behind: bool = False
     has_compared: bool = True
     is_outvoted: bool = False
     divergence: Divergence | None = None

@@ -52,7 +52,7 @@ class KeyView:
     @property
     def are_outdated(self) -> bool:
         """Whether this member's keys may be seconds old."""
-        return self._group.is_behind
+        return self._group.is_outdated
 
     def are_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this member has the keys of a command now. Later answers may still be None."""

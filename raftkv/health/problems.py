@@ -123,6 +123,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "memory_overcommitted": (WARNING, f"{{divide}}: see {_MEMORY}#shards-on-one-machine"),
     "memory_low": (WARNING, _MAKE_MEMORY),
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
+    "apply_backlog": (WARNING, f"Reduce their load, or the writes: see {_TROUBLESHOOTING}#slow-member"),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
     "snapshot_failed": (WARNING, "Find the reason in their logs, and check their disks"),
     "wrong_clock": (WARNING, "Synchronize the clocks with NTP"),
@@ -480,6 +481,12 @@ def _replication(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield from _at_members("diverged", group, "has diverged data at {}", leader.resources.diverged)
 
 
+def _backlogs(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if backlogs_ms := {each.id: each.backlog_ms for each in group.reports if each.stays_behind}:
+        delay = as_duration(max(backlogs_ms.values()))
+        yield from _at_members("apply_backlog", group, f"applies writes up to {delay} late at {{}}", backlogs_ms)
+
+
 def _results(group: Group, _groups: Groups) -> Iterator[Problem]:
     """Both sides report a difference. If one side is outvoted, only that side has a problem."""
     found = {member: each.divergence for member, each in group.member_resources.items() if each.divergence}
@@ -590,6 +597,7 @@ _RULES: Final = (
     _acl,
     _move,
     _replication,
+    _backlogs,
     _results,
     _sources,
     _migrations,

@@ -138,6 +138,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     link_failures: tuple[LinkFailure, ...] = ()
     expects_peers: bool = False
     peer_host: str = ""
+    backlog_ms: int = 0
+    stays_behind: bool = False
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -176,6 +178,8 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         holds_upgrade=status.holds_upgrade,
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,
+        backlog_ms=status.backlog_ms,
+        stays_behind=status.stays_behind,
         caught_up=status.caught_up,
         link_failures=status.link_failures,
         expects_peers=status.expects_peers,

@@ -48,6 +48,9 @@ this number."""
 TURNS_IN_TIMEOUT: Final = 8
 """The same to let one election end. Operators raise the timeouts if members are far apart, so both waits grow, too."""
 
+DEFERRED_TIMEOUTS: Final = 2
+"""A member that is behind gives the others this many of the longest election timeouts."""
+
 TERM_RISE_MAX_OF_QUORUM: Final = 2**48
 """How far the term may rise within the same time if a quorum of others has such high terms. A faulty member may have
 raised the terms of all others for hours while this one was down."""
@@ -116,6 +119,7 @@ def become_candidate(state: RaftState, *, forced: bool = False) -> None:
     itself there, and never votes in that term again.
     """
     _enter(state, Role.CANDIDATE)
+    state.was_appointed = forced
     state.leader_id = None
     _forget_leading(state)
     state.set_term_and_vote(state.term + 1, state.id)
@@ -197,8 +201,12 @@ def become_leader(state: RaftState) -> None:
 
 def on_election_timeout(state: RaftState) -> None:
     """Stand for election. A member that is no voter only forgets the silent leader. So does a member whose disk does
-    not answer, because it could not keep a promise."""
-    if state.may_campaign and not state.disk_is_stalled:
+    not answer, because it could not keep a promise. One that is behind stands late, but it must stand: it may have the
+    only complete log."""
+    if state.leader_id is not None:
+        state.deferred_until_ms = state.now_ms + DEFERRED_TIMEOUTS * state.settings.election_timeout_ms_max
+    defers = state.is_behind and state.now_ms < state.deferred_until_ms
+    if state.may_campaign and not state.disk_is_stalled and not defers:
         become_pre_candidate(state)
     else:
         become_follower(state, state.term, None)

@@ -184,7 +184,7 @@ class Node(RaftState):
         return changes.propose(self, target)
 
     def transfer_leadership(self, target: int | None = None) -> None:
-        """Hand over to the voter `target`, or to the voter that lacks least. `transferring` names the target until it
+        """Hand over to the voter `target`, or to the `best_successor`. `transferring` names the target until it
         leads, or until this leader gives up. Raises NotLeader, NotVoter."""
         transfer.start(self, target)
 

@@ -288,6 +288,16 @@ class RaftState:
         """A leader that this member does not know, although it is the only voter in its own log. Nobody can get a vote
         without the only voter. So this log is an old copy, and must not be used."""
 
+        self.behind: set[int] = set()
+        """The members, perhaps this one, that are seconds behind in applying entries. The layer above keeps this
+        set. It only influences who leads, so safety does not depend on it."""
+
+        self.deferred_until_ms = 0
+        """While this member is behind, it leaves elections to the others until then."""
+
+        self.was_appointed = False
+        """Whether an operator or a leader has asked for this member's last election."""
+
         # ---- only while leading
 
         self.progress: dict[int, Progress] = {}
@@ -494,6 +504,20 @@ class RaftState:
         waits = bool(self._unsynced or self._unwritten) if needs_entries else not self.term_is_durable
         waits = waits or self._hard_state_changed or self._snapshot_position is not None
         (self._after_sync if waits else self._now).append((peer, message))
+
+    # ---- who should lead
+
+    @property
+    def is_behind(self) -> bool:
+        return self.id in self.behind
+
+    def best_successor(self, peers: list[int]) -> int | None:
+        """Return the one of these followers that could serve soonest as the leader."""
+
+        def rank(peer: int) -> tuple[int, ...]:
+            return peer not in self.resting, peer not in self.behind, self.progress[peer].match, -peer
+
+        return max(peers, key=rank, default=None)
 
     # ---- time, term and vote
 

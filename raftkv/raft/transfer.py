@@ -36,11 +36,11 @@ def start(state: RaftState, target: int | None) -> None:
 
 
 def _best(state: RaftState) -> int | None:
-    """The voter that lacks least, of those that were heard lately. During a change of the members, one of the new
-    voters."""
+    """The best successor among the voters that were heard lately. During a change of the members, one of the
+    new voters."""
     limit_ms = state.settings.election_timeout_ms_min
     heard = [peer for peer in state.voter_sets[0].peers if state.now_ms - state.progress[peer].heard_ms <= limit_ms]
-    return max(heard, key=lambda peer: (state.progress[peer].match, -peer), default=None)
+    return state.best_successor(heard)
 
 
 def hand_over_when_equal(state: RaftState) -> None:

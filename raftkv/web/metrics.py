@@ -216,6 +216,8 @@ def _group(frontend: Frontend) -> Iterator[Lines]:
     yield _metric("peer_connected", "gauge", "1 if this member is connected to the other one", connected)
     lags = [({"member": peer.id}, float(status.last - peer.match)) for peer in others if peer.match is not None]
     yield _metric("follower_lag_entries", "gauge", "Entries that a follower lacks. Only the leader tells", lags)
+    backlog_s = status.backlog_ms / 1000
+    yield _metric("apply_backlog_seconds", "gauge", "Age of the oldest commit that is not applied", [({}, backlog_s)])
     offsets = [({"member": member}, offset_ms / 1000) for member, offset_ms in status.clock_offsets_ms.items()]
     yield _metric("clock_offset_seconds", "gauge", "How far a clock is ahead of the median of all clocks", offsets)
     failed = frontend.replica.snapshots.last_failed

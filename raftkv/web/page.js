@@ -413,7 +413,9 @@ function membersTable(state, { members, leader, problems }) {
     const lag = member === leader ? 0 : isUnknown ? undefined : peer?.lag;
     const behind = lag === undefined || lag === null ? "–" : lag ? counted(lag, "entry", "entries") : "none";
     const own = problems.filter((problem) => problem.members.includes(member.id));
-    const lagging = marked(colourOf(own, "follower_behind"), behind);
+    const lagging = member.status?.stays_behind
+      ? marked(colourOf(own, "apply_backlog"), `${Math.round(member.status.backlog_ms / 1000)} s`)
+      : marked(colourOf(own, "follower_behind"), behind);
     if (!member.status) {
       const silent = element("span", { className: "badge bad", title: member.error }, "does not answer");
       return [name, silent, "–", lagging, "–", "–", "–", "–", "–", "–", "–", ""];

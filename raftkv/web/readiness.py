@@ -17,7 +17,7 @@ HEADER: Final = "Raftkv-Connections"
 """The response header with `Unready.connections`. Operators' copies of deploy/haproxy.cfg depend on it."""
 
 ENTRIES_BEHIND_MAX: Final = 10_000
-"""A member that still has to apply more entries than this is catching up, and its clients would have to wait."""
+"""A member that still has to apply more entries than this is catching up, even if it has only just received them."""
 
 
 class Unready(NamedTuple):
@@ -71,3 +71,5 @@ def _reasons(frontend: Frontend) -> Iterator[Unready]:
         yield Unready("drain", "the disk of this member is stalled")
     if status.commit - status.applied > ENTRIES_BEHIND_MAX:
         yield Unready("drain", f"this member is {status.commit - status.applied} entries behind")
+    if status.stays_behind:
+        yield Unready("drain", "this member applies entries too slowly")

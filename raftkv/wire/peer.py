@@ -331,6 +331,8 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     is_blank: whether the sender has not caught up since it began with an empty log. Then it may not vote.
     lagging: the members that do not keep up with the log (`group/parts/lagging.py`). Only a leader fills it, from
         version 0.8.0 on.
+    applied, is_behind: the sender's last applied entry, and whether it is seconds behind its leader
+        (`group/parts/backlog.py`). Members before version 0.10.0 do not send them.
     """
 
     date_ms: _Milliseconds
@@ -341,6 +343,8 @@ class Health(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=23):
     sampled_ms: _Milliseconds = 0
     is_blank: bool = False
     lagging: list[int] = []
+    applied: Number | None = None
+    is_behind: bool = False
 
 
 class HealthReport(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=60):

@@ -101,6 +101,7 @@ CASES = {
     "memory_overcommitted": everybody(info=AUTOMATIC),
     "memory_low": with_info(used_memory="91"),
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
+    "apply_backlog": everybody(report(5, backlog_ms=20_000, stays_behind=1)),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
     "snapshot_failed": with_info(rdb_last_bgsave_status="err"),
     "wrong_clock": everybody(report(5, clock_offset_ms=-1500)),

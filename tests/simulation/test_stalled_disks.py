@@ -108,7 +108,7 @@ def test_followers_report_a_leader_that_stands_still():
         ((problems._commits, "stalled_ms >= STALLED_MS", "False"), (2, 3), "critical verdict"),
         ((problems._disks, "each.disk_stalled_ms >= STALLED_MS", "False"), (3,), "lasting fault"),
         ((problems._commits, ">= STALLED_MS", "> 0"), (2, 3), "no false alarm"),
-        ((stalls._Stall.on_tick, "awaited is None or", ""), (), "no false alarm"),
+        ((stalls.Stall.on_tick, "awaited is None or", ""), (), "no false alarm"),
         ((problems._links, "not report.links[other]", "True"), (), "healthy again"),
     ],
 )

@@ -44,6 +44,8 @@ def status_of(frontend: Frontend) -> Reply:
         b"synced": status.synced,
         b"disk_stalled_ms": status.disk_stalled_ms,
         b"commits_stalled_ms": status.commits_stalled_ms,
+        b"backlog_ms": status.backlog_ms,
+        b"stays_behind": int(status.stays_behind),
         b"first": status.first,
         b"quorum": status.quorum,
         b"cluster_id": frontend.cluster_id,

@@ -271,7 +271,7 @@ class ChainComparison(Part):
         node = self.group.node
         able = [each for each in node.voter_peers if each in self._majority and each in self.group.links.connected]
         if able and node.leads_and_is_ready and node.transferring is None:
-            node.transfer_leadership(max(able, key=lambda member: (node.progress[member].match, -member)))
+            node.transfer_leadership(node.best_successor(able))
 
     def _describe(self) -> Divergence | None:
         if self._majority and self.divergence is not None and self.divergence.is_outvoted:

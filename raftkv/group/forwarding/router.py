@@ -93,7 +93,7 @@ class Router(Part):
         """Send the waiting requests to the leader, tell their clients where it is, or let them wait for one."""
         group, node = self.group, self.group.node
         pending = group.pending
-        is_behind = group.is_behind or group.doubts_state or not self._sync_receiver.is_settled
+        is_behind = group.is_outdated or group.doubts_state or not self._sync_receiver.is_settled
         if pending.reads.clients and not is_behind and self._sync_receiver.is_current:
             self._keep_reads()
         if self._follower_reads.wants_turn:

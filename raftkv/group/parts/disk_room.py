@@ -80,4 +80,4 @@ class DiskRoom(Part):
         able = [peer for peer in with_room if peer in node.voters and peer in self.group.links.connected]
         if able and node.leads_and_is_ready and node.transferring is None and node.now_ms >= self._may_hand_over_ms:
             self._may_hand_over_ms = node.now_ms + HAND_OVER_AGAIN_MS
-            node.transfer_leadership(max(able, key=lambda peer: (node.progress[peer].match, -peer)))
+            node.transfer_leadership(node.best_successor(able))

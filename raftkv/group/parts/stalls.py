@@ -17,7 +17,7 @@ COUNTED_GAP_MS_MAX: Final = 1000
 """
 
 
-class _Stall:
+class Stall:
     def __init__(self, awaited: Callable[[], int | None]) -> None:
         """`awaited` returns the number of what the member waits for. None: nothing."""
         self._awaited = awaited
@@ -41,9 +41,9 @@ class Stalls(Part):
     def __init__(self, group: ReplicaContext, has_room: Callable[[], bool]) -> None:
         super().__init__(group)
         node = group.node
-        self._disk = _Stall(lambda: node.awaited_write)
-        self._full = _Stall(lambda: None if has_room() else 0)
-        self._commits = _Stall(lambda: node.log.commit + 1 if node.log.commit < node.log.last_index else None)
+        self._disk = Stall(lambda: node.awaited_write)
+        self._full = Stall(lambda: None if has_room() else 0)
+        self._commits = Stall(lambda: node.log.commit + 1 if node.log.commit < node.log.last_index else None)
 
     @property
     def disk_ms(self) -> int:

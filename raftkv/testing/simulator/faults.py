@@ -94,6 +94,8 @@ class Faults:
         self._over = False
 
     def start(self) -> None:
+        if "apply_slowly" in self._scenario.faults:
+            self._schedule.after(1_000_000, self.start_one_of, {"apply_slowly": 1})  # a backlog takes time to grow
         if self._scenario.faults:
             self._wait()
 
@@ -138,6 +140,7 @@ class Faults:
         self._network.rough = False
         self._network.heal_all()
         for member in self._members.values():
+            member.entry_us = 0
             member.disk.slow_factor = 1
             member.disk.fails_next = False
             member.disk.release()
@@ -266,6 +269,13 @@ class Faults:
 
     def _computing_us(self) -> int:
         return self._random.choice((50_000, 300_000, 1_000_000, 3_000_000))
+
+    def apply_slowly(self) -> None:
+        """Let a member fall seconds behind. A leader would only slow down its clients."""
+        followers = [member for member in self._members.values() if not member.leads]
+        member = self._random.choice(followers) if followers else self._any()
+        member.entry_us = self._random.choice((60_000, 120_000, 250_000))
+        self._schedule.after(4_000_000 + self._seconds_us(), setattr, member, "entry_us", 0)
 
     def campaign(self) -> None:
         self._any().campaign()

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from random import Random
 from typing import Concatenate, NamedTuple, ParamSpec
@@ -164,6 +164,8 @@ class SimulatedMember:
         """From the next start on, the machine poses as this older version."""
         self.holds_upgrade = False
         self._busy_until_us = 0
+        self.entry_us = 0
+        """How long the event loop is busy with each entry that it applies."""
         self.awake_ms = 0
         """How long the process has run since its start, without pauses."""
         self.incarnation = 0
@@ -214,7 +216,8 @@ class SimulatedMember:
 
     @property
     def is_busy(self) -> bool:
-        return self._schedule.now_us < self._busy_until_us
+        """A member that applies slowly still answers between its entries."""
+        return self._schedule.now_us + self.entry_us < self._busy_until_us
 
     @property
     def knows_all_syncs(self) -> bool:
@@ -257,6 +260,7 @@ class SimulatedMember:
         machine = self._new_machine()
         if self.machine_version is not None:
             machine.version = self.machine_version  # type: ignore[misc]
+        self._settings = replace(self._scenario.replica, holds_upgrade=self.holds_upgrade)
         self.replica = ShardedReplica(
             self.id,
             self.founders,
@@ -264,7 +268,7 @@ class SimulatedMember:
             store=store,
             snapshots=self.snapshots,
             digests=self.digests,
-            settings=replace(self._scenario.replica, holds_upgrade=self.holds_upgrade),
+            settings=self._settings,
             random=Random(self._random.getrandbits(64)),
             now_ms=self.clock.now_ms(),
             read_clock=self.clock.now_ms,
@@ -443,11 +447,22 @@ class SimulatedMember:
         while inbox := self._inbox or self._submitted:  # clients' commands come last, as in the real event loop
             inbox.popleft()()
             yield False
-        yield from self._turn(replica, quiet)
+        with self._applying_slowly(replica) if self.entry_us else nullcontext():
+            yield from self._turn(replica, quiet)
         self._awaits_quiet = driver.awaits_quiet and not (quiet or driver.has_more)
         self._sleep(QUIET_US if self._awaits_quiet else 1000 * max(driver.pause_ms, self._scenario.tick_ms))
         if driver.has_more or self._inbox or self._submitted:
             self._wake()
+
+    @contextmanager
+    def _applying_slowly(self, replica: ShardedReplica) -> Iterator[None]:
+        """Time stands still within a step, so a limit of one entry takes the place of the applier's time limit."""
+        settings, applied = self._settings, replica.applied
+        replica.follow_settings(replace(settings, apply_commands_max=1))
+        yield
+        replica.follow_settings(settings)
+        if replica.applied > applied:
+            self.compute(self.entry_us)
 
     def _turn(self, replica: ShardedReplica, quiet: bool) -> Iterator[bool]:
         applied, has_turned = replica.applied, False

@@ -228,6 +228,9 @@ CROSS_SLOT_WORKLOADS = ("copies", "jobs", "prefixes", "renames")
 
 FAILOVERS = {"crash_leader": 3, "transfer_leader": 1}
 
+BACKLOG_SEEDS = range(4_000_000, 5_000_000)
+"""Each of these has members that apply entries slowly."""
+
 
 def draw_scenario(seed: int, groups: int = 0) -> Scenario:
     """Return the scenario that `seed` stands for. `groups`: how many it has. 0: the seed says."""
@@ -235,10 +238,23 @@ def draw_scenario(seed: int, groups: int = 0) -> Scenario:
         return _draw_with_workloads(seed, groups)
     groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)
     scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
+    if seed in BACKLOG_SEEDS:
+        return _with_backlogs(scenario)
     if seed < AUTO_SEEDS_FROM or seed % 4:
         return scenario
     faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
     return msgspec.structs.replace(scenario, spares=0, faults=faults, duration_ms=max(scenario.duration_ms, 5000))
+
+
+def _with_backlogs(scenario: Scenario) -> Scenario:
+    """The run is long and calm enough for a backlog to grow, and then to meet a change of the leader."""
+    return msgspec.structs.replace(
+        scenario,
+        faults=scenario.faults | {"apply_slowly": 3, "crash_leader": 6, "transfer_leader": 6},
+        fault_interval_ms=(500, 3000),
+        duration_ms=10_000,
+        think_us=(10_000, 200_000),
+    )
 
 
 def _with_groups(scenario: Scenario, groups: int) -> Scenario:

@@ -119,5 +119,7 @@ def _report(member: SimulatedMember) -> MemberReport:
         peers=tuple(ListedPeer(peer, connected=member.is_linked_to(peer)) for peer in status.peers),
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,
+        backlog_ms=status.backlog_ms,
+        stays_behind=status.stays_behind,
     )
     return report_of(reply, {"disk_is_full": str(int(not status.has_disk_room))})
