@@ -25,7 +25,7 @@ from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.rows import MutableRows
 from raftkv.machine.declared.state import UndoLog
 from tests.simulation.text_mutants import put_back
-from tests.support.rows import entry, machine_of, write
+from tests.support.rows import entry, machine_of, store, write
 
 
 @dataclass
@@ -325,3 +325,29 @@ def test_prefixes_in_both_directions(kind):
     assert [*reversed(machine.rows)] == [key for key, _ in reversed(machine.rows.items())] == keys[::-1]
     with pytest.raises(TypeError, match="must be of type"):
         machine.rows.with_prefix(1)
+
+
+def test_a_row_is_unchanged_if_its_recorded_form_is():
+    """msgspec omits a default, but encodes an equal object. So only the edited member gets other bytes."""
+
+    def machine_with(default):
+        cls = msgspec.defstruct("Row", [("note", str, default)], omit_defaults=True)
+        return machine_of(cls, ROW=cls)
+
+    def normalize(rows):
+        rows[1].note = rows[1].note.lower()
+
+    old, edited = machine_with(""), machine_with("no note")
+    recorded = old._stored_form.next_schema(1)
+    for machine in (old, edited):
+        apply_schema(machine, recorded)
+        store(machine, machine.ROW("no note"))
+    assert write(old, normalize)[1].digests == write(edited, normalize)[1].digests
+
+
+def test_older_rows_do_not_share_the_default_of_a_new_field():
+    tagged = pydantic.create_model("Row", name=(str, ...), tags=(list[str], ["new"]))
+    encoded = msgspec.msgpack.encode({"name": "a"})
+    first, second = map(machine_of(tagged).rows._decode, [encoded, encoded])
+    first.tags.append("changed")
+    assert second.tags == ["new"]
