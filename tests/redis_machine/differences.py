@@ -185,6 +185,12 @@ DIFFERENCES: Final = (
         "the password itself must not be in logs, snapshots and backups",
     ),
     KeyDifference(
+        "SAVE, BGSAVE, LASTSAVE",
+        "the member takes a snapshot, and writes no RDB file, whatever `dbfilename` says. LASTSAVE is the time of the "
+        "snapshot's last entry, so it does not change without a write. Use `raftkv backup` or `raftkv export`",
+        "snapshots have their own format, and serve to shorten the log",
+    ),
+    KeyDifference(
         "CONFIG SET of save, appendonly, appendfsync, hz, client-output-buffer-limit for normal clients and replicas, "
         "and some seventy others",
         "accepted and reported, but ignored: the log is always written. With `storage.fsync = off`, appendfsync "
@@ -283,6 +289,11 @@ DIFFERENCES: Final = (
         "SORT, SORT_RO of a sorted set",
         "do not change its encoding",
         "a read does not change the state",
+    ),
+    KeyDifference(
+        "SORT, SORT_RO with ALPHA, and Lua's `<` and `table.sort`",
+        "strings are compared byte by byte; Redis follows its locale",
+        "all members must get the same order",
     ),
     KeyDifference(
         "SORT, SORT_RO with BY",
