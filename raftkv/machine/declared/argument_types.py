@@ -21,8 +21,9 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, Refused
 from raftkv.commands.replies import Error
 from raftkv.machine.declared.argument_examples import examples_of
+from raftkv.machine.declared.class_fields import annotations_in
 from raftkv.machine.declared.json_arguments import DECIMAL_TEXT, JsonArgument, check_number
-from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type
+from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type, is_json_value
 from raftkv.machine.declared.records import record_type
 from raftkv.machine.declared.standard_types import TEXT_TYPES, as_text
 from raftkv.machine.schemas.layouts import ClassType, bare, types_in
@@ -86,6 +87,8 @@ _PLAIN: Final[dict[type[inspect.Type], ArgumentType]] = {
 @functools.cache
 def argument_type(annotation: Any) -> ArgumentType:
     """Raises TypeError or NameError if a parameter cannot have this type."""
+    if any(map(is_json_value, annotations_in(annotation))):
+        raise TypeError("instead of JsonValue, name the type, or use a type such as dict[str, Any]")
     info = bare(inspect.type_info(record_type(annotation, "argument")))
     if type(info) in _PLAIN:
         return _PLAIN[type(info)]

@@ -21,7 +21,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftkv.machine.declared.class_fields import wrapped_in
-from raftkv.machine.declared.pydantic_models import is_model, model_annotations, validated_type, validations_of
+from raftkv.machine.declared.pydantic_models import (
+    dumps_bytes_as_text,
+    is_model,
+    model_annotations,
+    validated_type,
+    validations_of,
+)
 from raftkv.machine.declared.standard_types import field_names
 
 Check = Callable[[Any], str | None]
@@ -119,8 +125,10 @@ class _Walk:
             return self._classes[cls]
         checks: dict[str, Check] = {}
         of_model = is_model(cls)
-        for validation in validations_of(cls) if of_model else ():
+        for validation in validations_of(cls):
             _warn_not_enforced(validation, where)
+        if self._enforces and dumps_bytes_as_text(cls):
+            _warn_of_bytes(fields, where)
 
         def check_fields(value: Any) -> str | None:
             for name, check in checks.items():
@@ -148,7 +156,23 @@ def _warn_not_enforced(constraint: str, where: str) -> None:
     )
 
 
+def _warn_of_bytes(fields: Mapping[str, Any], where: str) -> None:
+    for name, kind in fields.items():
+        if _has_bytes(kind):
+            _log.warning(
+                "%s.%s: raftkv reads bytes in JSON as Base64, but model_dump_json() writes them as text. Send the model"
+                ' with invoke. Or set ser_json_bytes="base64", and replace - and _ in that field with + and /',
+                where,
+                name,
+            )
+
+
 # ---- annotations
+
+
+def _has_bytes(kind: Any) -> bool:
+    inner = wrapped_in(kind)
+    return kind is bytes or any(map(_has_bytes, typing.get_args(kind) if inner is None else [inner]))
 
 
 def _constraints_in(metadata: Iterable[Any]) -> Iterator[_Constraint]:

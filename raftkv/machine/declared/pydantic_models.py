@@ -74,13 +74,24 @@ def require_only_fields(model: Any) -> None:
     raise TypeError(f"{model.__name__} {problem}")
 
 
-def validations_of(model: Any) -> Iterator[str]:
-    """Name what validates this model apart from the annotations of its fields."""
+def validations_of(cls: Any) -> Iterator[str]:
+    """Name what validates a model or one of Pydantic's dataclasses, apart from the annotations of its fields."""
+    if not hasattr(cls, "__pydantic_decorators__"):
+        return
     for kind in _VALIDATORS:
-        yield from (f"the validator {name}" for name in getattr(model.__pydantic_decorators__, kind))
-    yield from (option for option in _TEXT_OPTIONS if model.model_config.get(option))
-    if model.__pydantic_custom_init__:
+        yield from (f"the validator {name}" for name in getattr(cls.__pydantic_decorators__, kind))
+    config = cls.model_config if is_model(cls) else getattr(cls, "__pydantic_config__", {})
+    yield from (option for option in _TEXT_OPTIONS if config.get(option))
+    if is_model(cls) and cls.__pydantic_custom_init__:
         yield "the validation in __init__"
+
+
+def dumps_bytes_as_text(cls: Any) -> bool:
+    return is_model(cls) and cls.model_config.get("ser_json_bytes") != "base64"
+
+
+def is_json_value(kind: Any) -> bool:
+    return kind is not None and kind is getattr(sys.modules.get("pydantic.types"), "JsonValue", None)
 
 
 def native_factories(constructor: FrameType) -> Iterator[BuiltinFunctionType]:

@@ -19,10 +19,10 @@ import msgspec
 from msgspec import inspect
 
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN
-from raftkv.machine.declared.class_fields import is_named_tuple, is_typed_dict
+from raftkv.machine.declared.class_fields import annotations_in, is_named_tuple, is_typed_dict
 from raftkv.machine.declared.decimals import in_default_context
 from raftkv.machine.declared.losses import LossCheck
-from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type
+from raftkv.machine.declared.pydantic_models import instead_of_pydantic_type, is_json_value
 from raftkv.machine.declared.records import is_record, record_type
 from raftkv.machine.declared.signatures import DeclarationError, is_union
 from raftkv.machine.declared.standard_types import (
@@ -137,6 +137,8 @@ def require_immutable(kind: Any, where: str) -> None:
 
 def require_storable(kind: Any, where: str) -> None:
     """Raise DeclarationError unless `kind` can be the value type of a Map."""
+    if any(map(is_json_value, annotations_in(kind))):
+        raise DeclarationError(f"{where}: values of type JsonValue cannot be stored. {_instead_of(Any)}")
     try:
         kind = record_type(kind, "row")
     except (NameError, TypeError) as error:
