@@ -1073,10 +1073,18 @@ class SessionSettings:
 class EffectSettings:
     """Side effects requested by a custom state machine. Redis commands have none."""
 
-    concurrent_max: int = _setting(64, "Maximum number of effects that run concurrently.", "effects", ge=1)
+    paused: bool = _setting(
+        False,
+        "Start no effects on this member, for example in a restore drill. Durable effects stay in the outbox, and"
+        " non-durable ones are dropped.",
+    )
+    concurrent_max: int = _setting(
+        64, "Maximum number of effects that run concurrently. One name gets up to three quarters.", "effects", ge=1
+    )
     waiting_max: int = _setting(
         10_000,
-        "Maximum number of queued non-durable effects. Above it, the newest are dropped, which is logged.",
+        "Maximum number of queued non-durable effects. Above it, the name with the longest queue drops its newest,"
+        " which is logged.",
         "effects",
         ge=1,
     )
@@ -1103,7 +1111,7 @@ class EffectSettings:
         "milliseconds",
         ge=1,
     )
-    retry_ms_max: int = _setting(30_000, "Maximum delay before a durable effect is retried.", "milliseconds", ge=1)
+    retry_ms_max: int = _setting(30_000, "Maximum backoff of a durable effect.", "milliseconds", ge=1)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

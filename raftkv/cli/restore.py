@@ -73,8 +73,8 @@ def restore_file(
             restore_backup(backup, str(member.data), member.id, cluster, on_bytes, source.files)
         else:
             restore_state(*alone(snapshot, TERMINAL), str(member.data), member.id, cluster, source.files)
-    flags = flags or _machine_flags(source.files, backup.path)
-    _finish(member, cluster, backup.meta, [*flags, *extension_flags])
+    needed = _machine_flags(source.files, backup.path)
+    _finish(member, cluster, backup.meta, [*(flags or needed), *extension_flags], is_custom="--machine" in needed)
 
 
 def _check_schema(source: Source, machine_for: MachineFor) -> None:
@@ -93,8 +93,8 @@ def restore_replayed(replay: Replay, member: NewMember, flags: list[str], extens
         made_id = cluster_id(f"restored from {meta.cluster_id} {meta.index} {digest}", member.members)
         cluster = ClusterOrigin(member.cluster_id or made_id, member.members)
         restore_state(meta, replay.slices(), str(member.data), member.id, cluster, Files())
-    flags = flags or _machine_flags(replay.files, replay.path)
-    _finish(member, cluster, meta, [*flags, *extension_flags])
+    needed = _machine_flags(replay.files, replay.path)
+    _finish(member, cluster, meta, [*(flags or needed), *extension_flags], is_custom="--machine" in needed)
 
 
 def _machine_flags(files: Files, path: str) -> list[str]:
@@ -113,7 +113,9 @@ def _machine_flags(files: Files, path: str) -> list[str]:
     return [word for name, text in unusual.items() for word in (f"--{name.replace('.', '-')}", text)]
 
 
-def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags: list[str]) -> None:
+def _finish(
+    member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags: list[str], *, is_custom: bool
+) -> None:
     Files().give_to_owner(str(member.data))
     typer.echo(
         f"{member.data}: member {member.id} of the new cluster {cluster.cluster_id}, with the data as of entry"
@@ -122,6 +124,8 @@ def _finish(member: NewMember, cluster: ClusterOrigin, meta: SnapshotMeta, flags
     typer.echo(f"start it: {_start_line(member.id, member.data, member.members, flags)}")
     if UNKNOWN_CLASS in flags:
         typer.echo(f"replace {UNKNOWN_CLASS} with the class of the state machine {meta.machine!r}")
+    if is_custom:
+        typer.echo("unless this copy replaces the original, add --effects-paused yes, or it repeats side effects")
 
 
 def _start_line(member_id: int, data: Path, table: dict[int, str], flags: list[str]) -> str:

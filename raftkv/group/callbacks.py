@@ -2,7 +2,11 @@
 member.
 
 Fatal errors always stop this member. Of all other exceptions, only one in `init` stops it. The others are reported, and
-a client whose command could not be judged gets an error.
+a client whose command could not be judged gets an error. That includes SystemExit and asyncio's CancelledError, which
+would otherwise end each leader in turn.
+
+A slow `transition` would make every election time out. So it is called once the election is decided, and the winner's
+first messages are sent. From then on, liveness heartbeats cover the delay.
 """
 
 from __future__ import annotations
@@ -14,10 +18,11 @@ from raftkv.commands.replies import Error
 from raftkv.errors import Fatal, MemberFailed
 from raftkv.group.part import Part, ReplicaContext
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.user_code import call_transition
 from raftkv.raft.state import Role
 
 
-def internal_error(argv: list[bytes], error: Exception) -> Error:
+def internal_error(argv: list[bytes], error: BaseException) -> Error:
     """The reply when the machine has raised an exception. The member's log has the details."""
     name = argv[0].decode(errors="replace").lower()
     return Error(f"ERR internal error of the machine in {name!r}: {type(error).__name__}; it was not carried out")
@@ -40,13 +45,28 @@ class Callbacks(Part):
         self._machine = group.state.machine
         self._report = group.report
         self._told_role = ""
+        self._untold: list[Role] = []
         self._tell_role(Role.FOLLOWER)
         if type(self._machine).is_command is not StateMachine.is_command:
             group.admission.checks.append(self._refusal)
 
     def on_role(self, entered: Sequence[Role]) -> None:
-        for role in entered:
-            self._tell_role(role)
+        self._untold += entered
+        if not self.group.node.voter_peers:
+            self._tell_roles()
+        elif self._untold and self.group.node.role is not Role.CANDIDATE:
+            self.wake()
+
+    def poll(self) -> bool:
+        return bool(self._untold)
+
+    def work(self) -> bool:
+        self._tell_roles()
+        return False
+
+    def _tell_roles(self) -> None:
+        while self._untold:
+            self._tell_role(self._untold.pop(0))
 
     def _tell_role(self, role: Role) -> None:
         """Call `transition` when the role has changed. A pre-candidate still counts as a follower, because its role
@@ -55,10 +75,10 @@ class Callbacks(Part):
             return
         self._told_role = role.value
         try:
-            self._machine.transition(role.value)
-        except Fatal:
+            call_transition(self._machine, role.value)
+        except (Fatal, KeyboardInterrupt):
             raise
-        except Exception as error:
+        except BaseException as error:
             self._report("transition", error)
 
     def _refusal(self, kind: Kind, argv: list[bytes]) -> Error | None:
@@ -68,9 +88,9 @@ class Callbacks(Part):
             return None
         try:
             verdict = self._machine.is_command(argv)
-        except (Fatal, MemoryError):
+        except (Fatal, MemoryError, KeyboardInterrupt):
             raise
-        except Exception as error:
+        except BaseException as error:
             self._report("is_command", error)
             return internal_error(argv, error)
         if isinstance(verdict, Error):

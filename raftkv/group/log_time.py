@@ -43,7 +43,7 @@ import msgspec
 from raftkv.errors import Fatal
 from raftkv.machine.interface import StateMachine
 
-Report = Callable[[str, Exception], None]
+Report = Callable[[str, BaseException], None]
 """Takes an exception that does not stop the member, and the name of the work that has raised it."""
 
 DRIFT_MAX: Final = 1 / 8

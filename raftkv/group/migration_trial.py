@@ -12,6 +12,7 @@ from functools import partial
 from raftkv.group.part import ReplicaContext
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
+from raftkv.group.system.formats import FORMAT_0_10
 from raftkv.group.system.machine_record import record_in
 from raftkv.machine.declared.migrations import migrations_between, try_migrations
 from raftkv.machine.interface import Batch, Context
@@ -54,7 +55,8 @@ class MigrationTrial:
             seed=batch.seed,
             members=state.voters,
         )
-        failure = try_migrations(state.machine, context, before, after)
+        data_format = (record_in(batch.commands[0]) or state.system_machine).format
+        failure = try_migrations(state.machine, context, before, after, has_format_0_10=data_format >= FORMAT_0_10)
         for name, error in context.exceptions:
             self._group.report(name, error)
         if failure:

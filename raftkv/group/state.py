@@ -174,7 +174,7 @@ class ReplicatedState:
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:
-            self.system_machine.outbox.put_durable(context)
+            self.system_machine.outbox.put_durable(context, self.system_machine.format)
         return replies, context
 
     def _use_subclass_versions(self, entry: Entry, batch: Batch, context: Context) -> None:
@@ -234,7 +234,7 @@ class ReplicatedState:
         # Up to 0.5.0, these effects did not enter the outbox, and old entries must replay so. But an `@effect` method
         # stopped the member, so it needs no gate, and works in a cluster's first entry, which precedes the format.
         if context.has_declared_effects or self.system_machine.format >= FORMAT_0_6:
-            self.system_machine.outbox.put_durable(context)
+            self.system_machine.outbox.put_durable(context, self.system_machine.format)
         return context
 
     def _check_changes(self, context: Context) -> None:

@@ -37,6 +37,11 @@ def is_custom(machine: StateMachine) -> bool:
     return bool(_class_modules(machine))
 
 
+def call_transition(machine: StateMachine, role: str) -> None:
+    """`runtime/transition_timeout.py` looks for this frame."""
+    machine.transition(role)
+
+
 def user_code_of(machine: StateMachine) -> UserCode | None:
     """None: the machine has only raftkv's own code."""
     modules = _class_modules(machine)

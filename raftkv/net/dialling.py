@@ -10,13 +10,15 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
 import trio
 
 from raftkv.forking import close_on_fork
+from raftkv.net.thread_limits import ThreadLimit
 from raftkv.settings import join_address
 
 LOOK_UP_S_MAX = 30.0
@@ -25,6 +27,7 @@ LOOK_UP_S_MAX = 30.0
 NEXT_ADDRESS_S: Final = 0.25
 """If a name has several addresses, the next one is tried after this time, beside the earlier ones (RFC 8305)."""
 
+_LOOK_UPS: Final = ThreadLimit()
 _limits: ContextVar[tuple[trio.CancelScope, ...]] = ContextVar("limits", default=())
 
 
@@ -85,10 +88,22 @@ async def _look_up(host: str, port: int) -> Sequence[tuple[Any, ...]]:
         scope.deadline += LOOK_UP_S_MAX
     try:
         with own_limit:
-            return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            return await _addresses_of(host, port)
     except socket.gaierror as error:
         raise OSError(f"cannot look up {host}: {error.strerror}") from error
     finally:
         for scope in limits:
             scope.deadline -= own_limit.relative_deadline  # what the look-up has not used
     raise OSError(f"cannot look up {host}: the name server did not answer within {LOOK_UP_S_MAX:g} s")
+
+
+async def _addresses_of(host: str, port: int) -> Sequence[tuple[Any, ...]]:
+    """`trio.socket.getaddrinfo` takes no limiter. So it gets only what needs IDNA 2008 or the program's resolver."""
+    resolver = trio.socket.set_custom_hostname_resolver(None)  # trio has no getter
+    trio.socket.set_custom_hostname_resolver(resolver)
+    if resolver is not None or not host.isascii():
+        return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    look_up = partial(socket.getaddrinfo, host.encode(), port, socket.AF_UNSPEC, socket.SOCK_STREAM)
+    with suppress(socket.gaierror):
+        return look_up(flags=socket.AI_NUMERICHOST)
+    return await trio.to_thread.run_sync(look_up, limiter=_LOOK_UPS.limiter, abandon_on_cancel=True)

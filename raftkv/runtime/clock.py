@@ -10,6 +10,8 @@ from functools import partial
 from random import Random
 from time import clock_gettime_ns
 
+import trio
+
 from raftkv.portable.resources import CONTINUOUS_CLOCK
 
 now_ns = partial(clock_gettime_ns, CONTINUOUS_CLOCK)
@@ -38,6 +40,9 @@ def wall_us() -> int:
 
 now_s = time.monotonic
 """For waits of about a millisecond, which `now_ms` is too coarse to measure."""
+
+task_s = trio.current_time
+"""The clock of trio's deadlines."""
 
 
 def iso_date(unix_s: float) -> str:

@@ -1,20 +1,23 @@
-"""Executes the machine's effects in tasks of their own, so that an effect delays nobody.
+"""Executes the machine's effects, each in a task of its own.
 
-The replica says which effects are due, and `group/parts/effects.py` has the promises about them.
-`StateMachine.run_effect` does the work. A plain function runs in this thread and must not block. If it returns an
-awaitable, this is awaited, at most for `effects.timeout_ms`; it is then cancelled, and has failed. (`trio.to_thread` is
-the way for blocking work.) An exception is logged and counted, and harms nobody. A plain effect has then had its one
-chance. A durable one is tried again after a while, until it ends well, or until another member leads.
+The replica says which effects are due, and `group/parts/effects.py` has the promises about them. They wait in
+`effect_queues.py`, and `StateMachine.run_effect` does the work. If it returns an awaitable, this is awaited, at most
+for `effects.timeout_ms`. After an exception, a plain effect has had its one chance. A durable one is retried until it
+succeeds, or until another member leads.
 
-At most `effects.concurrent_max` effects run at a time, in any order.
+Effects may read the state, so they run in the thread of the event loop, and may block it. Quick ones start in batches.
+Once a batch has held the thread for HOLD_S, nothing starts for a while, so that the member serves its clients and
+commits the completions.
 """
 
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable
+from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 import trio
@@ -24,7 +27,21 @@ from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.net.dialling import time_limit
 from raftkv.runtime import clock
+from raftkv.runtime.effect_log import EffectLog
+from raftkv.runtime.effect_queues import Attempt, AttemptKind, Backlog, EffectQueues
+from raftkv.runtime.user_tasks import raise_interruptions, run_detached, timing_steps
 from raftkv.settings import EffectSettings as EffectSettings
+
+HOLD_S: Final = 0.05
+REST_SHARE: Final = 0.2
+REST_S_MAX: Final = 0.2
+"""The pause is this share of the time for which the last effect has held the thread, up to this limit."""
+
+BLOCKING_S: Final = 0.1
+"""An effect that holds the thread for this long causes a warning."""
+
+_DEPOSED: Final = "another member leads"
+_STOPPED: Final = "the member stops"
 
 
 class EffectStats(msgspec.Struct):
@@ -33,8 +50,9 @@ class EffectStats(msgspec.Struct):
     run: int = 0
     failed: int = 0
     dropped: int = 0
-    failing: dict[str, tuple[str, int]] = {}
-    """ID of a durable effect that is being retried -> its name, and when it first failed. The oldest comes first."""
+    failing: dict[str, tuple[Backlog, int]] = {}
+    """ID of a durable effect that is being retried -> the backlog of its name, and when it first failed. The oldest
+    comes first."""
 
 
 class EffectRunner:
@@ -50,92 +68,210 @@ class EffectRunner:
         log: Any,
     ) -> None:
         self.stats = stats
-        self._replica = replica
+        self._effects = replica.effects
         self._machine: StateMachine = replica.machine
         self._settings = settings
         self._random = random
         self._wake = wake
-        self._log = log
-        self._slots = trio.CapacityLimiter(settings.concurrent_max)
+        self._log = EffectLog(log)
+        self._queues = EffectQueues(settings.concurrent_max)
+        self._running: dict[Attempt, trio.CancelScope] = {}
         self._has_input = trio.Event()
-        self._durable: set[trio.CancelScope] = set()
-        self._waiting = 0
+        self._leadership = self._effects.leadership
+        self._batch_size = settings.concurrent_max
+        self._held_s = 0.0
+        self._rests_until_s = -math.inf
+        self._refusal = "effects.paused" if settings.paused else ""
+        """Why no effect starts at all."""
+
+        self._is_draining = False
+        self._awaited: set[str] = set()
+        """The IDs of the effects that have to end before the handover."""
 
     def on_input(self) -> None:
         """An effect is due, or this member has stopped leading."""
+        if self._leadership != self._effects.leadership:
+            self._leadership = self._effects.leadership
+            self._leave_durable()
+            # The next leader executes them. Two members at a time would be allowed, but of no use.
+            for attempt, scope in self._running.items():
+                if attempt.due.effect.durable:
+                    scope.cancel()
+            if not self._is_draining:
+                self._drop_queued(_DEPOSED)
+        for due in self._effects.take_due():
+            self._add(due)
         self._has_input.set()
 
     async def run(self) -> None:
         """Serve until cancelled."""
-        async with trio.open_nursery() as nursery:
-            while True:
-                await self._has_input.wait()
-                self._has_input = trio.Event()
-                effects = self._replica.effects
-                if not effects.leading:
-                    # The next leader executes them. Two members at a time would be allowed, but of no use.
-                    for scope in self._durable:
-                        scope.cancel()
-                for due in effects.take_due():
-                    self._begin(nursery, due)
+        try:
+            await run_detached(self._dispatch)
+        finally:
+            self.give_up()
 
-    def _begin(self, nursery: trio.Nursery, due: Due) -> None:
+    # ---- a clean stop
+
+    def begin_draining(self) -> None:
+        """Leave the durable effects that are not running to the next leader. Plain ones go on after the handover."""
+        self._is_draining = True
+        self._leave_durable()
+        self._awaited = {each.due.id for each in (*self._running, *self._queues.queued(AttemptKind.PLAIN))}
+
+    @property
+    def may_hand_over(self) -> bool:
+        """Other members keep forwarding writes, so later plain effects do not count."""
+        return not (self._awaited or self._effects.unrecorded)
+
+    @property
+    def unfinished_durable(self) -> int:
+        """How many durable effects the next leader would repeat."""
+        return sum(each.due.effect.durable for each in self._running) + self._effects.unrecorded
+
+    @property
+    def has_plain(self) -> bool:
+        return self._queues.plain_count > 0
+
+    def give_up(self) -> None:
+        """Cancel all effects, and start no more. The plain ones count as dropped."""
+        self._refusal = _STOPPED
+        for attempt, scope in self._running.items():
+            if not (attempt.due.effect.durable or scope.cancel_called):
+                self._drop(attempt.due, _STOPPED)
+            scope.cancel()
+        self._leave_durable()
+        self._drop_queued(_STOPPED)
+        self._log.flush()
+
+    # ---- waiting
+
+    def _add(self, due: Due) -> None:
         if due.effect.durable:
-            nursery.start_soon(self._until_done, due)
-        elif self._waiting < self._settings.waiting_max:
-            self._waiting += 1
-            nursery.start_soon(self._once, due, self._replica.effects.leadership)
+            if self._refusal:
+                self._end(due, False)
+            elif not self._is_draining:
+                self._queues.add(due)
+        elif self._refusal or (due.is_late and not self._is_draining):
+            self._drop(due, self._refusal or _DEPOSED)
         else:
-            self._drop(due, "effects.waiting_max")
+            self._queues.add(due)
+            if self._queues.plain_count > self._settings.waiting_max and (dropped := self._queues.drop_plain()):
+                self._drop(dropped, "effects.waiting_max")
+
+    def _leave_durable(self) -> None:
+        self._queues.drop_durable()
+        self.stats.failing.clear()
+
+    def _drop_queued(self, reason: str) -> None:
+        while (due := self._queues.drop_plain()) is not None:
+            self._drop(due, reason)
 
     def _drop(self, due: Due, reason: str) -> None:
         self.stats.dropped += 1
-        self._log.warning("effect_dropped", effect=due.effect.name, id=due.id, reason=reason)
+        self._log.dropped(due, reason)
         self._end(due, False)
 
-    async def _once(self, due: Due, leadership: int) -> None:
-        try:
-            await self._try(due, leadership)
-        finally:
-            self._waiting -= 1
-
-    async def _until_done(self, due: Due) -> None:
-        settings = self._settings
-        wait_ms = settings.retry_ms_min
-        with trio.CancelScope() as scope:
-            self._durable.add(scope)
-            try:
-                while not await self._try(due):
-                    self.stats.failing.setdefault(due.id, (due.effect.name, clock.now_ms()))
-                    await trio.sleep(wait_ms * (0.5 + self._random.random()) / 1000)
-                    wait_ms = min(2 * wait_ms, settings.retry_ms_max)
-            finally:
-                self._durable.discard(scope)
-                self.stats.failing.pop(due.id, None)
-
-    async def _try(self, due: Due, leadership: int | None = None) -> bool:
-        """Execute an effect. Returns whether that went well. `leadership`: skip the effect if another leadership has
-        begun meanwhile."""
-        async with self._slots:
-            well = False
-            if leadership not in (None, self._replica.effects.leadership):
-                self._drop(due, "another member leads")
-                return False
-            try:
-                result = self._machine.run_effect(due.effect, due.id)
-                if inspect.isawaitable(result):
-                    with time_limit(self._settings.timeout_ms / 1000, "not done (effects.timeout_ms)"):
-                        await result
-                well = True
-            except Exception as error:
-                self.stats.failed += 1
-                self._log.warning(
-                    "effect_failed", effect=due.effect.name, id=due.id, durable=due.effect.durable, exc_info=error
-                )
-            self.stats.run += well
-        self._end(due, well)
-        return well
-
     def _end(self, due: Due, well: bool) -> None:
-        self._replica.effects.on_ended(due.id, well)
+        self._awaited.discard(due.id)
+        self._effects.on_ended(due.id, well)
         self._wake()
+
+    async def _dispatch(self) -> None:
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._has_input = trio.Event()
+                now_s = clock.task_s()
+                if now_s >= self._log.flush_s:
+                    self._log.flush()
+                next_s = min(self._start_batch(nursery, now_s), self._log.flush_s)
+                if next_s == math.inf:
+                    await self._has_input.wait()
+                else:
+                    with trio.move_on_at(next_s):
+                        await self._has_input.wait()
+
+    def _start_batch(self, nursery: trio.Nursery, now_s: float) -> float:
+        """Return when to start the next one, unless an effect arrives or ends earlier."""
+        if now_s < self._rests_until_s:
+            return self._rests_until_s
+        self._held_s = 0.0
+        for _ in range(self._batch_size):
+            attempt = self._queues.take(now_s)
+            if attempt is None:
+                return self._queues.next_s
+            self._running[attempt] = trio.CancelScope()
+            nursery.start_soon(self._run, attempt, self._leadership)
+        self._batch_size = min(2 * self._batch_size, self._settings.concurrent_max)
+        return now_s
+
+    # ---- running
+
+    async def _run(self, attempt: Attempt, leadership: int) -> None:
+        """The event loop and other effects may have run since this task was created."""
+        due, scope = attempt.due, self._running[attempt]
+        if scope.cancel_called or (self._is_draining and due.effect.durable):
+            self._discard(attempt)
+        elif leadership != self._leadership and not self._is_draining:
+            self._discard(attempt)
+            self._drop(due, _DEPOSED)
+        elif self._held_s >= HOLD_S:
+            self._queues.put_back(attempt)
+        else:
+            await self._try(attempt, scope)
+        del self._running[attempt]
+        if self._queues.has_waiting or self._log.flush_s != math.inf:
+            self._has_input.set()
+
+    async def _try(self, attempt: Attempt, scope: trio.CancelScope) -> None:
+        with scope:
+            try:
+                await self._execute(attempt.due)
+            except BaseException as error:
+                raise_interruptions(error)
+                if not scope.cancel_called:
+                    self._on_failed(attempt, error)
+                    return
+        if scope.cancel_called:
+            self._discard(attempt)
+            return
+        self.stats.run += 1
+        self.stats.failing.pop(attempt.due.id, None)
+        self._queues.finish(attempt, has_succeeded=True)
+        self._end(attempt.due, True)
+
+    async def _execute(self, due: Due) -> None:
+        began_s = clock.task_s()
+        try:
+            result = self._machine.run_effect(due.effect, due.id)
+        finally:
+            self._on_step(due, began_s)
+        if result is not None and inspect.isawaitable(result):
+            with time_limit(self._settings.timeout_ms / 1000, "not done (effects.timeout_ms)"):
+                await timing_steps(result, partial(self._on_step, due))
+
+    def _on_step(self, due: Due, began_s: float) -> None:
+        now_s = clock.task_s()
+        self._held_s += now_s - began_s
+        if self._held_s >= HOLD_S:
+            rest_s = min(REST_SHARE * (now_s - began_s), REST_S_MAX)
+            self._rests_until_s = max(self._rests_until_s, now_s + rest_s)
+            self._batch_size = 1
+            if now_s - began_s >= BLOCKING_S:
+                self._log.blocked(due.effect.name, now_s - began_s)
+
+    def _on_failed(self, attempt: Attempt, error: BaseException) -> None:
+        due, settings = attempt.due, self._settings
+        self.stats.failed += 1
+        self._log.failed(due, error)
+        attempt.backlog.last_error = type(error).__name__
+        if due.effect.durable and not self._is_draining:
+            self.stats.failing.setdefault(due.id, (attempt.backlog, clock.now_ms()))
+            attempt.backoff_ms = min(2 * attempt.backoff_ms or settings.retry_ms_min, settings.retry_ms_max)
+            self._queues.retry(attempt, clock.task_s() + attempt.backoff_ms * (0.5 + self._random.random()) / 1000)
+        else:
+            self._queues.finish(attempt, has_succeeded=False)
+        self._end(due, False)
+
+    def _discard(self, attempt: Attempt) -> None:
+        self._awaited.discard(attempt.due.id)
+        self._queues.finish(attempt, has_succeeded=False)

@@ -74,7 +74,7 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
                 self.unresolved.discard(error)
         super().log(level, msg, *args, **fields)
 
-    def machine_raised(self, machine: str, work: str, error: Exception) -> None:
+    def machine_raised(self, machine: str, work: str, error: BaseException) -> None:
         """Count and log an exception that the state machine or the group has contained."""
         if count := self.internal_errors.add(work):
             self.error("machine_raised", asked=work, machine=machine, left_out=count - 1, exc_info=error)

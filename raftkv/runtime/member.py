@@ -83,7 +83,7 @@ class Member:
             else UnassignedMember(settings, log)
         )
         self.effects = EffectStats()
-        self.user_code = UserCodeHealth(replica, self.effects)
+        self.user_code = UserCodeHealth(replica, self.effects, are_effects_paused=settings.effects.paused)
         evictor = replica.machine.evictor
         idle_blocks = (lambda: 0) if evictor is None else evictor.idle_blocks
         data_bytes = resident_bytes if evictor is None else evictor.data_bytes

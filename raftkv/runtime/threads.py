@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import trio
 
+from raftkv.net.thread_limits import ThreadLimit
+
 T = TypeVar("T")
+
+_THREADS: Final = ThreadLimit()
 
 
 async def in_thread(
@@ -27,7 +31,7 @@ async def in_thread(
             failures.append(error)
 
     try:
-        await trio.to_thread.run_sync(run, limiter=limiter, abandon_on_cancel=abandon_on_cancel)
+        await trio.to_thread.run_sync(run, limiter=limiter or _THREADS.limiter, abandon_on_cancel=abandon_on_cancel)
     except trio.Cancelled:
         failures = deque(maxlen=0)  # discards the exception of an abandoned thread
         raise

@@ -14,10 +14,11 @@ _RAISED: Final = -1
 
 
 class UserCodeHealth:
-    def __init__(self, replica: Replica, effects: EffectStats) -> None:
+    def __init__(self, replica: Replica, effects: EffectStats, *, are_effects_paused: bool) -> None:
         self.code = user_code_of(replica.machine)
         self._replica = replica
         self._effects = effects
+        self._are_effects_paused = are_effects_paused
         # The deadline of the Redis machine also stays in the past while many keys expire.
         self._has_timers = is_custom(replica.machine) and not replica.system_machine.lineage.has_base
         self._missed_ms: int | None = None
@@ -38,7 +39,7 @@ class UserCodeHealth:
     def fields(self, now_ms: int) -> dict[str, str | int]:
         if self.code is None:
             return {}
-        effect, failing_since_ms = next(iter(self._effects.failing.values()), ("", now_ms))
+        stuck, failing_since_ms = next(iter(self._effects.failing.values()), (None, now_ms))
         return {
             "code_versions": self.code.versions,
             "code_source_hash": self.code.source_hash,
@@ -48,6 +49,9 @@ class UserCodeHealth:
             "effects_failed": self._effects.failed,
             "effects_dropped": self._effects.dropped,
             "effects_pending": len(self._replica.system_machine.outbox),
-            "effect_stuck_name": printable(effect.encode()),
+            "effects_paused": int(self._are_effects_paused),
+            "effect_stuck_name": printable(stuck.name.encode()) if stuck else "",
+            "effect_stuck_backlog": stuck.count if stuck else 0,
+            "effect_stuck_error": printable(stuck.last_error.encode()) if stuck else "",
             "effect_stuck_seconds": (now_ms - failing_since_ms) // 1000,
         }

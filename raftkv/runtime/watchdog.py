@@ -24,6 +24,7 @@ from raftkv.machine.declared.migrations import running_migration
 from raftkv.machine.user_code import is_custom
 from raftkv.runtime.member import Member
 from raftkv.runtime.read_timeout import InterruptibleReads, RunningRead
+from raftkv.runtime.transition_timeout import STALL_SHARE, interrupt_transition
 
 CHECK_MS: Final = 250
 RETRY_MS: Final = 2
@@ -64,8 +65,11 @@ class Watchdog:
             read, timeout_ms = self._reads.running, self._member.settings.machine.read_timeout_ms
             if 0 < timeout_ms <= read_age.check(read) and read is not None and self._interrupt(read):
                 turn_age = _Age()
-            if turn_age.check((self._turned_ms(), self._member.replica.applied)) == STUCK_MS:
+            blocked_ms = turn_age.check((self._turned_ms(), self._member.replica.applied))
+            if blocked_ms == STUCK_MS:
                 self._log_stuck()
+            if blocked_ms >= STALL_SHARE * self._member.settings.raft.stall_ms_max:
+                interrupt_transition(self._thread_id, self._frame())
 
     def _frame(self) -> FrameType:
         return sys._current_frames()[self._thread_id]

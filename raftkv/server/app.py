@@ -16,6 +16,7 @@ user code blocks (`forced_stop.py`).
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable
@@ -28,8 +29,10 @@ from raftkv.errors import ConfigError, Fatal, Unavailable
 from raftkv.net.event_loop import EventLoop
 from raftkv.portable.polling import trio_epoll_fd
 from raftkv.portable.resources import raise_open_files_limit
-from raftkv.runtime.logs import open_log
+from raftkv.runtime.logs import finish_log, open_log
 from raftkv.runtime.memory import PROGRAM
+from raftkv.runtime.transition_timeout import allow_interruptions
+from raftkv.runtime.user_tasks import has_detached_tasks
 from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
@@ -56,12 +59,26 @@ def run(
     log = open_log(settings.log, settings.node.id)
     for reason in exposed_settings_file(file):
         log.warning("file_exposed", reason=reason)
+    return trio.run(_main, settings, load or (lambda: settings), log, beside, strict_exception_groups=True)
+
+
+async def _main(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> int:
     try:
-        trio.run(_serve, settings, load or (lambda: settings), log, beside, strict_exception_groups=True)
+        await _serve(settings, load, log, beside)
     except (ConfigError, Fatal, OSError) as error:
-        return _exit_code(error, log)
-    log.info("stopped", reason="as asked")
-    return 0
+        code = _exit_code(error, log)
+    else:
+        code = 0
+        log.info("stopped", reason="as asked")
+    if has_detached_tasks():
+        reason = "an effect ignores its cancellation, so the process exits without waiting for it"
+        log.warning("effect_abandoned", reason=reason, to_do="pass abandon_on_cancel=True to trio.to_thread.run_sync")
+        try:
+            finish_log()
+            sys.stdout.flush()
+        finally:
+            os._exit(code)
+    return code
 
 
 async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> None:
@@ -74,6 +91,8 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
     PROGRAM.is_member = True
     has_user_code = settings.machine.class_ not in SHIPPED or bool(settings.redis.extensions)
     forced_stop = ForcedStop(settings, log).installed() if has_user_code else nullcontext()
+    if has_user_code:
+        allow_interruptions()
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals, forced_stop:
         async with run_server(

@@ -33,14 +33,17 @@ import trio
 
 from raftkv import config
 from raftkv.client.asyncio_bridge import on_any_loop
+from raftkv.client.trio_thread import current_trio_thread
 from raftkv.errors import ConfigError
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import EventLoop, SharedEventLoop
 from raftkv.net.listeners import Listeners
+from raftkv.net.thread_limits import allow_default_threads
 from raftkv.portable.sockets import CAN_BIND_TWICE
 from raftkv.redis.extensions.extension import Extension
 from raftkv.runtime import clock as clock
 from raftkv.runtime.logs import library_log
+from raftkv.runtime.memory import PROGRAM
 from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer, stopped_error
 from raftkv.server.machine_loading import make_machine, ready
@@ -163,6 +166,8 @@ async def run_server(
         log.warning("fsync_off", reason="acknowledged writes can be lost when the machine loses power")
     for reason in exposed_files(settings):
         log.warning("file_exposed", reason=reason)
+    if PROGRAM.is_member or current_trio_thread() is not None:
+        allow_default_threads(settings.effects.concurrent_max)  # or the effects of one name could take all threads
     ports = await Listeners.listen(settings)
     try:
         with health_checks(ports.http(), "this member is looking for its cluster", log):

@@ -72,6 +72,7 @@ from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.runtime.source_check import SourceCheck
+from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
 from raftkv.server.long_scripts import LongScripts
@@ -459,7 +460,7 @@ class Incarnation:
             else:
                 await ask_to_be_added(settings, addresses, plan.identity.cluster_id, machine, plan.log)
         self.frontend.is_joining = False
-        await trio.to_thread.run_sync(data_directory.end_joining, Files(), settings.node.data_dir)
+        await in_thread(data_directory.end_joining, Files(), settings.node.data_dir)
 
     async def _check_cluster(self) -> None:
         """This member is alone, although its settings name other members."""
@@ -480,7 +481,7 @@ class Incarnation:
 
     async def _drain(self) -> None:
         self._accepting.cancel()
-        await drain(self.frontend, self.calls)
+        await drain(self.frontend, self.calls, self._effects)
         if self._backups is not None:
             await self._backups.finish()
 
@@ -545,9 +546,21 @@ class Incarnation:
     def close(self, reason: str) -> None:
         """Finish the work with the disk, and close what this incarnation has opened. The machine gets the `reason`."""
         try:
+            self._disconnect()
+        finally:
+            self._terminate(reason)
+        self._store.close()
+
+    def _terminate(self, reason: str) -> None:
+        """It may block, so the clients and the other members must know by now that this member is gone."""
+        try:
             self._machine.terminate(reason)
-        except Exception as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
             self._report("terminate", error)
+
+    def _disconnect(self) -> None:
         self._stopping.cancel()
         self._jobs.stop()
         self._disk.stop()
@@ -561,7 +574,6 @@ class Incarnation:
         self.calls.close()
         self.event_loop.close()
         self.applying.close()
-        self._store.close()
 
     def _close_clients(self) -> None:
         self.replica.effects.release_all()

@@ -48,6 +48,7 @@ from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners
 from raftkv.runtime import clock as clock
 from raftkv.runtime.cluster_setup import SetupRequest
+from raftkv.runtime.threads import in_thread
 from raftkv.server.incarnation import Held, Incarnation, MemberPlan, open_stores
 from raftkv.server.planning import auto_plan
 from raftkv.server.subclass_warnings import subclass_warnings
@@ -195,7 +196,7 @@ class Supervisor:
             machine = self._make_machine()
             for reason in subclass_warnings(machine, plan.settings):
                 plan.log.warning("subclass_limited", reason=reason, to_do=USE_AN_EXTENSION)
-            store, snapshots = await trio.to_thread.run_sync(open_stores, plan, machine.name)
+            store, snapshots = await in_thread(open_stores, plan, machine.name)
             event_loop = self._make_event_loop()
             try:
                 member = Incarnation(plan, machine, store, snapshots, event_loop)
@@ -254,7 +255,7 @@ class Supervisor:
             log.warning("member_restarts", reason="it applies its log again, with the machine options of the cluster")
             return
         if isinstance(failure, Removed):
-            await trio.to_thread.run_sync(mark_removed, self._plan, failure)
+            await in_thread(mark_removed, self._plan, failure)
         if self._plan.is_auto and not self.waits and isinstance(failure, Removed | StateDiffers | StorageCorrupt):
             self._plan = auto_plan(self._plan, str(failure))
             return

@@ -10,7 +10,9 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.net.lingering import IDLE_MS
+from raftkv.runtime.effect_runner import EffectRunner
 from raftkv.server import clean_stop
+from tests.support.driving import ignore
 from tests.support.two_groups import groups as groups
 
 AT_BOTH = pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
@@ -41,8 +43,11 @@ def stop(cluster, at, step=None):
             step()
 
     frontend.log.info = frontend.log.warning = lambda event, **fields: events.update({event: fields})
+    effects = EffectRunner(
+        frontend.replica, frontend.settings.effects, frontend.effects, Random(1), ignore, frontend.log
+    )
     with mock.patch.object(clean_stop, "_until", until), suppress(StopIteration):
-        clean_stop.drain(frontend, SimpleNamespace(wake=lambda: None, waiting=0)).send(None)
+        clean_stop.drain(frontend, SimpleNamespace(wake=lambda: None, waiting=0), effects).send(None)
     cluster.close_port(cluster.ports.pop(at))
     cluster.kill(at)
     return SimpleNamespace(**events["drained"])

@@ -348,6 +348,10 @@ class WithEffects(RecordingMachine):
         return super().write(context, position, argv)
 
 
+def due_ids(member: Alone) -> list[str]:
+    return [effect_id for effect_id, _ in names(member)]
+
+
 def names(member: Alone) -> list[tuple[str, tuple[Any, ...]]]:
     return [(due.id, tuple(due.effect.arguments)) for due in member.replica.effects.take_due()]
 
@@ -355,7 +359,8 @@ def names(member: Alone) -> list[tuple[str, tuple[Any, ...]]]:
 def test_an_effect_is_due_after_commit_and_the_reply_does_not_wait() -> None:
     member = Alone(WithEffects())
     assert member.write(b"PUT", b"a") == OK
-    assert names(member) == [("3.0", (b"a",))]
+    [(effect_id, arguments)] = names(member)
+    assert (effect_id.partition(".")[0], arguments) == ("3", (b"a",))
     assert names(member) == [], "each effect is handed out once"
 
 
@@ -364,7 +369,7 @@ def test_a_reply_that_waits_is_sent_when_the_effect_has_ended() -> None:
     late, other = member.send(Kind.WRITE, [b"LATE", b"a"]), member.send(Kind.WRITE, [b"PUT", b"b"])
     assert late.replies is None
     assert other.replies == [OK], "other clients do not wait for this effect"
-    member.replica.effects.on_ended("3.0", True)
+    member.replica.effects.on_ended(due_ids(member)[0], True)
     assert late.replies == [OK]
 
 
@@ -374,7 +379,7 @@ def test_in_a_batch_only_the_client_with_the_effect_waits() -> None:
     member.replica.submit(Request(Kind.WRITE, commands, IN_DATABASE_0, 1, responder, INTERNAL, clients=3))
     member.run()
     assert [each.replies for each in responder.responders] == [[OK], None, [OK]]
-    member.replica.effects.on_ended("3.1", True)
+    member.replica.effects.on_ended(due_ids(member)[1], True)
     assert responder.responders[1].replies == [OK]
     assert responder.replies is None
 
@@ -384,7 +389,7 @@ def test_a_failing_effect_does_not_harm_the_reply() -> None:
     again."""
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"])
-    member.replica.effects.on_ended("3.0", False)
+    member.replica.effects.on_ended(due_ids(member)[0], False)
     assert late.replies == [OK]
     assert len(member.replica.system_machine.outbox) == 1, "the effect stays in the outbox and is tried again"
 
@@ -392,12 +397,13 @@ def test_a_failing_effect_does_not_harm_the_reply() -> None:
 def test_a_reply_waits_for_an_effect_at_most_as_long_as_a_request_may_take() -> None:
     member = Alone(WithEffects())
     late = member.send(Kind.WRITE, [b"LATE", b"a"], [b"LATE", b"b"])
-    member.replica.effects.on_ended("3.0", True)
+    first, second = due_ids(member)
+    member.replica.effects.on_ended(first, True)
     assert late.replies is None, "the reply also waits for the second effect"
     member.advance(member.settings.request_timeout_ms + 1)
     member.tick_parts()
     assert current(late.replies) == [OK, OK]
-    member.replica.effects.on_ended("3.1", True)
+    member.replica.effects.on_ended(second, True)
 
 
 def test_held_replies_are_released_when_the_leader_steps_down() -> None:
@@ -410,10 +416,10 @@ def test_held_replies_are_released_when_the_leader_steps_down() -> None:
 def test_a_durable_effect_stays_until_an_entry_records_its_end() -> None:
     member = Alone(WithEffects())
     member.send(Kind.WRITE, [b"LATE", b"a"])
-    names(member)
-    assert list(member.replica.system_machine.outbox.waiting) == ["3.0"]
-    member.replica.effects.on_ended("3.0", True)
-    assert list(member.replica.system_machine.outbox.waiting) == ["3.0"], (
+    [effect_id] = due_ids(member)
+    assert list(member.replica.system_machine.outbox.waiting) == [effect_id]
+    member.replica.effects.on_ended(effect_id, True)
+    assert list(member.replica.system_machine.outbox.waiting) == [effect_id], (
         "the effect leaves the outbox only when this entry is committed"
     )
     member.run()
@@ -425,8 +431,9 @@ def test_after_a_restart_only_durable_effects_are_due_again() -> None:
     member = Alone(WithEffects())
     member.write(b"PUT", b"a")
     member.send(Kind.WRITE, [b"LATE", b"b"])
+    _, durable_id = due_ids(member)
     member.restart(WithEffects())
-    assert names(member) == [("4.0", (b"b",))]
+    assert names(member) == [(durable_id, (b"b",))]
 
 
 def test_a_member_that_does_not_lead_hands_out_no_effects() -> None:

@@ -28,6 +28,7 @@ OTHER_VALUES = {
     "effects.concurrent_max": "1",
     "effects.outbox_bytes_max": "1048576",
     "effects.outbox_max": "1",
+    "effects.paused": "yes",
     "effects.retry_ms_max": "100",
     "effects.retry_ms_min": "1",
     "effects.timeout_ms": "1",

@@ -395,7 +395,7 @@ def test_an_effect_gets_a_copy_with_all_fields_set(durable):
     (harness := Harness(machine)).call("MOVE")
     assert harness.effects[0].arguments == ([Address()],)
     _, context = write(machine, lambda _: machine.move())
-    (outbox := Outbox()).put_durable(context)
+    (outbox := Outbox()).put_durable(context, FORMAT_0_9)
     for effect in (harness.effects[0], context.effects[0][1], *outbox.waiting.values()):
         assert machine.run_effect(effect, "1")[0].model_dump(exclude_unset=True) == {"city": "Oslo", "floor": 0}
 

@@ -26,8 +26,9 @@ class World:
 
     def __init__(self, seed: int) -> None:
         self.wanted: dict[str, bool] = {}
-        """Id of each effect of a committed entry -> whether it is durable."""
+        """Name of each effect of a committed entry -> whether it is durable."""
         self.executed: Counter[str] = Counter()
+        self.ids: dict[str, str] = {}
         world = self
 
         class Machine(RedisMachine):
@@ -35,8 +36,9 @@ class World:
                 for position, argv in enumerate(commands):
                     if argv and argv[0].lower() in NAMES:
                         durable = (context.index + position) % 2 == 0
-                        world.wanted[f"{context.index}.{len(context.effects)}"] = durable
-                        context.add_effect(position, Effect(name="mail", durable=durable, before_reply=position == 0))
+                        name = f"{context.index}.{len(context.effects)}"
+                        world.wanted[name] = durable
+                        context.add_effect(position, Effect(name=name, durable=durable, before_reply=position == 0))
                 return super().handle_write(context, commands)
 
         scenario = draw_scenario(seed)
@@ -46,7 +48,8 @@ class World:
             member.execute_effect = self.execute
 
     def execute(self, due: Due) -> bool:
-        self.executed[due.id] += 1
+        self.executed[due.effect.name] += 1
+        assert self.ids.setdefault(due.effect.name, due.id) == due.id
         return self.chance.random() < 0.7
 
     def run(self) -> None:
@@ -105,10 +108,11 @@ def test_a_leader_that_forgets_the_outbox_is_found(monkeypatch: pytest.MonkeyPat
 
 
 def test_effects_that_every_member_execute_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_applied = Effects.on_applied
+    take = Effects._take
 
-    def eager(self: Effects, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:
-        return on_applied(self, index, effects, is_own=True)
+    def eager(self: Effects, context: Context, *, is_own: bool) -> dict[int, list[str]]:
+        self._led_term = context.term
+        return take(self, context, is_own=True)
 
-    monkeypatch.setattr(Effects, "on_applied", eager)
+    monkeypatch.setattr(Effects, "_take", eager)
     assert any(map(is_broken, SEEDS))

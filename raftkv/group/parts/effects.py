@@ -3,8 +3,8 @@
 An effect is something that the machine wants done outside once an entry is committed (`machine.interface.Effect`).
 There are two promises::
 
-    plain     At most once. Only the member that has proposed the entry hands the effect out, when it applies the entry
-              as leader of the same term. The proposal is in the memory of one process, and is used up there.
+    plain     At most once. Only the member that has proposed the entry hands the effect out, when it applies the entry.
+              The proposal is in the memory of one process, and is used up there.
     durable   At least once. Every member keeps the effect in the replicated outbox until an entry says that it was
               executed. A leader hands out everything in the outbox, when it begins to lead and later. If it dies in
               between, the next leader executes the effect again, with the same id.
@@ -14,8 +14,7 @@ After a restart, the repeated entries hand out no plain effects, and no effects 
 A reply that has to wait for an effect (`before_reply`) is held here until the effect has ended, well or badly. The
 write is done in any case. The reply waits no longer than the request timeout, and not beyond this leadership.
 
-The ids are "<index>.<number>": the index of the entry, and the number of the effect in it. They are the same on every
-member and in every repeat.
+The IDs are the same on every member and in every repeat (`group/system/outbox.py`).
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ import msgspec
 from raftkv.commands.replies import Reply
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, answer, apart
-from raftkv.group.system.outbox import id_of_effect
-from raftkv.machine.interface import Effect
+from raftkv.group.system.outbox import ids_of_effects
+from raftkv.machine.interface import Context, Effect
 from raftkv.raft.state import Role
 
 DONE_MAX = 1000
@@ -37,10 +36,11 @@ DONE_MAX = 1000
 
 
 class Due(msgspec.Struct, frozen=True):
-    """An effect that has to be executed now."""
+    """An effect that has to be executed now. is_late: it is plain, and the leadership that proposed it has ended."""
 
     id: str
     effect: Effect
+    is_late: bool = False
 
 
 class _Held(msgspec.Struct):
@@ -70,12 +70,13 @@ class Effects(Part):
         self._outbox = group.state.system_machine.outbox
         self._due: list[Due] = []
         self._is_paused = False
-        self._begun: set[str] = set()
+        self._led_term = 0
         self._done: dict[str, None] = {}
         self.held: dict[str, _Held] = {}
         """Id of an effect -> a request whose replies wait for it."""
 
     def on_lead(self) -> None:
+        self._led_term = self.group.node.term
         self._on_leading(True)
 
     def on_role(self, entered: Sequence[Role]) -> None:
@@ -91,36 +92,36 @@ class Effects(Part):
         self.leadership += 1
         self.has_input = True
         self._due = [due for due in self._due if not due.effect.durable]
-        self._begun.clear()
         self._done.clear()
         self.release_all()
         if leading:
             for effect_id, effect in self._outbox.waiting.items():
-                self._hand_out(effect_id, effect)
+                self._hand_out(Due(effect_id, effect))
 
     def on_applied(self, applied: Applied) -> None:
-        context, node = applied.context, self.group.node
-        if context.effects:
-            is_own = applied.is_own and node.role is Role.LEADER and node.term == context.term
-            self._answer(applied.requests, applied.replies, self._take(context.index, context.effects, is_own=is_own))
+        if applied.context.effects:
+            self._answer(applied.requests, applied.replies, self._take(applied.context, is_own=applied.is_own))
             applied.requests = []
 
-    def _take(self, index: int, effects: list[tuple[int, Effect]], *, is_own: bool) -> dict[int, list[str]]:
-        """The entry at `index` has these effects. `is_own`: this member has proposed the entry, and leads in its term.
-        Returns position of a command -> the effects for which its reply has to wait."""
+    def _take(self, context: Context, *, is_own: bool) -> dict[int, list[str]]:
+        """Hand out the effects of an entry. `is_own`: see `Applied`. Returns position of a command -> the effects for
+        which its reply has to wait."""
+        node = self.group.node
+        is_late = node.role is not Role.LEADER or node.term != context.term
+        takes_plain = is_own and (not is_late or context.term == self._led_term)
         awaited: dict[int, list[str]] = {}
-        for number, (position, effect) in enumerate(effects):
-            effect_id = id_of_effect(index, number)
-            if self.leading if effect.durable else is_own:
-                self._hand_out(effect_id, effect)
-                if effect.before_reply:
+        if not (takes_plain or self.leading):
+            return awaited
+        effect_ids = ids_of_effects(context, self.group.state.system_machine.format)
+        for effect_id, (position, effect) in zip(effect_ids, context.effects, strict=True):
+            if self.leading if effect.durable else takes_plain:
+                self._hand_out(Due(effect_id, effect, is_late and not effect.durable))
+                if effect.before_reply and not is_late:
                     awaited.setdefault(position, []).append(effect_id)
         return awaited
 
-    def _hand_out(self, effect_id: str, effect: Effect) -> None:
-        if effect.durable:
-            self._begun.add(effect_id)
-        self._due.append(Due(effect_id, effect))
+    def _hand_out(self, due: Due) -> None:
+        self._due.append(due)
         self.has_input = True
 
     def set_paused(self, is_paused: bool) -> None:
@@ -146,7 +147,7 @@ class Effects(Part):
             held.effect_ids.discard(effect_id)
             if not held.effect_ids:
                 held.answer()
-        if well and effect_id in self._begun:
+        if well and self.leading and effect_id in self._outbox.waiting:
             self._done[effect_id] = None
             self._on_done()
 
@@ -154,6 +155,11 @@ class Effects(Part):
         """Durable effects that were executed and are still in the outbox: as many as fit into one entry."""
         self._done = {effect_id: None for effect_id in self._done if effect_id in self._outbox.waiting}
         return list(itertools.islice(self._done, DONE_MAX))
+
+    @property
+    def unrecorded(self) -> int:
+        """How many durable effects were executed and are still in the outbox."""
+        return sum(effect_id in self._outbox.waiting for effect_id in self._done)
 
     # ---- replies
 

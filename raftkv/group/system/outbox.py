@@ -4,17 +4,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from hashlib import blake2b
 
 import msgspec
 
+from raftkv.group.system.formats import FORMAT_0_10
 from raftkv.machine.interface import Context, Effect
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def id_of_effect(index: int, number: int) -> str:
-    """The id of an effect: the entry that has asked for it, and its place among the effects of this entry."""
-    return f"{index}.{number}"
+def ids_of_effects(context: Context, data_format: int) -> list[str]:
+    """Return the IDs of an entry's effects. `data_format`: the group's format after the entry.
+
+    A restored cluster uses log indexes again. So the numbers count from a hash of the entry's seed and time. The seed
+    itself must stay secret, because it determines the entry's random numbers."""
+    first = 0
+    if data_format >= FORMAT_0_10:
+        first = int.from_bytes(blake2b(b"%d %d" % (context.seed, context.time_ms), digest_size=6).digest())
+    return [f"{context.index}.{first + number}" for number in range(len(context.effects))]
 
 
 class Outbox:
@@ -28,11 +36,11 @@ class Outbox:
     def __len__(self) -> int:
         return len(self.waiting)
 
-    def put_durable(self, context: Context) -> None:
+    def put_durable(self, context: Context, data_format: int) -> None:
         """Add the durable effects that an entry has asked for."""
-        for number, (_, effect) in enumerate(context.effects):
+        for effect_id, (_, effect) in zip(ids_of_effects(context, data_format), context.effects, strict=True):
             if effect.durable:
-                self.put(id_of_effect(context.index, number), effect)
+                self.put(effect_id, effect)
 
     def put(self, effect_id: str, effect: Effect) -> None:
         # The effect is encoded and decoded. Otherwise this member would have a tuple where a restored member has a

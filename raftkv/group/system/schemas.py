@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8, FORMAT_0_9
+from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8, FORMAT_0_9, FORMAT_0_10
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.machine import Machine, declared_machine, wake_all
 from raftkv.machine.declared.recording import apply_schema
@@ -81,6 +81,7 @@ class LoadedSchemas:
         wake_all(machine)  # each new version, option and schema comes with a record
         form = machine._stored_form
         form.has_format_0_9 = record is not None and record.format >= FORMAT_0_9
+        form.has_format_0_10 = record is not None and record.format >= FORMAT_0_10
         if keeps_state:
             apply_schema(machine, _of_machine(record))
         else:
@@ -92,7 +93,8 @@ class LoadedSchemas:
     def assume_recorded(self) -> None:
         """For a trial of the migrations, which follow the record in their entry."""
         if self._declared is not None:
-            self._declared._stored_form.has_format_0_9 = True
+            form = self._declared._stored_form
+            form.has_format_0_9 = form.has_format_0_10 = True
             apply_schema(self._declared, self._next_of_machine)
 
     def check_effects(self, pending: Iterable[Effect]) -> None:

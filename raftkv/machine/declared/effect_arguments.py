@@ -24,7 +24,9 @@ class EffectArguments:
         kinds = {}
         with suppress(NameError, TypeError):  # an annotation that only type checkers can read
             kinds = typing.get_type_hints(method)
-        self.annotations = [kinds.get(name, Any) for name in list(inspect.signature(method).parameters)[1:]]
+        self._name = method.__name__
+        self._parameters = list(inspect.signature(method).parameters.values())[1:]
+        self.annotations = [kinds.get(each.name, Any) for each in self._parameters]
         self.record_types = list(self.annotations)
         self._adapters: dict[int, Adapter] = {}
         self._losses = LossCheck(f"an argument of {method.__name__}")
@@ -32,6 +34,26 @@ class EffectArguments:
             with suppress(NameError, TypeError):  # a write fails only if it passes such a model
                 if (adapter := adapter_for(kind, "value")) is not None:
                     self._adapters[position], self.record_types[position] = adapter, adapter.record_type
+
+    def by_position(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[Any, ...]:
+        """Bind keywords to positions, which is how an effect is stored. Raises TypeError. The texts of `inspect` would
+        depend on the version of Python."""
+        bound, unbound = list(arguments), dict(options)
+        for parameter in self._parameters[len(arguments) :]:
+            if parameter.kind is not parameter.POSITIONAL_OR_KEYWORD or parameter.name == "effect_id":
+                break
+            if parameter.name in unbound:
+                bound.append(unbound.pop(parameter.name))
+            elif parameter.default is parameter.empty:
+                raise TypeError(f"the effect {self._name!r} needs the argument {parameter.name!r}")
+            elif unbound:
+                bound.append(parameter.default)
+        if unbound:
+            raise TypeError(
+                f"the effect {self._name!r} cannot take {min(unbound)!r} by keyword: it is unknown, given twice,"
+                " keyword-only, or set by raftkv"
+            )
+        return tuple(bound)
 
     def to_records(self, arguments: tuple[Any, ...], allows_models: bool) -> tuple[Any, ...]:
         """Return what to encode. Raises TypeError or ValueError."""

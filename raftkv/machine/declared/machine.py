@@ -545,7 +545,14 @@ def _requesting(
 ) -> Callable[..., None]:
     """Return the function that replaces an effect's method: it only requests the effect."""
 
-    def ask(self: Machine, *arguments: Any) -> None:
+    def ask(self: Machine, /, *arguments: Any, **options: Any) -> None:
+        if options:
+            if not self._stored_form.has_format_0_10:
+                # Python's own text, because a handler may have stored it.
+                error = TypeError(f"{ask.__qualname__}() got an unexpected keyword argument {next(iter(options))!r}")
+                error.add_note("Pass the arguments of an effect by position until the upgrade of raftkv is finalized")
+                raise error
+            arguments = parameters().by_position(arguments, options)
         if not self._undo_log.is_open or not isinstance(self.context, Context):
             raise StateError(f"the effect {name!r} was called outside of a write handler")
         if mark.before_reply and self._in_blocking_command:

@@ -74,6 +74,9 @@ class StoredForm:
         self.has_format_0_9 = True
         """Whether a durable effect may take a model. Call `follow` after a change."""
 
+        self.has_format_0_10 = True
+        """Whether the call of an effect may have keyword arguments."""
+
         self.follow(None)
 
     def schema(self, version: int) -> CodeSchema:
