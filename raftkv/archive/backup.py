@@ -24,7 +24,7 @@ from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, mer
 from raftkv.archive.replay import MachineFor, executable_snapshot
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.blocking import BlockingConnection, until_silent
 from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import MemberStatus
 from raftkv.commands.failures import Reason
@@ -238,7 +238,8 @@ def _copy(admin: AdminClient, index: int, path: str, reporter: Reporter) -> Back
 def _take_snapshot(admin: AdminClient, *when: str) -> int:
     try:
         with admin.connect(TIMEOUT_S, as_text=False) as connection:
-            index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=lambda: admin.status(TIMEOUT_S))
+            look = until_silent(lambda: admin.connect(TIMEOUT_S))
+            index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=look)
     except CommandError as error:
         if reason_of(error) is not Reason.SNAPSHOT_FAILED:
             raise

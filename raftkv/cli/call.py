@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import typer
 
-from raftkv.client.blocking import BlockingConnection
-from raftkv.errors import OutcomeUnknown, RaftkvError
+from raftkv.client.blocking import BlockingConnection, until_silent
+from raftkv.errors import OutcomeUnknown
 
 TIMEOUT_S = 10.0
 
@@ -19,15 +19,9 @@ def call(words: list[str], address: str, password: str) -> None:
     def connect() -> BlockingConnection:
         return BlockingConnection(address, TIMEOUT_S, password, as_text=False)
 
-    def check_member() -> None:
-        try:
-            connect().close()
-        except RaftkvError as error:
-            raise OutcomeUnknown(str(error)) from error
-
     with connect() as connection:
         try:
-            reply = connection.call_patiently(*map(os.fsencode, words), look=check_member)
+            reply = connection.call_patiently(*map(os.fsencode, words), look=until_silent(connect))
         except OutcomeUnknown as error:
             raise OutcomeUnknown(f"{error}. The command may have been executed: check before you retry") from error
     for line in _lines(reply):

@@ -10,15 +10,19 @@ from typing import Any, Self
 
 import hiredis
 
-from raftkv.client.protocol import ClientProtocol, Lost, NotSent, hello, reply_error, user_of_variables
+from raftkv.client.protocol import ClientProtocol, Lost, NotSent, Unreachable, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables, why_refused
 from raftkv.errors import RaftkvError, YourFault
+from raftkv.portable.sockets import set_keepalive, set_user_timeout
 from raftkv.settings import split_address
 
 RECEIVE_BYTES = 1 << 20
 LOOK_S = 0.5
 TIMED_OUT = "timed out"
-"""The reason of `Unreachable` when a member took the command, and sent nothing for too long."""
+"""The reason of `Unreachable` when a member sent nothing for too long."""
+
+UNREACHABLE_S = 10
+"""A patient call ends if the member's machine acknowledges nothing for this long."""
 
 
 class BlockingConnection:
@@ -42,6 +46,8 @@ class BlockingConnection:
             raise NotSent(address, f"no TLS: {why_refused(error)}") from error
         except ValueError as error:
             raise YourFault(str(error)) from error
+        except TimeoutError as error:
+            raise NotSent(address, TIMED_OUT) from error
         except OSError as error:
             raise NotSent(address, error.strerror or str(error)) from error
         try:
@@ -60,8 +66,10 @@ class BlockingConnection:
 
     def call_patiently(self, *args: str | bytes, look: Callable[[], object]) -> Any:
         """The same for a command that may take any time. While no reply comes, `look` is called every `LOOK_S`. It ends
-        the call by raising an exception: otherwise nobody would notice a member that is gone without having closed the
-        connection."""
+        the call by raising an exception: otherwise nobody would notice a member that is frozen. TCP keepalive notices
+        a machine that is unreachable or has rebooted."""
+        set_keepalive(self._socket, UNREACHABLE_S // 2, interval_s=2)
+        set_user_timeout(self._socket, 1000 * UNREACHABLE_S)
         return self._call(args, LOOK_S, look)
 
     def monitor(self, is_over: Callable[[], bool]) -> Iterator[bytes]:
@@ -113,3 +121,23 @@ class BlockingConnection:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def until_silent(connect: Callable[[], BlockingConnection]) -> Callable[[], None]:
+    """Return a `look` for `call_patiently` that raises Lost if the member does not answer a second connection in time.
+
+    A member that refuses or closes that connection may still reply on the first. It does so while it stops, has too
+    many clients, or executes RAFT.CLUSTER INIT or a change of the password."""
+    silence: Unreachable | None = None
+
+    def look() -> None:
+        nonlocal silence
+        if silence is not None:  # only at the next call, because the reply may have arrived meanwhile
+            raise Lost(silence.address, silence.reason, [])
+        try:
+            connect().close()
+        except RaftkvError as error:
+            if isinstance(error, Unreachable) and error.reason == TIMED_OUT:
+                silence = error
+
+    return look

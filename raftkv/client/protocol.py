@@ -31,6 +31,7 @@ class Unreachable(RaftkvError):
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(f"{address}: {reason}")
+        self.address = address
         self.reason = reason
 
 

@@ -38,16 +38,45 @@ def test_a_failed_command_is_not_retried(reply, family):
         assert isinstance(call(address, "INCR", "k").exception, family)
 
 
-def test_the_outcome_is_unknown_if_the_member_fails_while_the_command_waits(monkeypatch):
+@pytest.fixture
+def is_over(monkeypatch):
     monkeypatch.setattr(blocking, "LOOK_S", 0.001)
-    is_over = threading.Event()
+    return threading.Event()
 
-    def hang(_command):
-        is_over.wait(TIMEOUT_S)
-        return GONE
 
-    with member({"HELLO": in_turn(HELLO, HELLO, Exception("LOADING")), "BLPOP": hang}) as address:
+def after(event, reply):
+    return lambda _command: event.wait(TIMEOUT_S) and reply
+
+
+def by_connection(*handlers):
+    next_handler = in_turn(*handlers)
+    return lambda command: next_handler(command)(command)
+
+
+@pytest.mark.parametrize("refusal", [GONE, Exception("ERR max number of clients reached"), Exception("WRONGPASS no")])
+def test_a_call_outlives_its_second_connection(is_over, refusal):
+    hello = by_connection(in_turn(HELLO), in_turn(refusal), lambda _command: is_over.set() or refusal)
+    with member({"HELLO": hello, "RAFT.CLUSTER": after(is_over, "OK")}) as address:
+        result = call(address, "RAFT.CLUSTER", "INIT")
+        is_over.set()
+    assert (result.exit_code, result.stdout) == (0, "OK\n")
+
+
+def test_the_outcome_is_unknown_if_the_member_freezes_while_the_command_waits(is_over, monkeypatch):
+    monkeypatch.setattr("raftkv.cli.call.TIMEOUT_S", 1.0)
+    hang = after(is_over, GONE)
+    with member({"HELLO": by_connection(in_turn(HELLO), hang), "BLPOP": hang}) as address:
         error = call(address, "BLPOP", "k", "0").exception
         is_over.set()
     assert isinstance(error, OutcomeUnknown)
-    assert "LOADING" in str(error)
+    assert "timed out. The command may have been executed" in str(error)
+
+
+def test_a_reply_counts_that_arrives_while_the_second_connection_is_silent(is_over, monkeypatch):
+    monkeypatch.setattr("raftkv.cli.call.TIMEOUT_S", 1.0)
+    is_checked = threading.Event()
+    hello = by_connection(in_turn(HELLO), lambda command: is_checked.set() or after(is_over, GONE)(command))
+    with member({"HELLO": hello, "BLPOP": after(is_checked, "job")}) as address:
+        result = call(address, "BLPOP", "k", "0")
+        is_over.set()
+    assert result.stdout == "job\n"

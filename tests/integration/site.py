@@ -226,7 +226,8 @@ class Site:
         for machine in self.machines:
             self.start_new_member(machine)
         _, init, _, create_user = production("Create the cluster").blocks
-        self.repeat(f"{init.strip()} || true", "^OK|already belongs")  # an attempt without a reply may take effect
+        self.repeat(init.replace("RAFT.CLUSTER INIT", "PING"))  # until the member has started
+        self.run(init)
         self.wait_healthy()
         self.run(create_user)
         if "10.0.0.10:6379" not in self.replaced:
