@@ -78,13 +78,13 @@ DRIVING = (
 LINKING = "on_link_up on_link_down on_message on_synced"
 REPLICA_NAMES = {
     "frontend": "router keys machine_view status commands applied leads leader_id memory_is_full snapshots"
-    " trigger_election groups moment_snapshots on_script_messages lagging backlog",
+    " trigger_election groups moment_snapshots on_script_messages shedding lagging backlog",
     "web": "status snapshots groups",
     "server": f"{LINKING} on_wall_clock apply close applied leads leader_id machine_view meter node snapshots"
     " applier effects recorder trigger_election groups wind_down",
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups"
-    " machine_config housekeeping status consistency write_pace recorder awake_parts batches",
+    " machine_config housekeeping status consistency write_pace recorder awake_parts batches shedding",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
     " status state groups users admission eviction moment_snapshots on_script_messages follow_settings",
 }

@@ -149,6 +149,16 @@ SHED: Final = _define(
     "TRYAGAIN The server is overloaded, and this connection's input has ended: the command was not carried out. Keep"
     " the connection open until all replies have arrived",
 )
+SHED_AS_OLD: Final = _define(
+    Reason.OVERLOADED,
+    "TRYAGAIN The command was delayed, and this connection's input has ended: it was not executed. Keep the connection"
+    " open until all replies have arrived",
+)
+NOT_ADMITTED: Final = _define(
+    Reason.OVERLOADED,
+    "TRYAGAIN The server is overloaded, and this connection's input has ended: its commands were not executed. Keep the"
+    " connection open until all replies have arrived",
+)
 VIEW_LOADING: Final = _define(
     Reason.LIMIT, "LOADING '{name}' is still being built after {timeout_ms:d} ms; nothing was read, try again later"
 )

@@ -36,6 +36,7 @@ class ClientPort:
         self._handshakes = TlsHandshakes(
             frontend.event_loop, self._on_encrypted, self._on_handshake_failed, clients_max(frontend.settings)
         )
+        frontend.accept_queue.handshakes_are_backed_up = self._handshakes.are_backed_up
         frontend.on_tls_client = self._on_tls_client
         frontend.procedures.peers.serve = partial(peer_call_server.serve, frontend)
         frontend.procedures.start_timers = ViewTimers(frontend).start
@@ -60,7 +61,14 @@ class ClientPort:
     # ---- new clients
 
     def accept(self, sock: socket.socket, address: str, local_address: str) -> None:
-        """Serve the client of a new connection, or refuse it with an error."""
+        """Serve the client of a new connection, or refuse it with an error. In an overload, it may have to wait."""
+        queue = self._frontend.accept_queue
+        if queue.admits_at_once() or self._is_full(sock):
+            self._admit(sock, address, local_address)
+        else:
+            queue.add(sock, partial(self._admit, sock, address, local_address))
+
+    def _admit(self, sock: socket.socket, address: str, local_address: str) -> None:
         frontend = self._frontend
         refusal = self._refusal(sock, address)
         context = frontend.certificates.for_clients
@@ -88,10 +96,15 @@ class ClientPort:
         client.log_in(account)
         client.read_at_once()
 
+    def _is_full(self, sock: socket.socket | TlsSocket) -> bool:
+        frontend = self._frontend
+        count = len(frontend.clients) + len(frontend.accept_queue.waiting)
+        return count >= clients_max(frontend.settings) or is_reserved(sock.fileno())
+
     def _refusal(self, sock: socket.socket | TlsSocket, address: str) -> Error | None:
         """Why the client at `address` is not served. None: it is."""
         frontend = self._frontend
-        if len(frontend.clients) >= clients_max(frontend.settings) or is_reserved(sock.fileno()):
+        if self._is_full(sock):
             return TOO_MANY_CLIENTS
         # A CA that the operator trusts has signed a client's certificate, so such a client is authenticated.
         is_known = isinstance(sock, TlsSocket) and bool(sock.certificate)
@@ -137,6 +150,7 @@ class ClientPort:
         self._frontend.stats.connections -= 1  # it is counted again
         assert isinstance(client.sock, socket.socket)
         sock = socket.socket(fileno=client.sock.detach())
+        client.is_unanswered = True
         client.close("uses TLS")
         self._handshakes.begin(Newcomer(sock, context, client.address, client.local_address, received))
 
@@ -152,11 +166,13 @@ class ClientPort:
             refusal = self._refusal(newcomer.sock, newcomer.address)
             return self._refuse(newcomer.sock, newcomer.address, refusal or ONLY_TLS)
         newcomer.sock.close()
+        self._frontend.accept_queue.on_left(newcomer.waited_ms)
         self._frontend.stats.rejected_connections += 1
         return self._frontend.complain("tls_handshake_failed", newcomer.address, reason=why_failed(error))
 
     def close(self) -> None:
-        """Close the sockets that do not belong to the event loop: those in a TLS handshake, and those that linger."""
+        """Close the sockets without a client: those that are queued, in a TLS handshake, or lingering."""
+        self._frontend.accept_queue.close()
         self._handshakes.close()
         self._frontend.stopping.lingering.close()
 

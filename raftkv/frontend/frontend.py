@@ -28,6 +28,7 @@ from raftkv.frontend.huge_replies import HugeReplySender, kept_bytes, pieces_of
 from raftkv.frontend.member_reports import MemberReports
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.part import FrontendPart
+from raftkv.frontend.parts.accept_queue import AcceptQueue
 from raftkv.frontend.parts.audit import Audit, AuditedCommand
 from raftkv.frontend.parts.blocking.clients import BlockedClients, WaitingClient
 from raftkv.frontend.parts.blocking.first_tries import FirstTries
@@ -158,6 +159,7 @@ class Frontend(Member):
         self.polling = Polling(self)
         self.stopping = Stopping(self, self.clients)
         self.limits = Limits(self, self.clients, self.stats)
+        self.accept_queue = AcceptQueue(self, self.stats)
         self.parts: tuple[FrontendPart[ClientState], ...] = (
             self.stats,
             ServerCron(self, self.shared),  # early: the others work by the newest settings
@@ -177,6 +179,7 @@ class Frontend(Member):
             self.watch_recovery,
             self.copies,
             self.procedures,
+            self.accept_queue,
             self.polling,  # late: the replies depend on what the others have done in this tick
             self.stopping,  # closes the clients that the others have answered
             self.limits,  # last: counts the memory of all that the others have sent
@@ -294,6 +297,7 @@ class ClientState(Transport, ABC):
         "hidden_replies",
         "huge_reply",
         "id",
+        "is_unanswered",
         "last_active_ms",
         "last_command",
         "library",
@@ -351,6 +355,9 @@ class ClientState(Transport, ABC):
         self.authenticated = self.account.admits_all
         self.audited: AuditedCommand | None = None
         """The command that is answered later, if the audit trail shows its outcome."""
+
+        self.is_unanswered = False
+        """Whether the connection ends before its last reply, so that `AcceptQueue` admits no other in its place."""
 
         self.hidden_replies = 0
         """How many of the next replies the client does not want to see (CLIENT REPLY), or ALL_REPLIES."""

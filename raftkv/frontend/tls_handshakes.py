@@ -19,13 +19,13 @@ import ssl
 import threading
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Final
 
 from raftkv.net.event_loop import EventLoop, Waker
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
-from raftkv.portable.polling import ARRIVED, WakeupFd, new_poller
+from raftkv.portable.polling import ARRIVED, WakeupFd, has_ended, new_poller
 from raftkv.runtime import clock
 
 HANDSHAKES_MAX: Final = 4096
@@ -41,6 +41,9 @@ EVENTS_AT_ONCE: Final = 16
 REST_MS_MIN: Final = 5
 """After more work than this without a pause, the thread rests."""
 
+BACKED_UP_MS: Final = 200
+"""Handshakes are backed up if the thread has not caught up with them for this long (`parts/accept_queue.py`)."""
+
 
 @dataclass(slots=True, eq=False)
 class Newcomer:
@@ -54,8 +57,13 @@ class Newcomer:
     address: str
     local_address: str
     received: bytes = b""
+    since_ms: int = field(default_factory=clock.now_ms)
     due_ms: int = 0
     tls: TlsSocket | None = None
+
+    @property
+    def waited_ms(self) -> int:
+        return clock.now_ms() - self.since_ms
 
     def go_on(self) -> int:
         """Do the next part of the handshake. Returns what `TlsSocket.shake_hands` returns. Raises OSError, and
@@ -67,6 +75,8 @@ class Newcomer:
                 raise ConnectionResetError(None, "closed before the handshake")
             if first != HANDSHAKE_BYTE:
                 raise SpeaksPlain
+            if has_ended(self.sock.fileno()):  # it has timed out, and its handshake would delay those that still wait
+                raise ConnectionResetError(None, "closed before the handshake")
             self.tls = TlsSocket(self.sock, self.context, server_side=True, received=self.received)
         return self.tls.shake_hands()
 
@@ -102,6 +112,12 @@ class TlsHandshakes:
         self._thread: threading.Thread | None = None
         self._in_progress: dict[int, Newcomer] = {}
         """Descriptor -> client, the oldest first. Only the thread uses it."""
+
+        self._busy_since_ms: int | None = None
+
+    def are_backed_up(self) -> bool:
+        since_ms = self._busy_since_ms
+        return since_ms is not None and clock.now_ms() - since_ms >= BACKED_UP_MS
 
     def begin(self, newcomer: Newcomer) -> None:
         if self._new.qsize() >= self._waiting_max:
@@ -143,8 +159,10 @@ class TlsHandshakes:
             events = self._poller.poll(0, EVENTS_AT_ONCE)
             if not events:
                 rested_ms = clock.computed_ms()
+                self._busy_since_ms = None
                 events = self._poller.poll(LOOK_INTERVAL_S, EVENTS_AT_ONCE)
             now_ms = clock.now_ms()
+            self._busy_since_ms = self._busy_since_ms or now_ms
             for fd, _ in events:
                 if fd == self._wakeup.fd:
                     if not self._take_new(now_ms):

@@ -19,6 +19,7 @@ import msgspec
 
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
+from raftkv.group.abandoned import OldWrites
 from raftkv.group.admission import Admission
 from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.events import Event
@@ -74,6 +75,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     moments: MomentClock
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
     entry_limit: EntryLimit = msgspec.field(default_factory=EntryLimit)
+    old_writes: OldWrites = msgspec.field(default_factory=OldWrites)
     events: list[Event] = []
     parts: list[Part] = []
     awake: dict[Part, None] = {}
@@ -119,6 +121,10 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         node = self.node
         stays = member in node.membership.voters or member in node.membership.learners
         return stays and member not in self.lagging and member not in node.behind and not node.has_full_window(member)
+
+    def without_old_writes(self, requests: list[Request]) -> list[Request]:
+        """See `OldWrites.shed_from`."""
+        return self.old_writes.shed_from(requests, self.state.time.read_clock())
 
     def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
         """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""

@@ -180,10 +180,12 @@ class Route(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
     share: a digest of the slots that its group must own. Empty: its keys decide.
     stands_for: the client's request, if permissions cannot be checked by the commands of this one.
+    may_be_shed: whether it has whole commands of the client, so that refusing it leaves none half done.
     """
 
     share: bytes = b""
     stands_for: Request | None = None
+    may_be_shed: bool = False
 
 
 class Request(msgspec.Struct, gc=False, eq=False):

@@ -13,7 +13,7 @@ from itertools import chain, groupby
 from typing import Final
 
 from raftkv.commands.command import READ, WRITE
-from raftkv.commands.failures import EARLIER_FAILED
+from raftkv.commands.failures import EARLIER_FAILED, SHED, SHED_AS_OLD
 from raftkv.commands.replies import Reply
 from raftkv.group.deferral import give_replies
 from raftkv.group.request import Request, apart, names_of
@@ -98,13 +98,14 @@ def _joinable_databases(request: Request, alone: set[int], keys: CommandKeys) ->
 def in_order(request: Request, stops: list[int], keys: CommandKeys) -> Plan[None]:
     """Send each part when the one before is answered, and not at all if that one may not have been executed. So nobody
     sees a later command without the earlier ones. The error of an executed command ends nothing, as in Redis. Nor does
-    a failed read, which has no effect that could come late."""
+    a failed read, which has no effect that could come late, unless it was shed."""
     replies: list[Reply] = []
     for stop in stops:
-        part = step_of(request, Step(), len(replies), stop)
+        part = step_of(request, Step(may_be_shed=True), len(replies), stop)
         part.size_bytes = max(part.size_bytes, sum(map(len, chain(*part.commands))))  # it may have the long value
         replies += (yield {stop: part})[stop]
-        if unavailability_in(replies[-1]) and not _only_reads(part, keys):
+        failure = unavailability_in(replies[-1])
+        if failure and (failure in (SHED, SHED_AS_OLD) or not _only_reads(part, keys)):
             break
     unsent = len(request.commands) - len(replies)
     give_replies(request.responder, replies + [EARLIER_FAILED] * unsent)

@@ -206,7 +206,7 @@ class RemoteGroup:
             and self._users.index >= self._users_needed
         ):
             context, leader_sync = self.context, self._sync_receiver.leader_sync
-            requests = context.admission.admit_for(leader_id, pending.take_all())
+            requests = context.admission.admit_for(leader_id, context.without_old_writes(pending.take_all()))
             now_ms, weight_max = context.node.now_ms, context.settings.entry_bytes_max
             for message in self.forwarder.forward(
                 requests, leader_id, leader_sync, now_ms, weight_max, wants_replies=False, received=self.applied

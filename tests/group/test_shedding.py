@@ -1,43 +1,20 @@
 """Which queued requests an overloaded leader refuses. Member 1 leads, 2 follows, and 4 is in another shard."""
 
 import socket
-from contextlib import contextmanager
 
 import pytest
 
 from raftkv.commands.failures import OVERLOADED, SHED
 from raftkv.commands.replies import OK
 from raftkv.frontend.health_watch import own_report
-from raftkv.group.proposer import Proposer
 from raftkv.raft.messages import AppendReply
 from raftkv.wire.peer import ABANDONED_PROTOCOL, Forward, ForwardsAbandoned
+from tests.support.overload import queueing, send_and_leave, work
 
 
 @pytest.fixture
 def cluster(make_cluster):
     return make_cluster(voters=3, client_turn_commands_max="3")
-
-
-@contextmanager
-def queueing(cluster):
-    """Writes wait at the leader, as if others filled every entry."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Proposer, "has_room", False)
-        yield
-        cluster.advance(400)
-    cluster.advance(100)
-
-
-def work(cluster, ms, at=1):
-    """Let the member's meter see commands that took so long."""
-    meter = cluster.replicas[at].meter
-    outer, began_ns = meter.begin()
-    meter.end((outer, began_ns - ms * 1_000_000), [])
-
-
-def send_and_leave(client, *lines):
-    client.send(*(line.encode().split() for line in lines))
-    client._socket.shutdown(socket.SHUT_WR)
 
 
 @pytest.mark.parametrize("at", [1, 2, 4])

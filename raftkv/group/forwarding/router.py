@@ -113,6 +113,7 @@ class Router(Part):
         if leader_id is None or not may_ask or not self._sync_receiver.is_current:
             pending.requeue(mine)
             return
+        mine = group.without_old_writes(mine)
         if group.entry_limit.weight:
             mine = group.entry_limit.split(mine)
         mine = group.admission.admit_for(leader_id, mine)

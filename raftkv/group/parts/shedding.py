@@ -12,29 +12,55 @@ times out by this measure. `timeouts.py` would excuse all the time that the lead
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final
 
+from raftkv.commands.command import ADMIN
 from raftkv.commands.failures import OVERLOADED
 from raftkv.group.abandoned import SHED_AFTER_MS, has_left, is_abandoned, shed
+from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
+from raftkv.group.proposer import Proposals
 from raftkv.group.request import Request, RequestBatch, apart
 from raftkv.raft.state import Role
 from raftkv.wire.peer import ForwardsAbandoned
 
 NS_PER_MS: Final = 1_000_000
 
+BACKED_UP_MS: Final = 100
+
 
 class Shedding(Part):
-    def __init__(self, group: ReplicaContext, follower_reads: RequestBatch) -> None:
+    def __init__(
+        self, group: ReplicaContext, follower_reads: RequestBatch, forwarder: Forwarder, proposals: Proposals
+    ) -> None:
         super().__init__(group)
+        self._forwarder = forwarder
+        self._proposals = proposals
         self._follower_reads = follower_reads
         self._meter = group.state.meter
         self._elected_ns = 0
         """`Meter.work_ns` at the end of the last election."""
 
         self.on_settings()
+
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether a request has waited behind `BACKED_UP_MS` of other commands, here or at the leader."""
+        return any(self._waited_ms(request) >= BACKED_UP_MS for request in self._oldest_requests())
+
+    def _oldest_requests(self) -> Iterator[Request]:
+        pending = self.group.pending
+        forwarded = (each.requests[0] for each in self._forwarder.in_flight.values() if each.message.kind != ADMIN)
+        proposed = (request for each in self._proposals.waiting for request in each.requests)
+        for queue in (pending.writes, pending.reads, self._follower_reads, forwarded, proposed):
+            yield from islice(queue, 1)
+
+    def on_resumed(self, now_ms: int) -> None:
+        """See `OldWrites.on_resumed`."""
+        self.group.old_writes.on_resumed(now_ms)
 
     def on_settings(self) -> None:
         """One long script is no overload, so it alone makes no request time out."""
@@ -54,6 +80,8 @@ class Shedding(Part):
 
     def on_lead(self) -> None:
         self._elected_ns = self._meter.work_ns
+        writes = self.group.pending.writes
+        writes.add_all(self.group.without_old_writes(writes.take_all()))
 
     def on_tick(self, tick: Tick) -> None:
         group = self.group
@@ -80,11 +108,14 @@ class Shedding(Part):
             else:
                 shed(request)
 
-    def _is_due(self, request: Request) -> bool:
-        """Whether to refuse the request, or the commands of some of its clients."""
+    def _waited_ms(self, request: Request) -> int:
         if request.since_work_ns is None:  # the request has come back from another shard
             request.since_work_ns = self._meter.work_ns
-        waited_ms = (self._meter.work_ns - max(request.since_work_ns, self._elected_ns)) // NS_PER_MS
+        return (self._meter.work_ns - max(request.since_work_ns, self._elected_ns)) // NS_PER_MS
+
+    def _is_due(self, request: Request) -> bool:
+        """Whether to refuse the request, or the commands of some of its clients."""
+        waited_ms = self._waited_ms(request)
         if waited_ms < SHED_AFTER_MS or request.route is not None:
             return False
         if not isinstance(request.responder, RemoteResponder):

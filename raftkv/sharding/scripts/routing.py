@@ -141,7 +141,7 @@ class ScriptRouting:
         publishers = self._publishers(request, calls, rewrite) if is_new else []
         wrapped = {call: returning_messages(rewrite.commands.get(call, call.command)) for call in publishers}
         ready = with_commands(request, rewrite.commands | wrapped)
-        route = replace(request.route or Step(), stands_for=request.original)
+        route = replace(request.route or Step(may_be_shed=True), stands_for=request.original)
         if ready.size_bytes > max(request.size_bytes, routes.group.settings.message_bytes_max):
             give_replies(request.responder, [TOO_LARGE] * len(request.commands))
         elif is_new and (publishers or any(call.name in _COMPLETED_HERE for call in calls)):
@@ -166,7 +166,7 @@ class ScriptRouting:
         self, request: Request, calls: list[ScriptCall], rewrite: Rewrite, publishers: list[ScriptCall]
     ) -> Plan[None]:
         generation = self._store.generation
-        replies = Replies((yield {0: step_of(request, Step())})[0], calls)
+        replies = Replies((yield {0: step_of(request, Step(may_be_shed=True))})[0], calls)
         if messages := take_messages(replies, publishers):
             self.publish(messages)
         executed = [call for call in calls if not replies.is_aborted(call) and not unavailability_in(replies[call])]

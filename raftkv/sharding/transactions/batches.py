@@ -140,7 +140,7 @@ class Batches:
         for lane in [*filter(self._is_ready, self._lanes)]:
             expected = self._expected.pop(lane, _ANY_CLIENT)
             self._paces[lane.takes_locks].was_in_vain |= _clients_of(self._lanes[lane]) < expected.clients
-            if requests := self._with_leaders(lane, self._take_batch(lane)):
+            if requests := self._with_leaders(lane, self._without_old_writes(self._take_batch(lane))):
                 self._send(lane, requests)
 
     def _on_over(self, lane: _Lane, batch: ReadBatch | WriteBatch, answered: int) -> None:
@@ -166,6 +166,17 @@ class Batches:
         if count < len(requests):
             self._lanes[lane] = requests[count:]
         return requests[:count]
+
+    def _without_old_writes(self, requests: list[SplitRequest]) -> list[SplitRequest]:
+        """If only some clients of a request are shed, the others are routed again."""
+        split = {each.request: each for each in requests}
+        kept = []
+        for request in self._group.without_old_writes(list(split)):
+            if request in split:
+                kept.append(split[request])
+            else:
+                self._routes.start(request)
+        return kept
 
     def _with_leaders(self, lane: _Lane, requests: list[SplitRequest]) -> list[SplitRequest]:
         """Return the requests whose groups all have a leader, and take care of the others."""
