@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -191,10 +192,8 @@ def test_restoring_says_how_to_start(tmp_path: Path, content: bytes) -> None:
     lines = run("restore", file, "--id", "2", "--data", tmp_path / "two", "--members", table).output.splitlines()
     assert lines[0].startswith(f"{tmp_path}/two: member 2 of the new cluster ")
     assert lines[0].endswith("with the data as of entry 7")
-    assert (
-        lines[1]
-        == f"start it: raftkv serve --id 2 --data {tmp_path}/two --port 7002 --peer-port 8002 --members {table}"
-    )
+    data = shlex.quote(f"{tmp_path}/two")
+    assert lines[1] == f"start it: raftkv serve --id 2 --data {data} --port 7002 --peer-port 8002 --members {table}"
     assert "--peer-secret-file" in lines[2]
     alone = run("restore", file, "--data", tmp_path / "alone", "--peer-port", "8111", "--cluster-id", "mine").output
     assert "member 1 of the new cluster mine" in alone
