@@ -24,7 +24,7 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.network import Network
-from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.scenario import FAILOVERS, Scenario
 from raftkv.testing.simulator.schedule import Schedule
 
 
@@ -271,11 +271,18 @@ class Faults:
         return self._random.choice((50_000, 300_000, 1_000_000, 3_000_000))
 
     def apply_slowly(self) -> None:
-        """Let a member fall seconds behind. A leader would only slow down its clients."""
+        """Let a member fall seconds behind, and then depose its leader. A slow leader would only delay clients."""
         followers = [member for member in self._members.values() if not member.leads]
         member = self._random.choice(followers) if followers else self._any()
-        member.entry_us = self._random.choice((60_000, 120_000, 250_000))
+        member.entry_us = self._random.choice((100_000, 250_000, 500_000))
         self._schedule.after(4_000_000 + self._seconds_us(), setattr, member, "entry_us", 0)
+        self._depose_when_behind(member)
+
+    def _depose_when_behind(self, member: SimulatedMember) -> None:
+        if member.replica is not None and member.replica.node.is_behind:
+            self.start_one_of(FAILOVERS)
+        elif member.entry_us:
+            self._schedule.after(500_000, self._depose_when_behind, member)
 
     def campaign(self) -> None:
         self._any().campaign()

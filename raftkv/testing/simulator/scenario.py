@@ -250,10 +250,12 @@ def _with_backlogs(scenario: Scenario) -> Scenario:
     """The run is long and calm enough for a backlog to grow, and then to meet a change of the leader."""
     return msgspec.structs.replace(
         scenario,
-        faults=scenario.faults | {"apply_slowly": 3, "crash_leader": 6, "transfer_leader": 6},
-        fault_interval_ms=(500, 3000),
-        duration_ms=10_000,
-        think_us=(10_000, 200_000),
+        faults=scenario.faults | {"apply_slowly": 3},
+        fault_interval_ms=(1500, 4000),
+        duration_ms=8000,
+        tick_ms=40,
+        think_us=(20_000, 400_000),
+        operator_pause_us=(100_000, 1_000_000),
     )
 
 
