@@ -131,7 +131,9 @@ class WaitingCall(EmbeddedCall):
         if self._frontend.is_stopping:
             self.close("stopping")
         else:
-            self.fail(NotDone("the disk of this member is full or stalled; the call has taken nothing"))
+            self.fail(
+                NotDone("the disk of this member is full or stalled, or it is behind; the call has taken nothing")
+            )
 
     def close(self, reason: str) -> None:
         self.fail(ServerStopped(f"the member is {reason}; the call has taken nothing"))

@@ -393,6 +393,8 @@ class ClientConnection(LingeringConnection):
             self.pipeline_bytes = 0
         if self.closed:
             return
+        if self.is_dismissed:
+            self.close_when_sent = True
         if data or self.close_when_sent:
             self.send_soon(data)
         if self.tracking is not None:

@@ -46,6 +46,7 @@ from raftkv.frontend.parts.pubsub.subscriptions import Subscriptions
 from raftkv.frontend.parts.staleness import Staleness
 from raftkv.frontend.parts.statistics import Stats
 from raftkv.frontend.parts.stopping import Stopping
+from raftkv.frontend.parts.stranded import StrandedClients
 from raftkv.frontend.parts.top_keys import TopKeys
 from raftkv.frontend.parts.tracking import Tracking, TrackingTable
 from raftkv.frontend.parts.usage import Usage
@@ -157,6 +158,7 @@ class Frontend(Member):
         self.copies = RdbCopies(self)
         self.procedures = Procedures(self)
         self.polling = Polling(self)
+        self.stranded = StrandedClients(self, self.clients)
         self.stopping = Stopping(self, self.clients)
         self.limits = Limits(self, self.clients, self.stats)
         self.accept_queue = AcceptQueue(self, self.stats)
@@ -181,6 +183,7 @@ class Frontend(Member):
             self.procedures,
             self.accept_queue,
             self.polling,  # late: the replies depend on what the others have done in this tick
+            self.stranded,
             self.stopping,  # closes the clients that the others have answered
             self.limits,  # last: counts the memory of all that the others have sent
         )
@@ -297,6 +300,7 @@ class ClientState(Transport, ABC):
         "hidden_replies",
         "huge_reply",
         "id",
+        "is_dismissed",
         "is_unanswered",
         "last_active_ms",
         "last_command",
@@ -391,6 +395,9 @@ class ClientState(Transport, ABC):
 
         self.busy = False
         """Whether a command is in flight. The client's next commands wait until this one is answered."""
+
+        self.is_dismissed = False
+        """Whether the connection ends after the replies to the commands in flight (`parts/stranded.py`)."""
 
         self.waiting: WaitingClient | None = None
         """Not None while the client waits for a key."""

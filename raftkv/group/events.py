@@ -183,6 +183,12 @@ class DowntimeAssumed(msgspec.Struct, frozen=True, gc=False):
     duration_ms: int
 
 
+class UsersOutdated(msgspec.Struct, frozen=True):
+    """Commands of these clients have failed, because this member lacks the newest change of users."""
+
+    clients: tuple[object, ...]
+
+
 class ChosenForBackups(msgspec.Struct, frozen=True, gc=False):
     """This member writes the archive from now on (`parts/backups.py`)."""
 
@@ -204,6 +210,7 @@ Event = (
     | MembersChanged
     | PeerConnected
     | SettingsChanged
+    | UsersOutdated
     | ClientServed
     | WaitEnded
     | WaitLost

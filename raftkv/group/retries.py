@@ -10,17 +10,19 @@ from collections.abc import Callable
 from raftkv.commands.command import READ
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_QUORUM, RIGHTS_CHANGED
 from raftkv.group.part import ReplicaContext
+from raftkv.group.parts.users import UserChanges
 from raftkv.group.request import Request, apart, by_age
 from raftkv.group.timeouts import Timeouts
 
 
 class Retries:
-    def __init__(self, group: ReplicaContext, timeouts: Timeouts) -> None:
+    def __init__(self, group: ReplicaContext, timeouts: Timeouts, users: UserChanges) -> None:
         self.is_still_allowed: Callable[[Request], bool] = lambda _: True
         """Whether the senders of a request may still send its commands. The front end provides it."""
 
         self._group = group
         self._timeouts = timeouts
+        self._users = users
 
     def is_allowed(self, request: Request) -> bool:
         return self.is_still_allowed(request.original)
@@ -31,7 +33,10 @@ class Retries:
         group.ask_turn()
         late, requests = by_age(requests, group.node.now_ms - self._timeouts.patience_ms)
         for request in late:
-            request.responder.on_not_done((refused_by or group).named(NO_QUORUM))
+            if self._users.are_outdated and not request.responder.remote:  # as after the steps of a cross-shard write
+                self._users.refuse(request)
+            else:
+                request.responder.on_not_done((refused_by or group).named(NO_QUORUM))
         for request in requests:
             if request.responder.remote:
                 request.responder.on_not_done(LEADERSHIP_LOST)  # its own member retries

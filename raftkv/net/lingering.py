@@ -22,6 +22,9 @@ from raftkv.portable.sockets import unacknowledged_bytes
 IDLE_MS: Final = 100
 """A client counts as idle if it has sent nothing for this long, and all its commands are answered."""
 
+LINGER_MS_MAX: Final = 10_000
+"""A client that never closes its end must not keep a file descriptor."""
+
 _DISCARDED_BYTES_AT_ONCE: Final = 1024 * 1024
 
 
@@ -31,6 +34,7 @@ class _Socket(msgspec.Struct, eq=False):
     sock: socket.socket
     has_input: bool
     last_active_ms: int
+    until_ms: int
     is_shut_down: bool = False
 
     @property
@@ -49,7 +53,7 @@ class _Socket(msgspec.Struct, eq=False):
             if not self.sock.recv(_DISCARDED_BYTES_AT_ONCE):
                 return True  # no more input can come, so the kernel delivers the rest
             self.has_input = True
-        return not self.must_linger(now_ms)
+        return now_ms >= self.until_ms or not self.must_linger(now_ms)
 
 
 class LingeringSockets:
@@ -74,7 +78,7 @@ class LingeringSockets:
         sock.setblocking(False)
         with suppress(OSError):
             has_input = has_input or bool(sock.recv(1, socket.MSG_PEEK))
-        candidate = _Socket(sock, has_input, last_active_ms)
+        candidate = _Socket(sock, has_input, last_active_ms, now_ms + LINGER_MS_MAX)
         if candidate.must_linger(now_ms):
             close_on_fork(sock.fileno())
             self._sockets.append(candidate)

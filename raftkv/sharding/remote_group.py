@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.commands.failures import NO_LEADER, USERS_OUTDATED, Failure
+from raftkv.commands.failures import NO_LEADER
 from raftkv.group.events import KeysChanged
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
@@ -228,7 +228,10 @@ class RemoteGroup:
         context.pending.requeue(self.forwarder.give_up_older_than(since_ms))
         if leader_id is None or self._users.index < self._users_needed:
             for request in context.pending.give_up_older_than(tick.leaderless_ms):
-                request.responder.on_not_done(self._why_not_sent())
+                if leader_id is None:
+                    request.responder.on_not_done(context.named(NO_LEADER))
+                else:
+                    self._users.refuse(request, self._users_needed)
         if self.is_down:
             self._on_down(tick)
 
@@ -236,14 +239,6 @@ class RemoteGroup:
         """Like `Tick.timed_out_ms`, for what this group has to answer."""
         may_be_busy = self._led_ms >= tick.timed_out_ms
         return tick.timed_out_ms - (2 * self.context.settings.stall_ms_max if may_be_busy else 0)
-
-    def _why_not_sent(self) -> Failure:
-        if self.leader_id is None:
-            return self.context.named(NO_LEADER)
-        own = self._users.group  # this member gets newer users only through the log of its own group
-        if own.node.leader_id is None:
-            return own.named(NO_LEADER)
-        return USERS_OUTDATED.format(group=own.settings.group)
 
     def _on_down(self, tick: Tick) -> None:
         if self._leaderless_ms < tick.leaderless_ms:

@@ -73,3 +73,5 @@ def _reasons(frontend: Frontend) -> Iterator[Unready]:
         yield Unready("drain", f"this member is {status.commit - status.applied} entries behind")
     if status.stays_behind:
         yield Unready("drain", "this member applies entries too slowly")
+    if status.has_outdated_users:  # it closes each connection itself, after the error
+        yield Unready("drain", "this member lacks the newest ACL change")

@@ -6,28 +6,12 @@ from raftkv.commands.failures import NOT_APPLIED_HERE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.health.problems import STALLED_MS
 from raftkv.settings import DEFAULTS
+from tests.support.bad_members import BAD, block, fill, hang
 from tests.support.two_groups import groups as groups
 
 pytestmark = pytest.mark.slow
 
-BAD = 2
-
-
-def fill(cluster, member=BAD):
-    cluster.replicas[member].on_disk_measured(has_room=False)
-
-
-def hang(cluster, member=BAD):
-    cluster._driver_of(member)._disk.submit = lambda *_: None
-
-
 WITH_BOTH = pytest.mark.parametrize("fault", [fill, hang])
-
-
-def block(cluster, line, at=BAD, db=0):
-    client = cluster.connect(at=at, db=db)
-    client.send(line.encode().split())
-    return client
 
 
 def left_behind(make_cluster, fault):

@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.commands.command import WRITE
-from raftkv.group.parts.backlog import Backlog
+from raftkv.group.parts.backlog import ApplyBacklog
 from raftkv.raft import election
 from raftkv.raft.messages import EntryKind
 from raftkv.raft.settings import RaftSettings
@@ -148,10 +148,10 @@ def test_entries_that_are_long_for_all_members_leave_nobody_behind():
             (election.on_election_timeout, "state.now_ms < state.deferred_until_ms", "True"),
             test_one_of_two_slow_followers_is_elected,
         ),
-        ((Backlog._hand_over, "node.was_appointed", "True"), test_the_only_complete_log_wins_and_is_passed_on),
-        ((Backlog._hand_over, "node.was_appointed", "False"), test_a_named_member_takes_over_and_stays_the_leader),
+        ((ApplyBacklog._hand_over, "node.was_appointed", "True"), test_the_only_complete_log_wins_and_is_passed_on),
+        ((ApplyBacklog._hand_over, "node.was_appointed", "False"), test_a_named_member_takes_over_and_stays_the_leader),
         (
-            (Backlog._compare_with_leader, "self._health.applied", "{}"),
+            (ApplyBacklog._compare_with_leader, "self._health.applied", "{}"),
             test_entries_that_are_long_for_all_members_leave_nobody_behind,
         ),
     ],

@@ -32,6 +32,7 @@ REASONS = [
     ("drain", "the disk of this member is stalled", {"disk_stalled_ms": STALLED_MS}),
     ("drain", "this member is 10001 entries behind", {"commit": 10_002, "applied": 1}),
     ("drain", "this member applies entries too slowly", {"stays_behind": True}),
+    ("drain", "this member lacks the newest ACL change", {"has_outdated_users": True}),
     ("drain", "this member is still building its indexes", {"has_loaded_views": lambda: False}),
 ]
 """The header, the text, and the cause. The first text that applies is shown."""

@@ -45,13 +45,11 @@ class Stopping(FrontendPart[StoppingClient]):
         self.on_tick(self.member.now_ms())
 
     def on_tick(self, now_ms: int) -> bool:
-        if not self.member.is_stopping:
-            return False
-        if now_ms >= self._held_until_ms:
+        if self.member.is_stopping and now_ms >= self._held_until_ms:
             for client in [each for each in self._clients.values() if not (each.busy or each.has_unsent)]:
                 client.close("stopping")
         self.lingering.poll(now_ms)
-        return True
+        return self.member.is_stopping or bool(self.lingering)
 
     @property
     def unanswered(self) -> int:

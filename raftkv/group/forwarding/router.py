@@ -83,6 +83,9 @@ class Router(Part):
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
             self.forwarder.tell_abandoned(self.group.links, leader_id, tick.now_ms)
         self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
+        if self._users.index < self._users_needed:
+            for request in self.group.pending.give_up_older_than(tick.leaderless_ms):
+                self._users.refuse(request, self._users_needed)
         if not self.group.gets_entries:  # these reads may wait for an entry that does not come
             self.group.pending.requeue(self._follower_reads.give_up_older_than(tick.now_ms + 1))
 

@@ -49,7 +49,7 @@ class _Unapplied:
         return self._group.node.now_ms - self._indexes[0][1] if self._indexes else 0
 
 
-class Backlog(Part):
+class ApplyBacklog(Part):
     def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
         super().__init__(group)
         self._health = health
@@ -57,6 +57,7 @@ class Backlog(Part):
         self._committed = _Unapplied(group)
         self._applied_by_leader = _Unapplied(group)
         self._behind = Stall(lambda: 0 if group.node.is_behind else None)
+        self._starving = Stall(lambda: 0 if self._is_slow_follower else None)
         self._catching_up_until_ms = 0
         self._was_restored = False
 
@@ -70,10 +71,14 @@ class Backlog(Part):
 
     @property
     def starves_workers(self) -> bool:
-        """Whether blocked clients would get their jobs sooner at another member. A replay ends by itself, and all
-        members may be in one."""
+        """Whether blocked clients would get their jobs sooner at another member."""
+        return self._starving.duration_ms >= STAYS_BEHIND_MS
+
+    @property
+    def _is_slow_follower(self) -> bool:
+        """The replay at a start does not count: it ends by itself, and all members may be in one."""
         node, has_replayed = self.group.node, self.group.state.applied >= self.group.stored_index
-        return self.stays_behind and has_replayed and node.leader_id != node.id
+        return node.is_behind and has_replayed and node.leader_id != node.id
 
     def on_restored(self) -> None:
         self.group.is_catching_up = self._was_restored = True  # only the next tick knows how long that has taken
@@ -86,6 +91,7 @@ class Backlog(Part):
         group.is_catching_up = tick.now_ms < self._catching_up_until_ms
         self._compare_with_leader()
         self._behind.on_tick(tick.now_ms)
+        self._starving.on_tick(tick.now_ms)
         if group.node.is_behind and group.node.leads_and_is_ready:
             self._hand_over()
 

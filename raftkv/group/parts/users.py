@@ -7,10 +7,13 @@ checked again before it goes (`group/retries.py`).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
-from raftkv.group.events import SettingsChanged
+from raftkv.commands.failures import NO_LEADER, USERS_OUTDATED
+from raftkv.group.events import SettingsChanged, UsersOutdated
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext
+from raftkv.group.request import Request
+from raftkv.raft.state import Role
 from raftkv.wire.peer import UsersKnown
 
 
@@ -30,6 +33,8 @@ class UserChanges(Part):
         """Whether clients have not heard of the last change yet. Until then, no request may go on."""
 
         self._settings: Mapping[str, str] = {}
+        self._missed = 0
+        """The newest change of users for which a request has waited in vain."""
 
     def messages(self) -> Handlers:
         return {UsersKnown: self._on_known}
@@ -45,8 +50,27 @@ class UserChanges(Part):
         """Whether all members with a link to this one have applied the change of users in entry `index`."""
         return all(self.known.get(peer, 0) >= index for peer in self._linked)
 
+    @property
+    def are_outdated(self) -> bool:
+        return self.index < self._missed
+
+    def refuse(self, request: Request, needed: int = 0) -> None:
+        """A request has waited in vain for a change of users, so its clients should move. `needed`: the entry of
+        that change, if a leader has named it."""
+        self._missed = max(self._missed, needed)
+        group = self.group
+        group.events.append(UsersOutdated(tuple(request.original.senders)))
+        if group.node.leader_id is None:  # this member gets newer users only through the log of its own group
+            request.responder.on_not_done(group.named(NO_LEADER))
+        else:
+            request.responder.on_not_done(USERS_OUTDATED.format(group=group.settings.group))
+
+    def on_role(self, entered: Sequence[Role]) -> None:
+        self._missed = 0  # a faulty leader may have asked for an entry that never comes
+
     def on_link(self, peer: int, *, is_up: bool) -> None:
         if is_up:
+            self._missed = 0  # the same for a leader of another shard
             self.known[peer] = self.shared_known[peer] = 0
             self._tell([peer])
 

@@ -12,9 +12,10 @@ WaitEnded, which comes when this is certain.
 **A client that is gone.** An entry may serve a client that has closed its connection. See `put_backs.py`.
 
 **A member that cannot serve them** withdraws its blocked clients in the same way, and then disconnects them. Libraries
-then connect to another member, and wait there. That applies to a member that stops, and to one whose disk is so full or
-stalled that the others commit without it (`group/parts/lagging.py`). At the beginning of a stop, they are *held*
-instead: connected, and without a reply (`server/clean_stop.py`).
+then connect to another member, and wait there. That applies to a member that stops, to one whose disk is so full or
+stalled that the others commit without it (`group/parts/lagging.py`), and to one that stays behind
+(`group/parts/backlog.py`). At the beginning of a stop, they are *held* instead: connected, and without a reply
+(`server/clean_stop.py`).
 """
 
 from __future__ import annotations
@@ -151,9 +152,13 @@ class BlockedClients(FrontendPart[BlockedClient]):
         return len(self._clients) - len(self._connected) + self.put_backs.in_flight
 
     @property
-    def _cannot_serve(self) -> bool:
+    def _serves_nobody(self) -> bool:
         member = self.member
         return self.is_holding or member.is_stopping or member.replica.lagging.left_behind_ms >= STALLED_MS
+
+    def _cannot_serve(self, waiting: WaitingClient) -> bool:
+        """A backlog only delays a blocked read, which could miss entries if it had to begin again."""
+        return self._serves_nobody or (self.member.replica.backlog.starves_workers and not waiting.only_reads)
 
     def clients(self) -> list[WaitingClient]:
         """Return the connected clients that wait."""
@@ -186,7 +191,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         # As in Redis, a client that has closed its sending side does not wait.
         if client.ending and client.waiting is waiting:
             client.close("closed by client")
-        elif client.waiting is waiting and self._cannot_serve:
+        elif client.waiting is waiting and self._cannot_serve(waiting):
             self.stop(waiting)
         return no_reply
 
@@ -282,7 +287,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         if client is not None:
             self._connected.discard(waiting)
             client.waiting = None
-            if not was_served and self._cannot_serve:
+            if not was_served and self._cannot_serve(waiting):
                 self._disconnect(client)
             else:
                 client.end_wait(reply)
@@ -296,7 +301,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
             return
         client.disconnect()
         if not member.is_stopping and (count := self._disconnections.count(member.now_ms())):
-            reason = "the disk of this member is full or stalled, and the others commit without it"
+            reason = "this member gets no jobs, because its disk is full or stalled, or it applies entries too slowly"
             member.log.warning("blocked_clients_disconnected", reason=reason, clients=count)
 
     def unblock(self, waiting: WaitingClient, reply: Reply, asker: BlockedClient) -> Reply | NoReply:
@@ -314,11 +319,11 @@ class BlockedClients(FrontendPart[BlockedClient]):
     # ---- time
 
     def on_tick(self, now_ms: int) -> bool:
-        """End the waiting of clients whose time limit has passed, or of all if this member cannot serve them."""
+        """End the waiting of clients whose time limit has passed, and of those that this member cannot serve."""
         while self.held and self.member.is_stopping:
             self.held.pop().disconnect()
-        if self._cannot_serve:
-            for waiting in list(self._clients.values()):
+        if self._serves_nobody or self.member.replica.backlog.starves_workers:
+            for waiting in list(filter(self._cannot_serve, self._clients.values())):
                 self.stop(waiting)
         for _ in range(ENDED_AT_ONCE):
             if not self.deadlines or self.deadlines[0][0] > now_ms:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
+from raftkv.commands.failures import USERS_OUTDATED
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.table import command_bytes_max
 from raftkv.machine.envelope import Envelope
@@ -73,10 +74,15 @@ class PutBacks:
         """One at a time, so that the jobs keep their order, and none follows a refusal for a purged queue."""
         if (command := next(commands, None)) is not None:
             self.in_flight += 1
-            self._write(command, database, partial(self._on_written, commands, database))
+            self._write(command, database, partial(self._on_written, command, commands, database))
 
-    def _on_written(self, commands: Iterator[list[bytes]], database: int, error: Error | None) -> None:
+    def _on_written(
+        self, command: list[bytes], commands: Iterator[list[bytes]], database: int, error: Error | None
+    ) -> None:
         self.in_flight -= 1
+        if error == USERS_OUTDATED.format(group=self._member.replica.groups.number):
+            self._write_next(iter([command, *commands]), database)  # it waits for this member to catch up
+            return
         self._report(error)
         if error is None:
             self._write_next(commands, database)

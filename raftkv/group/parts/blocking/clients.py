@@ -289,6 +289,8 @@ class WaitingClients(Part):
             self._leader_seen_ms = self._node.now_ms
         if not self._clients:
             return
+        if self._node.is_behind and self._leader is self._node:  # the backlog will show whether they were served
+            self._leaving = dict.fromkeys(self._leaving, tick.now_ms)
         self._lose(
             [each for each, since_ms in self._leaving.items() if since_ms < tick.timed_out_ms], TIMED_OUT_UNKNOWN
         )
