@@ -21,8 +21,8 @@ _QUICK_DEPTH_MAX: Final = 32
 
 _CALL_STEPS: Final = 8
 
-_NEGATIVE_ZERO: Final = re.compile(rb"-0(?![0-9.])")
-"""For `msgspec` this is the integer 0, which has no sign. In dates, a digit follows."""
+_NEGATIVE_ZERO: Final = re.compile(rb"-0(?:[eE][+-]?[0-9]+)?(?![^\s,\]}])")
+"""For `msgspec`, -0 is the integer 0, which has no sign. It must end like a number, or dates and UUIDs would match."""
 
 
 def decode(

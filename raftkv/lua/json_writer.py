@@ -53,7 +53,6 @@ _ESCAPES: Final = {
     b"\r": b"\\r",
     b'"': b'\\"',
     b"/": b"\\/",
-    b"\\": b"\\\\",
 }
 _PLACE_MAX: Final = 2**31 - 1
 _TABLE_STEPS: Final = 6
@@ -121,7 +120,13 @@ def _text(runtime: Runtime, text: bytes) -> bytes:
 
 
 def _escaped(text: bytes) -> bytes:
-    return b'"%b"' % _SPECIAL.sub(lambda match: _ESCAPES[match[0]], text)
+    """One pass for each distinct special byte is much faster than a call for each occurrence."""
+    escaped = text.replace(b"\\", b"\\\\")  # first, because the other escapes add backslashes
+    remaining = text.translate(None, _PLAIN + b"\\")
+    while special := remaining[:1]:
+        escaped = escaped.replace(special, _ESCAPES[special])
+        remaining = remaining.translate(None, special)
+    return b'"%b"' % escaped
 
 
 _short_key = lru_cache(1024)(_escaped)

@@ -208,6 +208,14 @@ def test_both_readers_agree() -> None:
     assert accepted > 100
 
 
+@pytest.mark.parametrize("text", [b"9a1c52de-0b3f-4e71-8c55-0e1234567890", b"9a1c52de-0e12-4e71", b"worker-0"])
+def test_identifiers_do_not_need_the_slow_reader(text: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("raftkv.lua.json_reader._Reader")
+    runtime = Runtime()
+    runtime.begin(1000, 1)
+    assert decode(runtime, b'"%b"' % text, 1000, allow_invalid_numbers=True) == text
+
+
 def _shown(runtime: Runtime, text: bytes, depth_max: int) -> bytes:
     """Return the decoded text as JSON again."""
     try:
