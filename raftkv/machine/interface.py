@@ -393,6 +393,8 @@ class Context:
 
 def _as_bytes(text: object) -> bytes:
     """Never refuses a type: an exception would change how the entries of earlier releases replay."""
+    if type(text) is bytes:
+        return text
     return bytes(text) if isinstance(text, bytes | bytearray | memoryview) else str(text).encode(errors="replace")
 
 

@@ -32,6 +32,7 @@ from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachin
 from raftkv.machine.internal_commands import CONFIGURE, WatchedTransaction
 from raftkv.machine.lineage import BaseVersion
 from raftkv.machine.meter import Meter
+from raftkv.machine.script_writes import ScriptWrites, WaitingWithScripts
 from raftkv.machine.waiting import Waiting
 from raftkv.redis import change_stream, last_change, lookups, transactions
 from raftkv.redis.copies.copying import copy_keys
@@ -180,6 +181,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
 
     def _use(self, keyspace: Keyspace) -> None:
         keyspace.query_view = self.keyspace.query_view
+        keyspace.script_writes = self.keyspace.script_writes
         self.keyspace = keyspace
         keyspace.meter = self._meter
         self.evictor.move_to(keyspace)
@@ -206,6 +208,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             handlers = _table(
                 self.keyspace.registry, Use(is_entry=True, wants_replies=context.wants_replies, notifies=True)
             )
+        elif self.keyspace.removal_notifier is not None:
+            self.keyspace.removal_notifier.entry = context
         self.keyspace.advance(context)
         if notifier is not None:
             change_stream.record(self.keyspace)  # the keys that have expired. Like their removal, this is not counted
@@ -399,11 +403,16 @@ def with_extensions(extensions: Sequence[Extension]) -> RedisMachine:
     return machine
 
 
-class WaitingForKeys(Waiting):
+class WaitingForKeys(WaitingWithScripts):
     """BLPOP and its relatives. `serving.py` serves them."""
 
     def __init__(self, machine: RedisMachine) -> None:
         self._machine = machine
+
+    @property
+    def script_writes(self) -> ScriptWrites | None:
+        """A subclass may serve its clients by other rules."""
+        return self._machine.keyspace.script_writes if type(self._machine) is RedisMachine else None
 
     def later_reads(self, command: list[bytes], database: int) -> dict[bytes, list[bytes]]:
         return later_reads(self._machine.keyspace.databases[database], command)
@@ -472,10 +481,11 @@ class KeyChanges(Changes):
         """Let the machine's present keyspace report what is wanted."""
         keyspace, notifier = self._machine.keyspace, self._notifier
         notifier.unrecorded = [] if keyspace.stream_setting.text else None
-        notifies = notifier.is_heard or notifier.unrecorded is not None
+        notifies = notifier.wants_commands or notifier.unrecorded is not None
         keyspace.on_stream_setting = self.connect
         keyspace.track(self._tracked)
         keyspace.notify(notifier if notifies else None)
+        keyspace.removal_notifier = notifier if notifier.is_heard and not notifies else None
         use = keyspace.registry, notifies
         if use not in self._hosts:
             self._hosts[use] = ScriptHost(_script_commands(*use))

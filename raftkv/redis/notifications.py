@@ -8,8 +8,9 @@
 
 Each member makes these messages when it applies an entry, and only while it has clients that listen. The messages are
 not a part of the state. While nobody listens, nothing here runs, because the machine uses other handlers then.
+The same holds while only expired and evicted keys are wanted, which `Database.tell_removed` publishes.
 
-While somebody listens, each writing command has a handler from `notifying`. The databases note which keys the command
+Otherwise, each writing command has a handler from `notifying`. The databases note which keys the command
 changes (`engine/notifier.py`). Afterwards `events_in` names these changes: like the command, unless its
 spec has an `event`. So the handlers know nothing of notifications. Only streams and the commands on deadlines of
 fields have events that do not follow from changes, and tell them with `Database.tell`.
@@ -24,7 +25,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
@@ -42,8 +46,8 @@ from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.types.registry import Registry
 
 MISSING: Final = "m"
-_NOT_RECORDED: Final = "noc"
-"""The classes that the stream of changes leaves out."""
+_OF_ANY_WRITE: Final = "noc"
+"""The classes of new and overwritten keys. The stream of changes leaves them out."""
 
 
 def normal_form(text: str) -> str | None:
@@ -55,7 +59,7 @@ def normal_form(text: str) -> str | None:
     return classes + "".join(each for each in NOT_IN_ALL if each in letters)
 
 
-class KeyChange(NamedTuple):
+class KeyChange(msgspec.Struct, frozen=True, gc=False):
     """What a command has done to a key. number: of the database. old_type, new_type: as TYPE replies them.
     times: how often the command has changed it."""
 
@@ -107,14 +111,16 @@ def publishing_events(keyspace: Keyspace, argv: list[bytes], execute: Callable[[
 
 def tell_events(keyspace: Keyspace, events: list[KeyEvent]) -> None:
     """Publish and record the events of a command that was executed elsewhere (`copies/`)."""
-    if (notifier := keyspace.notifier) is not None:
+    if (notifier := keyspace.notifier or keyspace.removal_notifier) is not None:
         notifier.touched, notifier.told = {}, events
         _hand_out(notifier, keyspace, [])
 
 
 def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None:
     """Give the events of a command that was executed to those who want them."""
-    events = _events(notifier, keyspace, argv) if notifier.is_heard else None
+    events = (
+        _events(notifier, keyspace, argv) if notifier.is_heard and _may_be_wanted(notifier, keyspace, argv) else None
+    )
     if events:
         # Only members with subscribers publish events. An exception must not make their reply another one.
         with keyspace.meter.contained("notifications"):
@@ -123,9 +129,20 @@ def _hand_out(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> None
     if notifier.unrecorded is not None:
         if concerns_stream(keyspace, notifier):
             events = events or _events(notifier, keyspace, argv)
-            notifier.unrecorded += [each for each in events if each[0] not in _NOT_RECORDED]
+            notifier.unrecorded += [each for each in events if each[0] not in _OF_ANY_WRITE]
         count(keyspace, record(keyspace))
     notifier.touched.clear()
+
+
+def _may_be_wanted(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> bool:
+    """Whether an executed command may have an event of a wanted class. This is quicker than to name its events."""
+    if notifier.told or not notifier.touched:
+        return bool(notifier.told)
+    name = argv[0].lower()
+    letter = "$" if name == b"set" and len(argv) == 3 else _single_classes(keyspace.registry).get(name)
+    if letter is None or notifier.wants_any(letter + _OF_ANY_WRITE):
+        return True
+    return any(key not in keyspace.databases[number].values for number, key in notifier.touched)
 
 
 def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[KeyEvent]:
@@ -231,10 +248,17 @@ def _set(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     yield from _new(change)
     yield from _overwritten(change)
     yield "$", "set", change
-    if argv[0].lower() != b"set" or extended_options(argv, 3, SET_OPTIONS).keys() & EXPIRY_UNITS:
+    if argv[0].lower() != b"set" or _has_expiry_option(argv):
         yield "g", "expire", change
         if not change.exists:  # its time was over already
             yield "x", "expired", change
+
+
+def _has_expiry_option(argv: list[bytes]) -> bool:
+    """The common forms of SET need no parser."""
+    if len(argv) < 5:
+        return False
+    return argv[3].upper() in EXPIRY_UNITS or not extended_options(argv, 3, SET_OPTIONS).keys().isdisjoint(EXPIRY_UNITS)
 
 
 def _set_too_late(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
@@ -253,7 +277,7 @@ def _mset(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
         if expires:
             yield "g", "expire", by_key[key]
         yield "$", "set", by_key[key]
-        by_key[key] = by_key[key]._replace(old_type="string")
+        by_key[key] = replace(by_key[key], old_type="string")
     yield from (("x", "expired", change) for change in changes if not change.exists)  # their time was over already
 
 
@@ -365,3 +389,13 @@ def events_in(registry: Registry) -> dict[str, Events]:
         for spec in registry.specs
         if spec.kind is Kind.WRITE and (letter := registry.event_classes[spec.group])
     } | _SPECIAL
+
+
+@cache
+def _single_classes(registry: Registry) -> dict[bytes, str]:
+    """Return the name of a command -> the only class of its events beside `_OF_ANY_WRITE`, unless it removes a key."""
+    return {
+        spec.name.encode(): spec.event.rpartition(":")[0] or registry.event_classes[spec.group]
+        for spec in registry.specs
+        if spec.name in events_in(registry) and spec.name not in _SPECIAL
+    }

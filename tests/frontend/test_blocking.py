@@ -19,6 +19,7 @@ from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.group.events import ClientServed, WaitLost
 from raftkv.group.system.formats import FORMAT_0_8
 from tests.support.cluster import Client, Cluster
+from tests.support.moving import SPREAD
 
 NULL = NullArray()
 Make = Callable[..., Cluster]
@@ -407,10 +408,60 @@ def test_clients_with_very_many_keys_take_turns(cluster: Cluster, monkeypatch: p
         counts.add(len(leader._queue.clients))
     assert counts >= {1, 2, 3, 4}
     cluster.run()
-    assert other.call(b"EVAL", b"return 1", b"0") == 1
+    assert other.ask("SWAPDB 1 2") == OK
     assert len(asked) == 2 * len(clients)
     before = leader.applied
     assert other.pipeline(*(f"RPUSH {number}:2000 x" for number in range(3))) == [1] * 3
     assert other.call(b"EVAL", b"return redis.call('RPUSH', '3:7', 'x')", b"0") == 1
     assert [client.receive()[0] for client in clients] == [b"0:2000", b"1:2000", b"2:2000", b"3:7"]
     assert leader.applied - before >= 5
+
+
+@pytest.mark.parametrize("db", [0, 3])
+@pytest.mark.parametrize(
+    ("waiting", "call", "reply"),
+    [
+        ("BLPOP missing q 0", "'RPUSH','q','job'", "job"),
+        ("BLPOP q 0", "'RENAME','full','q'", "job"),
+        ("BLPOP q 0", "'SORT','full','ALPHA','STORE','q'", "job"),
+        ("BLPOP q 0", "'SWAPDB',3,0", "job"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "'XGROUP','DESTROY','s','g'", "NOGROUP"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "'FLUSHALL'", "NOGROUP"),
+        ("BZPOPMIN q 0", "'ZADD','q',1,'job'", "job"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "'XADD','s','*','job',1", "job"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "'DEL','s'", "NOGROUP"),
+    ],
+)
+def test_a_script_unblocks_through_an_undeclared_key(
+    cluster: Cluster, db: int, waiting: str, call: str, reply: str
+) -> None:
+    worker, client = cluster.connect(db=db), cluster.connect(db=db)
+    client.pipeline("XGROUP CREATE s g $ MKSTREAM", "RPUSH full job")
+    cluster.connect(db=3 - db).ask("RPUSH q job")
+    machine = cluster.replicas[1].machine
+    machine.restore(iter([*machine.snapshot()]))  # the report must outlive a keyspace
+    worker.send(waiting.encode().split())
+    assert worker.is_silent
+    client.ask(f"EVAL redis.call({call}) 0")
+    assert reply in str(worker.wait())
+
+
+@pytest.mark.parametrize("at", [1, 4])
+def test_a_script_checks_no_idle_queue(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, at: int) -> None:
+    if at == 4:
+        cluster.add_group(2, [4])
+        assert cluster.connect().ask(SPREAD) == OK
+    *workers, client = (cluster.connect(at=at) for _ in range(3))
+    client.ask("XGROUP CREATE {b}s g $ MKSTREAM")
+    workers[0].send(b"BLPOP {b}q 0".split())
+    workers[1].send(b"XREADGROUP GROUP g c BLOCK 0 STREAMS {b}s >".split())
+    cluster.advance(500)
+    leader, asked = cluster.replicas[1], []
+    assert len(leader._queue.clients) == 2
+    with monkeypatch.context() as patch:
+        patch.setattr(leader.system_machine, "can_serve", asked.append)
+        client.ask("EVAL redis.call('SET','b',1)redis.call('PUBLISH','c',1) 1 b")
+        cluster.advance(100)
+    assert not asked
+    client.ask("EVAL redis.call('RPUSH','{b}q','job') 1 b")
+    assert workers[0].wait() == [b"{b}q", b"job"]

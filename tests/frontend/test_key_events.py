@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
 from typing import Any
 
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.frontend.parts.pubsub.key_events import may_get_key_events
+from raftkv.frontend.parts.pubsub.key_events import letters_for
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN
 from raftkv.redis.engine.notifier import Notifier
 from tests.support.cluster import Client, Cluster
+from tests.support.moving import SPREAD
 
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
@@ -98,6 +100,8 @@ def test_the_machine_publishes_nothing_while_nobody_listens(cluster: Cluster) ->
     client.ask("config set notify-keyspace-events KEA")
     assert not database.has_observers
     listener.ask("subscribe __keyevent@0__:expired")
+    assert not database.has_observers
+    listener.ask("subscribe __keyevent@0__:del")
     assert database.has_observers
     listener.connection.close("test")
     assert not database.has_observers
@@ -116,4 +120,41 @@ def test_the_machine_publishes_nothing_while_nobody_listens(cluster: Cluster) ->
     ],
 )
 def test_which_channels_and_patterns_can_get_key_events(kind: Any, name: bytes, may: bool) -> None:
-    assert may_get_key_events(kind, name) is may
+    assert bool(letters_for(kind, name)) is may
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        *(f"__keyevent@*__:{event}" for event in ("expired", "expire", "expire*", "del", "hexpired", "new", "keymiss")),
+        *("__keyspace@0__:a", "__key*__:expired", "__keys*", "__sub*", "__subkeyspace*", "*:del"),
+    ],
+)
+def test_a_lone_subscriber_gets_its_share_of_all_events(cluster: Cluster, client: Client, pattern: str) -> None:
+    def heard(name: str) -> list[tuple[bytes, bytes]]:
+        listener, leaving, found = cluster.connect(), cluster.connect(), []
+        for each in (listener, leaving):
+            each.ask(f"psubscribe {name}")
+        leaving.connection.close("test")
+        client.pipeline("set expired 1 px 50", "rpush a 1", "lpop a", "get a", "hsetex h px 150 fields 1 f 1")
+        cluster.advance(500)
+        while not listener.is_silent:
+            found += messages(listener, 1)
+        listener.connection.close("test")
+        return found
+
+    client.ask("config set notify-keyspace-events AKEnmocSTIV")
+    assert heard(pattern) == [each for each in heard("*") if fnmatchcase(each[0].decode(), pattern)] != []
+
+
+def test_keys_that_a_cross_shard_command_stores_too_late_are_expired(members: Cluster) -> None:
+    members.add_group(2, [4])
+    members.open(4)
+    client, listener = members.connect(), members.connect()
+    assert client.pipeline(SPREAD, "config set notify-keyspace-events Ex") == [OK, OK]
+    listener.ask("subscribe __keyevent@0__:expired")
+    members.advance(500)
+    assert client.ask("msetex 2 a 1 b 1 nx pxat 1") == 1
+    members.advance(500)
+    assert sorted(key for _, key in messages(listener, 2)) == [b"a", b"b"]
+    assert listener.is_silent

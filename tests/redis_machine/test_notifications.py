@@ -15,10 +15,11 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Push
 from raftkv.machine.interface import changes_of
+from raftkv.redis.engine.versions import NEWEST, REDIS_8_REPLIES_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.notifications import events_in, normal_form
 from raftkv.redis.registry import BUILT_IN, SPECS
-from tests.redis_machine.casework import context
+from tests.redis_machine.casework import START_MS, context
 from tests.redis_machine.differential import FAMILIES, families
 from tests.redis_machine.newer_servers import same_events
 from tests.redis_machine.servers import REDIS_7, Server
@@ -136,11 +137,53 @@ def test_a_bitfield_that_overflows_tells_only_of_its_new_key() -> None:
     assert [text for _, text, _ in entry.published] == [b"new"]
 
 
+@pytest.mark.parametrize("version", [REDIS_8_REPLIES_SINCE - 1, NEWEST])
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("SET a 1 PX 5", "SET a 1 PXAT 1", "SET b 1 NX PXAT 1", "SET a 1 GET EXAT 1", "PSETEX b 5 1", "PEXPIREAT a 1"),
+        *("GETEX a PXAT 1", "MSETEX 2 b 1 a 1 PXAT 1", "MSETEX 1 b 1 XX PXAT 1", "MSETEX 1 b 1 PX 5"),
+        "EVAL redis.call('MSETEX',1,'b',1,'PXAT',1) 0",
+    ],
+)
+def test_expired_events_are_the_same_whether_or_not_writes_are_observed(line: str, version: int) -> None:
+    def published(flags: str) -> list[Any]:
+        machine, entries = RedisMachine(), [context(1), context(2, START_MS + 10)]
+        changes_of(machine).report_events(flags, lambda channel, text: None)
+        assert machine.keyspace.databases[0].has_observers == ("l" in flags)
+        for entry in entries:
+            entry.version = version
+            machine.handle_write(entry, [b"SET a 1".split(), b"SET c 1 PX 1".split(), line.encode().split()])
+        return [entry.published for entry in entries]
+
+    assert published("KEx") == published("KExl") != [[], []]
+
+
 @pytest.mark.long
 @pytest.mark.redis
 @pytest.mark.parametrize("family", FAMILIES)
 def test_random_commands_cause_the_same_events(redis_port: int, family: str) -> None:
     compare(redis_port, family, 1, 10)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("family", FAMILIES)
+def test_a_single_class_has_the_same_events_as_among_others(family: str) -> None:
+    """With the class n, the events of every write are named."""
+
+    def published(flags: str, sequence: list[tuple[int, Argv]]) -> list[Message]:
+        machine, entry = RedisMachine(DATABASES), context(1)
+        changes_of(machine).report_events(flags, lambda channel, text: None)
+        machine.handle_write(entry, [argv for _, line in sequence for argv in with_preparation(line, REDIS_7)])
+        return [(channel, event) for channel, event, _ in entry.published if event != b"new"]
+
+    @settings(max_examples=10, deadline=None, suppress_health_check=list(HealthCheck))
+    @given(sequence=families(REDIS_7)[family])
+    def play(sequence: list[tuple[int, Argv]]) -> None:
+        for letter in "g$lshzxt":
+            assert published(f"K{letter}", sequence) == published(f"K{letter}n", sequence), letter
+
+    play()
 
 
 @pytest.mark.slow

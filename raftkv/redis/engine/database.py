@@ -50,6 +50,7 @@ from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.machine.provisional_watches import LocalWatch
+from raftkv.machine.script_writes import ScriptWrites
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
 from raftkv.redis.engine.deliveries import Deliveries
@@ -76,6 +77,7 @@ from raftkv.redis.engine.versions import (
     MOVES_AT_LIMIT_SINCE,
     NEWEST,
     OPTIONS_0_3_SINCE,
+    REDIS_8_REPLIES_SINCE,
     ROUNDS_SINCE,
 )
 from raftkv.redis.engine.watches import Watches
@@ -115,6 +117,7 @@ class Keyspace:
         part of the state.
     notifier: publishes what happens to keys, or None while nobody listens and no stream records it. Set it with
         `notify`. It is not a part of the state.
+    removal_notifier: takes its place while only expired and evicted keys are wanted, so that writes are not observed.
     extension_settings: those that CONFIG SET has changed. Each change makes a new dict.
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
@@ -181,10 +184,12 @@ class Keyspace:
         "reading_budget",
         "ready",
         "registry",
+        "removal_notifier",
         "script_keys",
         "script_pattern",
         "script_seed",
         "script_steps",
+        "script_writes",
         "scripts",
         "spread",
         "stopped_clocks",
@@ -207,7 +212,9 @@ class Keyspace:
         self.is_merging = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
+        self.script_writes = ScriptWrites()
         self.notifier: Notifier | None = None
+        self.removal_notifier: Notifier | None = None
         self.stream_setting = StreamSetting()
         self.extension_settings: dict[str, int] = {}
         self.group, self.stream_database = 1, 0
@@ -695,10 +702,16 @@ class Database:
         """Tell that a key was removed, but not by the present command. `letter`: the class of the event."""
         if (entry := self.keyspace.entry) is not None:
             entry.removed.append(key)
-        if (notifier := self.keyspace.notifier) is not None:
+        if (notifier := self.keyspace.notifier or self.keyspace.removal_notifier) is not None:
             notifier.on_removed((letter, event, self.number, key, fields))
             with self.keyspace.meter.contained("notifications"):
                 notifier.publish(letter, event, self.number, key, fields)
+
+    def tell_expired_at_once(self, key: bytes) -> None:
+        """Tell that the present command gave a key a deadline in the past. A `Keyspace.notifier` sees that itself."""
+        if (notifier := self.keyspace.removal_notifier) is not None:
+            with self.keyspace.meter.contained("notifications"):
+                notifier.publish("x", b"expired", self.number, key)
 
     def _report_all(self) -> None:
         """Report that any key may have changed."""
@@ -750,6 +763,8 @@ class Database:
         if self.has_observers or key in self.watched or deadline_ms <= self.keyspace.log_time_ms:
             self.put(key, value)
             self.expire_at(key, deadline_ms)
+            if deadline_ms <= self.keyspace.log_time_ms and self.keyspace.is_before(REDIS_8_REPLIES_SINCE):
+                self.tell_expired_at_once(key)
         else:
             self.values[key] = value
             self._set_deadline(key, deadline_ms)

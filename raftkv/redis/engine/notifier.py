@@ -17,6 +17,9 @@ NOT_IN_ALL: Final = "nocKEmSTIV"
 """The other letters, in the order of Redis. Classes: n new key, o overwritten, c type changed, m missing key. Kinds of
 channels: K and E for keys; S, T, I and V for fields of hashes."""
 
+_WITHOUT_COMMANDS: Final = frozenset("KESTIVxe")
+"""The kinds of channels, and the classes of expired and evicted keys."""
+
 NAMED_FIELDS_MAX: Final = 10_000
 """If more fields of a hash expire together with its key, the event does not name them. To name a million fields would
 stop all members."""
@@ -42,6 +45,11 @@ class StreamSetting(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=
     lost: int = 0
 
 
+def concerns_commands(flags: str) -> bool:
+    """Whether these letters ask for events of commands, and not only for those of expired and evicted keys."""
+    return not _WITHOUT_COMMANDS.issuperset(flags)
+
+
 class Notifier:
     """Publishes the events of the wanted classes.
 
@@ -53,6 +61,7 @@ class Notifier:
         self._on_read = on_read
         self._letters = frozenset(flags.replace("A", IN_ALL))
         self.is_heard = bool(flags)
+        self.wants_commands = concerns_commands(flags)
         self.entry: Context | None = None
         """The entry that is being executed, or None while reads are answered."""
 
@@ -72,6 +81,9 @@ class Notifier:
     def wants(self, letter: str) -> bool:
         """Whether somebody may want to hear of events of this class."""
         return letter in self._letters
+
+    def wants_any(self, letters: str) -> bool:
+        return not self._letters.isdisjoint(letters)
 
     def publish(self, letter: str, event: bytes, number: int, key: bytes, fields: Sequence[bytes] = ()) -> None:
         """Tell that an event of the class `letter` has happened to a key in database `number`."""

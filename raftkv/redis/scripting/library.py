@@ -85,11 +85,12 @@ class SpeculativeWrite(OutOfSteps):
 
 
 def _commands_of(
-    commands: Mapping[bytes, ScriptCommand], version: int, is_counted: bool, is_observed: bool
+    commands: Mapping[bytes, ScriptCommand], version: int, is_counted: bool, is_observed: bool, is_awaited: bool
 ) -> dict[bytes, PlainCommand]:
     known = known_in(max(version, SECOND_RELEASE), commands)
     for name, each in known.items():
-        known[name] = each._replace(handler=reporting(name, each, is_counted=is_counted, is_observed=is_observed))
+        handler = reporting(name, each, is_counted=is_counted, is_observed=is_observed, is_awaited=is_awaited)
+        known[name] = each._replace(handler=handler)
     if version < LONG_SCRIPTS_SINCE:
         return {name: (*each[:3], 0, 0) for name, each in known.items()}
     return {name: (*each[:3], *steps_of(name.lower())) for name, each in known.items()}

@@ -1,18 +1,21 @@
-"""Reports the calls of a script to the statistics and to the observers of keys.
+"""Reports the calls of a script to the statistics, the observers of keys, and the queues of blocked clients.
 
 Members differ in what they report, so these wrappers must take no steps and change no reply.
 """
 
 from __future__ import annotations
 
+from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.lookups import counting, reads_one_key
 from raftkv.redis.scripting.calls import ScriptCommand
 
 
-def reporting(name: bytes, command: ScriptCommand, *, is_counted: bool, is_observed: bool) -> Handler:
+def reporting(name: bytes, command: ScriptCommand, *, is_counted: bool, is_observed: bool, is_awaited: bool) -> Handler:
     handler = _counted(name, command) if is_counted else command.handler
+    if is_awaited and command.spec is not None and command.spec.kind is Kind.WRITE:
+        handler = _noting_awaited(command.spec, handler)
     return _observed(handler) if is_observed else handler
 
 
@@ -50,6 +53,23 @@ def _observed(handler: Handler) -> Handler:
         keyspace = db.keyspace
         if keyspace.observers is not None:
             keyspace.observers.on_command(db.number, argv, not keyspace.is_scripting)
+        return handler(db, argv)
+
+    return call
+
+
+def _noting_awaited(spec: Command, handler: Handler) -> Handler:
+    """If a command has several keys, any argument counts as one."""
+    has_keys = any(each.key_specs for each in (spec, *spec.subcommands))
+    stop = 2 if spec.keys == (1, 1, 1) and len(spec.key_specs) == 1 else None
+
+    def call(db: Database, argv: list[bytes]) -> Reply:
+        writes = db.keyspace.script_writes
+        if not has_keys:
+            writes.is_all = True
+        for key in argv[1:stop]:
+            if key in writes.awaited:
+                writes.keys[key] = None
         return handler(db, argv)
 
     return call

@@ -96,7 +96,7 @@ class Runner:
         self.speculated: list[bytes] | None = None
         self._limits = ScriptLimits(self.caller)
         self._old_limits = OldScriptLimits(self.runtime)
-        self._version, self._is_counted, self._is_observed = -1, False, False
+        self._use = -1, False, False, False
         """The arguments for which `caller.commands` was made."""
 
     def run(
@@ -127,10 +127,15 @@ class Runner:
         may_write = script.may_write and not is_read and not caller.is_at_replica
         caller.is_read_only = not may_write
         caller.is_speculative = is_speculative
-        is_counted, is_observed = keyspace.meter.counts_script, keyspace.observers is not None
-        if version != self._version or is_counted is not self._is_counted or is_observed is not self._is_observed:
-            self._version, self._is_counted, self._is_observed = version, is_counted, is_observed
-            caller.commands = caller.commands_of(version, is_counted, is_observed)
+        use = (
+            version,
+            keyspace.meter.counts_script,
+            keyspace.observers is not None,
+            bool(keyspace.script_writes.awaited),
+        )
+        if use != self._use:
+            self._use = use
+            caller.commands = caller.commands_of(*use)
         caller.refuses_growth = memory_is_full and script.flags is None
         is_unrestricted = may_write and caller.rights is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING

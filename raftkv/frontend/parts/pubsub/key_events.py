@@ -1,24 +1,37 @@
 """Keyspace notifications: has the machine publish what happens to keys, while clients of this member listen.
 
 The setting `redis.notify_keyspace_events` is the same on all members. But each member makes the messages itself, for
-its own subscribers (`redis/notifications.py`). While none of them can get such a message, the machine makes none, and
-writes cost nothing more. With several groups, each leader always makes them, for the members of the other groups.
+its own subscribers (`redis/notifications.py`). The machine gets only those letters of the setting that their channels
+and patterns can match. Without any, writes cost nothing more. With several groups, each leader always makes all
+messages, for the members of the other groups.
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind, Publication
+from raftkv.redis.engine.notifier import IN_ALL
 from raftkv.runtime.member import Member
 
-_CHANNELS: Final = tuple(
-    b"__%b@" % kind for kind in b"keyspace keyevent subkeyspace subkeyevent subkeyspaceitem subkeyspaceevent".split()
-)
-"""How the names of all these channels begin."""
+_CHANNELS: Final = {
+    b"__keyspace@": "K",
+    b"__keyevent@": "E",
+    b"__subkeyspace@": "S",
+    b"__subkeyevent@": "T",
+    b"__subkeyspaceitem@": "I",
+    b"__subkeyspaceevent@": "V",
+}
+"""How the names of all these channels begin, and their letters in the setting."""
 
+_ALL_CLASSES: Final = IN_ALL + "nocm"
+_CLASS_OF_EVENT: Final = {b"expired": "x", b"evicted": "e", b"del": "g", b"expire": "g"}
+"""The events that programs commonly subscribe to by name."""
+
+_ONE_EVENT: Final = re.compile(rb"__keyevent@[0-9*?]+__:([a-z]+)")
 _OF_DATABASE_0: Final = tuple(start + b"0__:" for start in _CHANNELS)
 _FIRST_WILDCARD: Final = re.compile(rb"[*?\[\\]")
 
@@ -34,23 +47,39 @@ class KeyEvents:
         self._names: set[tuple[NameKind, bytes]] = set()
         """The channels and patterns of this member's subscribers that such messages can reach."""
 
+        self._letters: Counter[str] = Counter()
+        """Letter of the setting -> how many of these names it concerns."""
+
         self._reported = ""
         self._missed: list[Message] = []
 
     def on_audience_changed(self, kind: NameKind, name: bytes, has_clients: bool) -> None:
         """Clients of this member have subscribed to a name, or have ended their subscriptions."""
-        if may_get_key_events(kind, name):
-            (self._names.add if has_clients else self._names.discard)((kind, name))
-            self.look()
+        letters = letters_for(kind, name)
+        if not letters or has_clients == ((kind, name) in self._names):
+            return
+        if has_clients:
+            self._names.add((kind, name))
+            self._letters.update(letters)
+        else:
+            self._names.remove((kind, name))
+            self._letters.subtract(letters)
+        self.look()
 
     def look(self) -> None:
         """Tell the machine which events to publish. Called when the setting, the leader or the groups have changed."""
         replica = self._member.replica
-        is_heard = self._names or (replica.leads and replica.groups.are_several)
-        wanted = self._member.settings.redis.notify_keyspace_events if is_heard else ""
+        wanted = self._member.settings.redis.notify_keyspace_events
+        if not (replica.leads and replica.groups.are_several):
+            wanted = self._subscribed(wanted)
         if wanted != self._reported:
             self._reported = wanted
             self._member.replica.machine_view.report_events(wanted, self._on_miss)
+
+    def _subscribed(self, flags: str) -> str:
+        """Return the flags without those letters whose messages would reach no subscriber of this member."""
+        letters = "".join(letter for letter in flags.replace("A", IN_ALL) if self._letters[letter])
+        return "" if set(letters).isdisjoint(_CHANNELS.values()) else letters.replace(IN_ALL, "A")
 
     def for_other_groups(self, publications: list[Publication]) -> Iterator[tuple[list[int], list[Publication]]]:
         """Yield members of other groups, and what they get. Cluster clients subscribe to the events of database 0 at
@@ -77,13 +106,16 @@ class KeyEvents:
         self._deliver(messages)
 
 
-def may_get_key_events(kind: NameKind, name: bytes) -> bool:
-    """Whether a client that has subscribed to `name` may get notifications about keys."""
-    if name.startswith(_CHANNELS):
-        return kind in (CHANNEL, PATTERN)
-    wildcard = _FIRST_WILDCARD.search(name)
-    return (
-        kind is PATTERN
-        and wildcard is not None
-        and any(each.startswith(name[: wildcard.start()]) for each in _CHANNELS)
+def letters_for(kind: NameKind, name: bytes) -> str:
+    """Return the kinds of channels and the classes whose notifications a subscriber of `name` may get."""
+    if kind not in (CHANNEL, PATTERN):
+        return ""
+    if (one_event := _ONE_EVENT.fullmatch(name)) is not None:
+        return "E" + _CLASS_OF_EVENT.get(one_event[1], _ALL_CLASSES)
+    wildcard = _FIRST_WILDCARD.search(name) if kind is PATTERN else None
+    channels = "".join(
+        letter
+        for start, letter in _CHANNELS.items()
+        if name.startswith(start if wildcard is None else start[: wildcard.start()])
     )
+    return channels + _ALL_CLASSES if channels else ""

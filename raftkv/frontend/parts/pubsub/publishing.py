@@ -158,7 +158,7 @@ class Publishing(FrontendPart[Subscriber]):
         return self._publish([publication])[0]
 
     def publish_all(self, commands: list[list[bytes]]) -> list[int]:
-        """Like `publish`, for valid commands that the fast path has accepted while `takes_many` was true."""
+        """Like `publish`, for valid commands that were accepted while `takes_many` was true."""
         return self._publish([Publication(CHANNEL_KINDS[name], channel, text) for name, channel, text in commands])
 
     def _publish(self, publications: list[Publication]) -> list[int]:
@@ -206,7 +206,13 @@ class Publishing(FrontendPart[Subscriber]):
         foreign = self.member.replica.groups.foreign if event.is_own else ()
         if not foreign and not self.audiences.has_clients:
             return
-        publications = _publications(event.messages)
+        messages = event.messages
+        if not foreign and not self.audiences.of[PATTERN]:  # most notifications have no subscriber
+            channels = self.audiences.of[CHANNEL]
+            messages = [
+                (channel, text, to_shard) for channel, text, to_shard in messages if to_shard or channel in channels
+            ]
+        publications = _publications(messages)
         for members, wanted in self.key_events.for_other_groups(publications) if foreign else ():
             self.broadcast.send_to(members, wanted)
         self._deliver_or_drop(publications)

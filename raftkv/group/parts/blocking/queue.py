@@ -38,13 +38,14 @@ from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX
 from raftkv.group.parts.blocking.written_keys import KeyFinder
 from raftkv.group.request import WAITER_BYTES_MAX, Request, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
+from raftkv.machine.script_writes import ScriptWrites, WaitingWithScripts
 from raftkv.machine.waiting import KeylessWaiting
 from raftkv.raft.state import Role
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.peer import WaitReport, WaitsForgotten
 
 LOOKS_MAX: Final = 64
-"""How many queues the leader looks at for one entry. Otherwise an entry after a script would wait until thousands of
+"""How many queues the leader looks at for one entry. Otherwise an entry after a SWAPDB would wait until thousands of
 queues were looked at."""
 
 KEYS_PER_LOOK: Final = 64
@@ -140,6 +141,8 @@ class WaitingQueue(Part):
         waiting = waiting_of(self._machine)
         self._is_keyless = isinstance(waiting, KeylessWaiting)
         self._keyless = waiting if isinstance(waiting, KeylessWaiting) else KeylessWaiting()
+        part = self._machine.waiting_part
+        self._script_writes = part.script_writes if isinstance(part, WaitingWithScripts) else None
         self._sessions_checked = (0, 0)
         """(applied index, time)"""
 
@@ -181,6 +184,8 @@ class WaitingQueue(Part):
         for key in self._queues:
             self._keyless.on_queue_removed(key)
         self._queues = {}
+        if self._script_writes is not None:
+            self._script_writes.awaited = self._queues
         self._follow_ups: deque[_FollowUp] = deque()
         """What follows from entries that are not applied yet."""
 
@@ -364,11 +369,12 @@ class WaitingQueue(Part):
             self._follow(list(chosen), chosen)
         if len(self._taken_from) > 1:
             self._follow(self._take_overtaken(chosen), chosen)
-        if chosen or concerned or written.is_all:
+        if chosen or concerned or written.is_all or written.has_scripts:
+            is_all = written.is_all or (written.has_scripts and self._script_writes is None)
             for client in chosen:
                 client.is_carried = True
                 self._reporters[client.member].named_index = index
-            self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=written.is_all))
+            self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=is_all))
         if self._follow_ups or self._is_keyless:
             self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
         self._commands, self._taken_from = [], {}
@@ -527,9 +533,16 @@ class WaitingQueue(Part):
         if applied.context.removed and self.clients:  # last, because this may have happened after all serving
             self._look_again(applied.context.removed)
             self.wake()
+        if (writes := self._script_writes) is not None and (writes.keys or writes.is_all):
+            self._on_script_writes(writes)
         if self._is_keyless and self.clients:
             self._is_any_changed = True
             self.wake()
+
+    def _on_script_writes(self, writes: ScriptWrites) -> None:
+        self._look_again(writes.keys)
+        self._is_any_changed = self._is_any_changed or writes.is_all
+        writes.keys, writes.is_all = {}, False
 
     def _on_served(self, client: _Client) -> None:
         for queue in client.queues:

@@ -21,10 +21,12 @@ class Written(msgspec.Struct, gc=False):
 
     keys: (database, key) -> how many elements the commands may add to it, at most.
     is_all: whether they may write or unlock further keys, whose names are not among their arguments.
+    has_scripts: whether they include scripts, whose further keys do not count for `is_all`.
     """
 
     keys: dict[tuple[int, bytes], int] = {}
     is_all: bool = False
+    has_scripts: bool = False
 
     def add(self, database: int, key: bytes, argv: list[bytes]) -> None:
         """A command adds at most one element for each argument after the key. Commands such as RENAME may add more.
@@ -75,7 +77,9 @@ class KeyFinder:
             if spec is None or spec.kind is not Kind.WRITE or not spec.takes(len(inner)):
                 continue
             keys = keys_of(spec, inner) if spec.key_specs or spec.keys[0] else []
-            if spec.group == _SCRIPTS or not (spec.key_specs or spec.keys[0]):
+            if spec.group == _SCRIPTS:
+                written.has_scripts = True
+            elif not (spec.key_specs or spec.keys[0]):
                 written.is_all = True
             for key, _ in keys or ():
                 if key in awaited:

@@ -25,6 +25,7 @@ from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import edit_cost
 from raftkv.redis.engine.values import Stored
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import (
     COMPARISONS,
@@ -247,6 +248,9 @@ def msetex(db: Database, argv: list[bytes]) -> Reply:
         return 0
     for at in range(2, end, 2):
         _store(db, argv[at], argv[at + 1], deadline_ms, keeps_deadline=b"KEEPTTL" in options)
+    if argv[2] not in db.values and not db.keyspace.is_before(REDIS_8_REPLIES_SINCE):  # see `put_expiring`
+        for name in dict.fromkeys(argv[2:end:2]):
+            db.tell_expired_at_once(name)
     return 1
 
 
