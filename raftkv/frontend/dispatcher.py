@@ -12,16 +12,17 @@ command, and the next pipeline begins with it. The pipeline also ends after a co
 
 Each command meets these checks, in this order. The first one that applies deals with it (`Dispatcher.take`)::
 
-    1. CLIENT PAUSE stops it          the pipeline ends before it
+    1. CLIENT PAUSE stops it          the pipeline ends before it, as it does before a script after deferred messages
     2. it is refused (`access.py`)    the error is its reply
     3. a transaction is open          it is queued for EXEC
     4. it begins a whole transaction  the transaction is collected for the machine, as one command
-    5. it is the connection's own     its handler is executed
-    6. it is a read with MAXLAG       it is answered when this member's state is new enough
-    7. it may wait for a key          see `first_try.py`
-    8. it restores many libraries     see `function_restore.py`
-    9. a follower has to serve it     it goes to the machine alone, and is not redirected (`cluster_node.py`)
-    10. otherwise                     it is collected for the machine
+    5. it publishes after a write     the message waits for the machine's replies (`deferred_messages.py`)
+    6. it is the connection's own     its handler is executed
+    7. it is a read with MAXLAG       it is answered when this member's state is new enough
+    8. it may wait for a key          see `first_try.py`
+    9. it restores many libraries     see `function_restore.py`
+    10. a follower has to serve it    it goes to the machine alone, and is not redirected (`cluster_node.py`)
+    11. otherwise                     it is collected for the machine
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import repeat
-from typing import Any, Final
+from operator import itemgetter
+from typing import Any, Final, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -45,15 +47,32 @@ from raftkv.frontend.cluster_node import (
     is_served_by_replica,
     is_writing_script,
 )
+from raftkv.frontend.deferred_messages import (
+    DEFERRED_BYTES_MAX,
+    DeferredMessages,
+    may_defer,
+    publish_deferred,
+    split_messages,
+)
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.frontend.transaction import QUEUED, exec_abort, exec_request, must_go_alone, queue, whole_transaction
+from raftkv.frontend.preparation import may_publish
+from raftkv.frontend.transaction import (
+    QUEUED,
+    exec_abort,
+    exec_request,
+    must_go_alone,
+    queue,
+    up_to_exec,
+    whole_transaction,
+)
 from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import HttpSettings, join_address
+from raftkv.wire.limits import command_bytes
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
 """How lines of an HTTP request begin. A web page can make its reader's browser send one here. Its lines would be
@@ -82,6 +101,8 @@ AWAITED: Final[Any] = object()
 HIDDEN: Final[Any] = object()
 """The same, if the client does not want to see the reply."""
 
+_name_of: Final = itemgetter(0)
+
 Handler = Callable[[Command, list[bytes]], Reply | NoReply]
 
 
@@ -101,7 +122,7 @@ class ReplySlots(list[Reply]):
         self.measures: dict[int, Callable[[Reply], None]] = {}
 
     def filled(self, replies: Sequence[Reply]) -> list[Reply]:
-        """Return all replies in order, where `replies` are the machine's."""
+        """Return all replies in order, where `replies` are the machine's. This publishes the deferred messages."""
         if self.translations:
             replies = list(replies)
             for position, translate in self.translations.items():
@@ -109,14 +130,22 @@ class ReplySlots(list[Reply]):
         for position, measure in self.measures.items():
             measure(replies[position])
         remaining = iter(replies)
+        deferred: dict[int, DeferredMessages] = {}
         shown: list[Reply] = []
+        slot: Any
         for slot in self:
             if slot is AWAITED:
                 shown.append(next(remaining))
             elif slot is HIDDEN:
                 next(remaining)
+            elif type(slot) is DeferredMessages:
+                if not slot.is_transaction:
+                    shown.append(None)
+                deferred[len(shown) - 1] = slot
             else:
                 shown.append(slot)
+        if deferred:
+            publish_deferred(deferred, shown)
         return shown
 
 
@@ -129,6 +158,8 @@ class Dispatcher(msgspec.Struct, eq=False):
     added_bytes: the room that the commands need in the log beyond that of the pipeline, in multiples of BYTES_PER_COST.
     own_commands, own_replies: what the connection has answered itself, for the `Meter`.
     may_have_transactions: whether the other transactions of this pipeline may be taken as a whole, too.
+    began_in_transaction: whether an earlier pipeline has queued commands for an EXEC of this one.
+    deferred_bytes: the size of the messages that wait for the machine's replies.
     position: that of the next command.
     is_over: whether the pipeline ends at `position`.
     """
@@ -145,6 +176,8 @@ class Dispatcher(msgspec.Struct, eq=False):
     own_commands: list[list[bytes]] = []
     own_replies: list[Reply] = []
     may_have_transactions: bool = True
+    began_in_transaction: bool = False
+    deferred_bytes: int = 0
     position: int = 0
     is_over: bool = False
 
@@ -153,8 +186,13 @@ class Dispatcher(msgspec.Struct, eq=False):
         the next pipeline. Afterwards the client may be closed, or busy: then its last command is answered later."""
         client = self.client
         pause, table = client.frontend.pause, client.frontend.commands
+        self.began_in_transaction = client.transaction is not None
         while self.position < len(commands) and not self.is_over:
             argv = commands[self.position]
+            if self.deferred_bytes and (
+                self.deferred_bytes >= DEFERRED_BYTES_MAX or argv[0] not in table.never_publishing
+            ):
+                break
             spec = table.get(argv[0])
             if spec is None or spec.is_divided:
                 spec = table.spec_of(argv)
@@ -172,22 +210,30 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self.position += 1
             elif spec.name == "multi" and self.may_have_transactions:
                 self._take_transaction(commands)
-            elif spec.kind is LOCAL:
-                must_wait = self.position > 0 and self._must_find_all_done(spec, argv)
-                self._execute(client.execute, spec, argv, must_wait=must_wait)
-            elif spec.kind is DIRTY and (lag_ms := _lag_ms_of(client, spec, argv)) is not None:
-                self._execute(partial(read_within, client, lag_ms), spec, argv, must_wait=bool(self.commands))
-            elif (spec.wait_ms or spec.is_system) and (wait_ms := first_try.wait_ms_of(client, spec, argv)) is not None:
-                self._execute(partial(first_try.execute, client, wait_ms), spec, argv, must_wait=self.position > 0)
-            elif function_restore.is_long(spec, argv):
-                self._execute(partial(function_restore.execute, client), spec, argv, must_wait=self.position > 0)
-            elif is_cluster_client(client):
-                self._take_for_node(spec, argv)
+            elif self.commands and may_publish(client, argv) and self._may_defer(commands, [argv]):
+                self._defer([argv], is_transaction=False)
+                self.position += 1
             else:
-                self._take_for_machine(spec, argv)
+                self._take_single(spec, argv)
         return len(commands) if client.closed or client.close_when_sent else self.position
 
     # ---- what becomes of a command
+
+    def _take_single(self, spec: Command, argv: list[bytes]) -> None:
+        client = self.client
+        if spec.kind is LOCAL:
+            must_wait = self.position > 0 and self._must_find_all_done(spec, argv)
+            self._execute(client.execute, spec, argv, must_wait=must_wait)
+        elif spec.kind is DIRTY and (lag_ms := _lag_ms_of(client, spec, argv)) is not None:
+            self._execute(partial(read_within, client, lag_ms), spec, argv, must_wait=bool(self.commands))
+        elif (spec.wait_ms or spec.is_system) and (wait_ms := first_try.wait_ms_of(client, spec, argv)) is not None:
+            self._execute(partial(first_try.execute, client, wait_ms), spec, argv, must_wait=self.position > 0)
+        elif function_restore.is_long(spec, argv):
+            self._execute(partial(function_restore.execute, client), spec, argv, must_wait=self.position > 0)
+        elif is_cluster_client(client):
+            self._take_for_node(spec, argv)
+        else:
+            self._take_for_machine(spec, argv)
 
     def _pause(self) -> None:
         if not self.position:
@@ -224,10 +270,15 @@ class Dispatcher(msgspec.Struct, eq=False):
         self.may_have_transactions = False  # looking for an EXEC again at each MULTI could take long
         if frontend.watching or client.special or client.watched:  # an EXEC with watches may have to go alone
             return
-        queued = whole_transaction(client, commands, self.position, PIPELINE_COST_MAX)
+        whole = up_to_exec(commands, self.position)
+        rest, messages = split_messages(client, whole)
+        if (messages or self.deferred_bytes) and not self._may_defer(commands, whole):
+            self.is_over = bool(self.commands)  # the next pipeline may be able to take it
+            return
+        queued = whole_transaction(client, rest, PIPELINE_COST_MAX)
         if queued is None:
             return
-        request, count = exec_request(client, queued), len(queued.commands)
+        request, count = exec_request(client, queued), len(whole) - 2
         if len(request.argv[1]) > frontend.commands.bytes_max:
             return
         self.may_have_transactions = True
@@ -236,8 +287,14 @@ class Dispatcher(msgspec.Struct, eq=False):
         self.own_replies.append(OK)
         self.slots += [OK, *repeat(QUEUED, count)]
         self._hand_over(request)
+        if messages:
+            self._defer(messages, is_transaction=True)
         self.position += count + 2
         self.is_over = self._load > PIPELINE_COST_MAX
+
+    def _defer(self, messages: list[list[bytes]], *, is_transaction: bool) -> None:
+        self.slots.append(cast(Any, DeferredMessages(self.client, messages, is_transaction)))
+        self.deferred_bytes += sum(map(command_bytes, messages))
 
     def _execute(self, handler: Handler, spec: Command, argv: list[bytes], *, must_wait: bool) -> None:
         """Execute a command on this member. `must_wait`: the commands before it have to be answered first."""
@@ -338,6 +395,17 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _load(self) -> int:
         """What counts against PIPELINE_COST_MAX."""
         return self.cost + self.added_bytes // BYTES_PER_COST
+
+    def _may_defer(self, commands: list[list[bytes]], following: list[list[bytes]]) -> bool:
+        """Whether the pipeline can have deferred messages, if `following` are the next of its `commands`."""
+        client = self.client
+        if client.special or self.began_in_transaction:
+            return False
+        if not self.deferred_bytes:
+            if not may_defer(client.frontend):
+                return False
+            following = commands[: self.position] + following
+        return client.frontend.commands.never_publishing.issuperset(map(_name_of, following))
 
     def _audited(self, spec: Command, argv: list[bytes]) -> AuditedCommand | None:
         """Return what notes the outcome of a command, if the audit trail shows it. The commands of a transaction are

@@ -30,6 +30,7 @@ from raftkv.frontend.access import may_be_for_other_group, may_be_redirected, re
 from raftkv.frontend.client_batch import BATCH_BYTES_MAX, ClientBatch, FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.cluster_view import is_cluster
+from raftkv.frontend.deferred_messages import split_messages, with_messages
 from raftkv.frontend.dispatcher import PIPELINE_COST_MAX
 from raftkv.frontend.first_try import FirstTry, block_at_once, blocking_cost, needs_first_try, wait_ms_of
 from raftkv.frontend.frontend import Frontend
@@ -37,7 +38,6 @@ from raftkv.frontend.no_reply import ForMachine
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.preparation import is_allowed, may_publish, prepare
-from raftkv.frontend.publishing_transactions import split_messages, with_messages
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import exec_request, whole_transaction
 from raftkv.frontend.transaction_batch import TransactionBatch
@@ -230,8 +230,8 @@ class FastPath:
 
     def _add_transaction(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
         rest, messages = split_messages(client, commands)
-        queued = whole_transaction(client, rest, 0, COST_MAX)
-        if queued is None or len(queued.commands) + 2 < len(rest):
+        queued = whole_transaction(client, rest, COST_MAX)
+        if queued is None:
             return False
         if _watches_much(client) or not self._spend(queued.cost):
             return False

@@ -11,9 +11,6 @@ from raftkv.portable.polling import has_ended
 class SheddableConnection(FastPathClient, SheddableClient):
     __slots__ = ("shed_with",)
 
-    shed_with: Failure | None
-    """The error of a request that was shed. All later ones get it, too."""
-
     def check_socket(self) -> None:
         if not (self.closed or self.ending) and has_ended(self.fd):
             self.ending, self.can_take_fast_path = True, False

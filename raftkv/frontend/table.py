@@ -9,6 +9,7 @@ from raftkv.commands.command import DIRTY, LOCAL, Command
 from raftkv.commands.specs import CATEGORIES
 from raftkv.compiled import has_compiled
 from raftkv.frontend.parts.audit import is_audited
+from raftkv.redis.registry import BUILT_IN
 from raftkv.runtime.member import Member
 from raftkv.settings import FRAME_SLACK_BYTES, Settings
 
@@ -59,6 +60,13 @@ class CommandTable(dict[bytes, Command]):
             if spec.kind is DIRTY or spec.subcommands or spec.in_transaction != "queued" or "no_multi" in spec.flags
         )
         """The names that MULTI does not queue without a closer look."""
+
+        self.never_publishing = frozenset(
+            name
+            for name, spec in commands.items()
+            if (spec.kind is LOCAL or spec is BUILT_IN.commands.get(name)) and spec.group != "scripting"
+        )
+        """The names of the commands for which the machine publishes nothing but keyspace notifications."""
 
     def lookup(self, name: bytes) -> Command | None:
         """The spec of a command, in whatever case its name is written."""

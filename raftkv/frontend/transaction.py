@@ -28,9 +28,11 @@ from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend import procedure_transactions
 from raftkv.frontend.access import database_after, is_quick, may_be_redirected, too_large, transaction_refusal
 from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_served_by_replica, is_writing_script
+from raftkv.frontend.deferred_messages import publish_each
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
+from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.frontend.procedures import is_procedure
 from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
@@ -92,29 +94,31 @@ _ENDS: Final = {b"MULTI": [b"EXEC"], b"multi": [b"exec"]}
 _name_of: Final = itemgetter(0)
 
 
-def whole_transaction(
-    client: ClientState, commands: list[list[bytes]], start: int, cost_max: int
-) -> PreparedCommands | None:
-    """Check a transaction that has come as a whole, as most libraries send it: MULTI at position `start`, commands for
-    the machine, and EXEC. Returns the commands between the two. None: they must be looked at one by one. Hot.
+def up_to_exec(commands: list[list[bytes]], start: int) -> list[list[bytes]]:
+    """Return the commands from the MULTI at `start` to its EXEC. If that is not found, return only the MULTI."""
+    try:
+        return commands[start : commands.index(_ENDS[commands[start][0]], start) + 1]
+    except (KeyError, ValueError):
+        return [commands[start]]
+
+
+def whole_transaction(client: ClientState, commands: list[list[bytes]], cost_max: int) -> PreparedCommands | None:
+    """Check a transaction that has come as a whole, as most libraries send it: MULTI, commands for the machine, and
+    EXEC. Returns the commands between the two. None: they must be looked at one by one. Hot.
 
     The client must not be `special`, and no part may be watching all commands.
     """
-    frontend, multi = client.frontend, commands[start]
+    frontend, multi, queued, last = client.frontend, commands[0], commands[1:-1], commands[-1]
     settings, rights = frontend.settings.client, client.account.rights
-    try:
-        stop = commands.index(_ENDS[multi[0]], start)
-    except (KeyError, ValueError):
-        return None
-    queued = commands[start + 1 : stop]
     if (
         len(multi) > 1
+        or last != _ENDS.get(multi[0])
         or not frontend.commands.checked_in_multi.isdisjoint(map(_name_of, queued))  # MULTI may refuse one
         or not 0 < len(queued) <= settings.transaction_commands_max  # nothing for the machine, or too much
         or frontend.replica.memory_is_full  # queuing may be refused
     ):
         return None
-    if rights is not None and not (rights.allows(multi, client.db) and rights.allows(commands[stop], client.db)):
+    if rights is not None and not (rights.allows(multi, client.db) and rights.allows(last, client.db)):
         return None
     prepared = prepare(client, queued, cost_max)
     return None if prepared and settings.routing == "redirect" and may_be_redirected(client, queued) else prepared
@@ -351,18 +355,27 @@ class TransactionRequest(InternalRequest):
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:  # noqa: ARG002
         reply = replies[start]
         self._release_watches(reply)
-        if isinstance(reply, list):
-            self._answer_together(reply)
-        else:
+        if not isinstance(reply, list):
             self._answer_without_array(reply)
+        elif self.client.closed:
+            self._publish_only()
+        else:
+            self._answer_together(reply)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         [encoded] = replies
         self._release_watches(Encoded(encoded))
         if encoded.startswith(b"-") or is_null(Encoded(encoded)):
             self._answer_without_array(Encoded(encoded))
+        elif self.client.closed:
+            self._publish_only()
         else:
             self._answer_interleaved(encoded)
+
+    def _publish_only(self) -> None:
+        """The client has left, but its writes are executed. So subscribers must get its messages."""
+        messages = [argv for _, argv in self._transaction.queue if argv[0].lower() in CHANNEL_KINDS]
+        publish_each(self.client.frontend, messages)
 
     def _answer_without_array(self, reply: Reply) -> None:
         if error_in(reply) == REPLY_TOO_LARGE:  # the machine has executed its part
@@ -386,10 +399,9 @@ class TransactionRequest(InternalRequest):
             self.client.send_message(held)
 
     def _answer_together(self, machine_replies: Sequence[Reply]) -> None:
-        if not self.client.closed:
-            remaining = iter(machine_replies)
-            slots = self._execute_own()
-            self._answer([self._in_protocol(next(remaining)) if own is None else Encoded(own) for own in slots])
+        remaining = iter(machine_replies)
+        slots = self._execute_own()
+        self._answer([self._in_protocol(next(remaining)) if own is None else Encoded(own) for own in slots])
 
     def _in_protocol(self, reply: Reply) -> Reply:
         """Return a reply of the machine in the protocol that a HELLO before it has chosen."""
@@ -397,8 +409,6 @@ class TransactionRequest(InternalRequest):
         return reply if resp3 == self.resp3 else Encoded(encode(reply, resp3))
 
     def _answer_interleaved(self, machine_replies: bytes) -> None:
-        if self.client.closed:
-            return
         pieces = interleave(machine_replies, list(self._execute_own()))
         start = list(islice(pieces, 2))
         if len(start) == 1:

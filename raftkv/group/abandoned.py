@@ -26,6 +26,9 @@ class SheddableClient(ABC):
 
     __slots__ = ()
 
+    shed_with: Failure | None
+    """The error of a request that was shed. All later ones get it, too."""
+
     @property
     @abstractmethod
     def has_left(self) -> bool:

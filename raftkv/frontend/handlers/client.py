@@ -88,7 +88,7 @@ def capabilities(client: ClientState, argv: list[bytes]) -> Reply:
     return OK
 
 
-@command("client|reply", 3, "noscript loading stale")
+@command("client|reply", 3, "noscript loading stale", is_quick=True)
 def reply(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     """Switch replies off and on. After SKIP, only the next reply is hidden."""
     mode = argv[2].lower()
