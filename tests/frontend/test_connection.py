@@ -413,12 +413,9 @@ def test_hello_changes_the_protocol_for_later_replies_only(desk: Desk, client: C
 def test_client_reply_off_hides_the_replies_of_the_machine(desk: Desk, client: Client) -> None:
     send(client, "client reply off", "set a 1", "get a", "ping", "nosuch", "client reply on", "get b")
     request = desk.take()
-    assert request.commands == ["set a 1", "get a"]
-    request.answer(OK, b"hidden")
-    client._cluster.run()
-    request = desk.take()
-    assert request.commands == ["get b"]
-    request.answer(b"shown")
+    assert request.commands == ["set a 1", "get a", "get b"]
+    assert client.is_silent
+    request.answer(OK, b"hidden", b"shown")
     assert replies(client, 2) == [OK, b"shown"]
 
 
