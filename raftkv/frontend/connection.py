@@ -42,7 +42,7 @@ from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
-from raftkv.portable.polling import ENDING, ROOM
+from raftkv.portable.polling import BROKEN, ENDING, ROOM
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 
@@ -96,7 +96,8 @@ class ClientConnection(LingeringConnection):
         Hot."""
         if events != DATA or not self.can_take_fast_path or self.busy:
             self.can_take_fast_path = self.can_take_fast_path and events == ROOM
-            if events & ENDING and (self.busy or self.queued or self.parser.pending) and self.waiting is None:
+            # A reply that comes too late causes a reset.
+            if events & ENDING and (self.busy or self._scheduled or events & BROKEN) and self.waiting is None:
                 self.is_unanswered = True
                 self.frontend.accept_queue.on_left(waited_ms=self.event_loop.pass_ms - self.last_active_ms)
             self.last_active_ms = self.event_loop.pass_ms
@@ -210,6 +211,8 @@ class ClientConnection(LingeringConnection):
                 size_bytes += self.transaction.size_bytes
             if size_bytes > self.frontend.commands.bytes_max and len(commands) > 1:
                 commands, self.queued = commands[:1], commands[1:]  # together they would not fit into one frame
+            if self.ending:
+                self.on_pipeline_after_end(commands)
             if self.shed_with is not None:
                 self.shed_later_pipeline(commands, self.shed_with)
             else:
@@ -451,6 +454,7 @@ class ClientConnection(LingeringConnection):
 
     def on_closed(self, reason: str) -> None:
         self.can_take_fast_path = False
+        self.is_unanswered |= self._scheduled
         self.huge_reply = None
         self.queued = []
         self.frontend.on_client_closed(self, reason)

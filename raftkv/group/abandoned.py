@@ -89,11 +89,18 @@ class OldWrites:
         return kept
 
 
-def _without_abandoned(request: Request) -> list[Request]:
+def _has_abandoned_write(request: Request) -> bool:
     for sender in request.senders:
         if isinstance(sender, SheddableClient):
             sender.check_socket()
-    if not any(map(has_left, request.senders)):
+    return request.kind is WRITE and any(map(has_left, request.senders)) and any(map(is_abandoned, apart(request)))
+
+
+def _without_abandoned(request: Request) -> list[Request]:
+    if request.route is not None and any(map(_has_abandoned_write, request.route.carries)):
+        request.responder.on_not_done(SHED_AS_OLD)  # its requests come back to this filter one by one
+        return []
+    if not _has_abandoned_write(request):
         return [request]
     kept = []
     for part in apart(request):

@@ -181,11 +181,13 @@ class Route(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     share: a digest of the slots that its group must own. Empty: its keys decide.
     stands_for: the client's request, if permissions cannot be checked by the commands of this one.
     may_be_shed: whether it has whole commands of the client, so that refusing it leaves none half done.
+    carries: the clients' requests in a cross-shard batch. If the batch is refused, they are tried again.
     """
 
     share: bytes = b""
     stands_for: Request | None = None
     may_be_shed: bool = False
+    carries: Sequence[Request] = ()
 
 
 class Request(msgspec.Struct, gc=False, eq=False):

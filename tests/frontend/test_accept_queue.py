@@ -2,10 +2,11 @@
 
 import socket
 from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
 
 import pytest
 
-from raftkv.commands.failures import NOT_ADMITTED, TOO_MANY_CLIENTS
+from raftkv.commands.failures import NOT_ADMITTED, SHED, TOO_MANY_CLIENTS
 from raftkv.frontend.parts.accept_queue import INTERVAL_MS, RATE_MIN
 from raftkv.group.abandoned import SHED_AFTER_MS
 from raftkv.health.problems import OVERLOAD_S
@@ -130,3 +131,23 @@ def test_a_client_that_leaves_the_queue(cluster, connect, first, waited_ms, repl
 def test_queued_connections_count_as_clients(cluster, connect):
     with overload(cluster):
         assert received(connect(101)[-1]) == encode(TOO_MANY_CLIENTS, False)
+
+
+@pytest.mark.parametrize(
+    ("first", "reply", "value"), [(b"", encode(SHED, False), None), (b"CLIENT REPLY OFF\r\n", b"", b"1")]
+)
+def test_waiting_for_the_event_loop_counts(cluster, connect, first, reply, value):
+    other, socks = cluster.connect(), connect(2, b"")
+
+    def work_for_others():
+        cluster.now_ms += SHED_AFTER_MS
+
+    for _ in range(3):
+        cluster.event_loop.call_in_turn(SimpleNamespace(go_on=work_for_others))
+    for sock in socks:
+        sock.sendall(first + b"SET a 1\r\n")
+    for sock in socks:
+        cluster.step()
+        sock.shutdown(socket.SHUT_WR)
+    cluster.run()
+    assert ([received(sock) for sock in socks], other.ask("GET a")) == ([reply] * 2, value)

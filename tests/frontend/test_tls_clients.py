@@ -7,6 +7,7 @@ import io
 import socket
 import ssl
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Cluster
 from tests.support.redis_server import encode_command, read_reply
-from tests.support.waiting import wait_until
+from tests.support.waiting import TIMEOUT_S, wait_until
 
 PONG = Simple("PONG")
 
@@ -297,3 +298,36 @@ def test_absurd_files_are_refused_at_once(make: Any, path: bytes) -> None:
     refused = cluster.connect().call(b"CONFIG", b"SET", b"tls-ca-cert-file", path)
     assert "argument 'tls-ca-cert-file'" in refused.text
     assert cluster.frontend.log.internal_errors.count == 0
+
+
+def half_closed_after_hello(cluster, ca):
+    ours, theirs = socket.socketpair()
+    hello = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        ca.client_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname="localhost").do_handshake()
+    ours.sendall(hello.read())
+    ours.shutdown(socket.SHUT_WR)
+    theirs.setblocking(False)
+    cluster.client_port.accept(theirs, "127.0.0.1:50000", "127.0.0.1:7001")
+    return ours
+
+
+@pytest.mark.parametrize("clients", ["optional", "required"])
+def test_a_client_that_has_closed_gets_no_handshake(make, ca, clients, monkeypatch):
+    cluster, begun = make(clients), []
+    monkeypatch.setattr(tls_handshakes, "TlsSocket", lambda *args, **_: begun.append(args))
+    with half_closed_after_hello(cluster, ca):
+        wait_until("it is rejected", lambda: cluster.run() or cluster.frontend.stats.rejected_connections)
+    assert begun == []
+
+
+def test_new_connections_wait_if_clients_give_up_behind_other_handshakes(make, ca, connect, monkeypatch):
+    cluster, is_over = make(), threading.Event()
+    handshakes = cluster.client_port._handshakes
+    monkeypatch.setattr(handshakes, "_end_late", lambda _now_ms: handshakes._ended and is_over.wait(TIMEOUT_S))
+    with half_closed_after_hello(cluster, ca):
+        wait_until("handshakes are backed up", lambda: handshakes._ended and handshakes.are_backed_up())
+        cluster.run()
+        connect(cluster)
+        is_over.set()
+    assert len(cluster.frontend.accept_queue.waiting) == 1

@@ -153,3 +153,20 @@ def test_a_pop_in_the_log_is_executed_and_its_put_back_is_not_shed(cluster):
     cluster.cut_off_only(set())
     cluster.advance(1000)
     assert other.ask("LRANGE q 0 -1") == [b"job"]
+
+
+@pytest.mark.parametrize("at", [1, 2], ids=["sequencer", "follower"])
+@pytest.mark.parametrize("form", ["{}", "MULTI,{},EXEC"])
+def test_a_lost_cross_shard_batch_is_sent_again_without_those_who_have_left(shards, at, form):
+    leaving, staying = clients = shards.connect(at=at), shards.connect(at=at)
+    for client in clients:
+        client.ask("GET a")
+    shards.cut_off_only({at})
+    for client, command in zip(clients, ["MSET a 1 b 1", "MSET {a}2 1 {b}2 1"], strict=True):
+        client.post(*(line.encode().split() for line in form.format(command).split(",")))
+    shards.advance(2000)
+    send_and_leave(leaving)
+    shards.cut_off_only(set())
+    assert [leaving.wait() for _ in form.split(",")][-1] == SHED_AS_OLD
+    assert [staying.wait() for _ in form.split(",")][-1] in (OK, [OK])
+    assert staying.ask("MGET a b {a}2") == [None, None, b"1"]

@@ -36,6 +36,7 @@ RATE_MIN: Final = 4
 RATE_MAX: Final = 4096
 """Connections per interval, while requests are not backed up."""
 
+HIGH_LAG_MS: Final = 100
 _PEEK_BYTES: Final = 256 * 1024
 
 
@@ -49,6 +50,29 @@ class _Queued(NamedTuple):
     on_event: Callable[[int], None]
 
 
+class _LoopLag:
+    """Measures how long connections wait for the event loop. Parsing and encoding can overload a member, too."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._since_ms: int | None = None
+        self._high_until_ms = 0
+
+    def is_high(self) -> bool:
+        """Also begins the next measurement."""
+        now_ms = self._member.now_ms()
+        if self._since_ms is None:
+            self._since_ms = now_ms
+            self._member.event_loop.call_in_turn(self)
+        return now_ms - self._since_ms >= HIGH_LAG_MS or now_ms < self._high_until_ms
+
+    def go_on(self) -> None:
+        assert self._since_ms is not None
+        now_ms = self._member.now_ms()
+        lag_ms, self._since_ms = now_ms - self._since_ms, None
+        self._high_until_ms = now_ms + 2 * lag_ms if lag_ms >= HIGH_LAG_MS else 0  # until the next result
+
+
 class AcceptQueue(FrontendPart[AdmittedClient]):
     def __init__(self, member: Member, stats: Stats) -> None:
         super().__init__(member)
@@ -57,6 +81,7 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
         """Set by `ClientPort`."""
 
         self._stats = stats
+        self._loop_lag = _LoopLag(member)
         self._overloaded_until_ms = 0
         self._interval_end_ms = 0
         self._next_rate = 0
@@ -65,7 +90,12 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
 
     @property
     def _is_backed_up(self) -> bool:
-        return self.handshakes_are_backed_up() or self.member.replica.shedding.is_backed_up
+        return self._loop_lag.is_high() or self.handshakes_are_backed_up() or self.member.replica.shedding.is_backed_up
+
+    @property
+    def is_loop_overloaded(self) -> bool:
+        """Whether clients give up, and commands wait for long before they reach the replica."""
+        return self.member.now_ms() < self._overloaded_until_ms and self._loop_lag.is_high()
 
     def admits_at_once(self) -> bool:
         """Whether a new connection may skip the queue. It then counts as admitted."""

@@ -71,7 +71,7 @@ class WriteBatch:
         )
         self._step = system_request(groups_command(batch))
         self._step.goes_alone = True
-        self._step.route = Step(group=FIRST_GROUP)
+        self._step.route = Step(group=FIRST_GROUP, carries=[each.request for each in requests])
         self.size_bytes = self._step.size_bytes
 
     @property
