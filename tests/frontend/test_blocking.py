@@ -17,6 +17,7 @@ from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.group.events import ClientServed, WaitLost
+from raftkv.group.request import ErrorResponder
 from raftkv.group.system.formats import FORMAT_0_8
 from tests.support.cluster import Client, Cluster
 from tests.support.moving import SPREAD
@@ -76,6 +77,27 @@ def test_a_client_blocks_if_the_wrong_type_is_gone_when_its_member_checks(make_c
         replies.append(client.wait(500))
         assert (replies[-1], other.ask("LLEN q")) in [(WRONG_TYPE, 1), ([b"q", b"a"], 0)]
     assert replies[0] != replies[-1]
+
+
+def test_a_wrong_type_that_is_confirmed_after_a_leader_change_loses_no_job(make_cluster: Make, monkeypatch) -> None:
+    late_replies = []
+    monkeypatch.setattr(
+        "raftkv.group.parts.blocking.clients.ErrorResponder",
+        lambda on_end: ErrorResponder(lambda error: late_replies.append((on_end, error))),
+    )
+    cluster = make_cluster(voters=3)
+    other, client = cluster.connect(), send_before_a_string_is_applied(cluster, "BLPOP q 0")
+    cluster.advance(100)
+    [(deliver, error)] = late_replies
+    assert error == WRONG_TYPE
+
+    other.ask("DEL q")
+    cluster.replicas[1].node.transfer_leadership(3)
+    cluster.advance(500)
+    assert cluster.replicas[3].leads
+    deliver(error)
+    other.ask("RPUSH q a")
+    assert (client.wait(500), other.ask("LLEN q")) in [(WRONG_TYPE, 1), ([b"q", b"a"], 0)]
 
 
 def test_a_numbered_command_reports_a_wrong_type_unless_it_is_a_retry(cluster: Cluster) -> None:
