@@ -150,7 +150,7 @@ class ClientPort:
         self._frontend.stats.connections -= 1  # it is counted again
         assert isinstance(client.sock, socket.socket)
         sock = socket.socket(fileno=client.sock.detach())
-        client.is_unanswered = True
+        client.is_unanswered = True  # its place does not become free
         client.close("uses TLS")
         self._handshakes.begin(Newcomer(sock, context, client.address, client.local_address, received))
 

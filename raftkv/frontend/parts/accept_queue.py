@@ -37,7 +37,8 @@ RATE_MAX: Final = 4096
 """Connections per interval, while requests are not backed up."""
 
 HIGH_LAG_MS: Final = 100
-_PEEK_BYTES: Final = 256 * 1024
+_PEEK_BYTES: Final = 64 * 1024
+_REFUSAL: Final = encode(NOT_ADMITTED, False)
 
 
 class AdmittedClient(Protocol):
@@ -112,8 +113,10 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
 
     def on_left(self, waited_ms: int) -> None:
         """A client has left without its reply. If it has hardly waited, it did not want one."""
-        if waited_ms >= SHED_AFTER_MS and self._is_backed_up:
-            self._overloaded_until_ms = self.member.now_ms() + 1000 * OVERLOAD_S
+        until_ms = self.member.now_ms() + 1000 * OVERLOAD_S
+        is_news = until_ms >= self._overloaded_until_ms + INTERVAL_MS  # thousands may leave in a second
+        if is_news and waited_ms >= SHED_AFTER_MS and self._is_backed_up:
+            self._overloaded_until_ms = until_ms
             self.wake()
 
     def on_closed(self, client: AdmittedClient) -> None:
@@ -158,7 +161,7 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
             return
         with sock, suppress(OSError):
             sock.recv(len(sent))  # closing with unread bytes would reset the connection
-            sock.send(encode(NOT_ADMITTED, False))
+            sock.send(_REFUSAL)
         self._stats.rejected_connections += 1
         self._stats.shed_ms = now_ms
         self.on_left(now_ms - queued.since_ms)
