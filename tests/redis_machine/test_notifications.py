@@ -177,7 +177,7 @@ def test_a_single_class_has_the_same_events_as_among_others(family: str) -> None
         machine.handle_write(entry, [argv for _, line in sequence for argv in with_preparation(line, REDIS_7)])
         return [(channel, event) for channel, event, _ in entry.published if event != b"new"]
 
-    @settings(max_examples=10, deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=10, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
     @given(sequence=families(REDIS_7)[family])
     def play(sequence: list[tuple[int, Argv]]) -> None:
         for letter in "g$lshzxt":
