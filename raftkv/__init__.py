@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from raftkv.machine.declared.declaration_error import DeclarationError
     from raftkv.machine.declared.decorators import dirty, effect, migrate, read, write
     from raftkv.machine.declared.machine import Machine
+    from raftkv.machine.declared.results import Then, then
     from raftkv.machine.declared.state import Map, StateError
+    from raftkv.machine.declared.timers import timer
     from raftkv.machine.interface import Context, Effect, ReadContext, StateMachine
     from raftkv.machine.schemas.declarations import removed, renamed
     from raftkv.redis.extensions.client_handle import ClientHandle
@@ -55,6 +57,7 @@ __all__ = [
     "StateMachine",
     "Steps",
     "SyncClient",
+    "Then",
     "View",
     "connect",
     "connect_sync",
@@ -66,6 +69,8 @@ __all__ = [
     "read",
     "removed",
     "renamed",
+    "then",
+    "timer",
     "write",
 ]
 
@@ -79,6 +84,8 @@ _MODULES = {
     "raftkv.machine.declared.machine": ("Machine",),
     "raftkv.machine.declared.declaration_error": ("DeclarationError",),
     "raftkv.machine.declared.state": ("Map", "StateError"),
+    "raftkv.machine.declared.timers": ("timer",),
+    "raftkv.machine.declared.results": ("Then", "then"),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
     "raftkv.machine.schemas.declarations": ("removed", "renamed"),
     "raftkv.redis.extensions.client_handle": ("ClientHandle",),

@@ -254,8 +254,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a failing timer, so later timers do not fire"
-          description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a failing timer"
+          description: "Find machine_raised in the leader's log, and correct the method that it names under a new version."
 
       - alert: RaftkvEffectStuck
         expr: max by (job, group) (raftkv_problem{kind="effect_stuck"})
@@ -264,6 +264,14 @@ groups:
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
           description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
+
+      - alert: RaftkvEffectsPaused
+        expr: max by (job, group) (raftkv_problem{kind="effects_paused"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member runs no side effects"
+          description: "Unless this cluster is a copy, restart the members that raftkv status names without effects.paused."
 
       - alert: RaftkvPartialWrite
         expr: max by (job, group) (raftkv_problem{kind="partial_write"})

@@ -518,6 +518,7 @@ tests:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="code_differs", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="timer_stuck", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="effect_stuck", severity="warning"}', values: "1x20"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="effects_paused", severity="warning"}', values: "1x20"}
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="migration_failed", severity="warning"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 0m, alertname: RaftkvMigrationFailed}
@@ -542,8 +543,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a failing timer, so later timers do not fire"
-              description: "Find machine_raised in the leader's log, and correct on_time or deadline_ms under a new version."
+              summary: "Shard 2 has a failing timer"
+              description: "Find machine_raised in the leader's log, and correct the method that it names under a new version."
+      - {eval_time: 4m, alertname: RaftkvEffectsPaused}
+      - eval_time: 6m
+        alertname: RaftkvEffectsPaused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "1"}
+            exp_annotations:
+              summary: "A member runs no side effects"
+              description: "Unless this cluster is a copy, restart the members that raftkv status names without effects.paused."
       - {eval_time: 4m, alertname: RaftkvEffectStuck}
       - eval_time: 6m
         alertname: RaftkvEffectStuck

@@ -184,6 +184,15 @@ class Admission:
             refusal or self._machine_refusal(Kind.WRITE, inner, by_version=by_version) or self.arguments.refusal(inner)
         )
 
+    def refusal_of_result(self, argv: list[bytes]) -> Error | None:
+        """Why the write that an effect has returned may not enter the log. It shrinks the outbox, so neither that limit
+        nor the memory limit applies."""
+        return (
+            self._machine_refusal(Kind.WRITE, argv, by_state=False)
+            or self._write_refusal(argv, needs_room=True)
+            or self.arguments.refusal(argv)
+        )
+
     def _refusal(self, request: Request, argv: list[bytes]) -> Error | None:
         if not self._system_machine.is_system(argv):
             return self._machine_refusal(request.kind, argv) or self.arguments.refusal(argv)
@@ -260,10 +269,13 @@ class Admission:
             return OUTBOX_FULL
         if needs_room and self.memory_is_full and self._needs_memory(argv):
             return MEMORY_FULL
+        return self._write_refusal(argv, needs_room=needs_room)
+
+    def _write_refusal(self, argv: list[bytes], *, needs_room: bool) -> Error | None:
         if needs_room and self.disks_are_full and (self._system_machine.may_grow(argv) or not self._knows_growth):
             return DISKS_FULL
         for check in self.checks:
-            refusal = check(kind, argv)
+            refusal = check(Kind.WRITE, argv)
             if refusal is not None:
                 return refusal
         return None

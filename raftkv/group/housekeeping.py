@@ -60,6 +60,9 @@ class Housekeeping(Part):
                 commands = [*(commands or ()), settings_command(self.founding_settings)]
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
+            # A record may be large, and may change the version by which results are checked.
+            if not configuration and (results := self._effects.results.take_commands()):
+                commands = [*(commands or ()), *results]
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
                 if configuration and (is_new or state.system_machine.loaded_extensions.has_pending):

@@ -41,6 +41,7 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import Fatal
+from raftkv.machine.declared.machine import timers_of
 from raftkv.machine.interface import StateMachine
 
 Report = Callable[[str, BaseException], None]
@@ -124,6 +125,8 @@ class LogTime:
         """The term in which this member has led last. It needs no samples of that term."""
 
         self._machine = machine
+        self._timers = timers_of(machine)
+        self._timers_deadline_ms: int | None = None
         self._report = report
         self._deadline_ms: int | None = None
         self._deadline_is_known = False
@@ -253,6 +256,8 @@ class LogTime:
         """The machine's deadline, if it has passed and the machine has to be told so by an entry."""
         if not self._deadline_is_known:
             self._ask_machine()
+        if self._timers_deadline_ms is not None and self._timers_deadline_ms <= self.now_ms:
+            return self._timers_deadline_ms  # never stuck, because each entry deletes or postpones its rows
         deadline_ms = self._deadline_ms
         if deadline_ms is None or deadline_ms > self.now_ms:
             return None
@@ -280,6 +285,8 @@ class LogTime:
         except Exception as error:
             self._report("deadline_ms", error)
             self._deadline_ms, self.has_deadline_raised = None, True
+        if self._timers is not None:
+            self._timers_deadline_ms = self._timers.deadline_ms
         self._deadline_is_known = True
 
     def on_telling(self) -> None:

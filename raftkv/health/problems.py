@@ -110,9 +110,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "code_differs": (WARNING, "Deploy the same code on all members. If writes behave differently, raise its version"),
     "timer_stuck": (
         WARNING,
-        f"Correct on_time or deadline_ms, and {HOW_TO_DEPLOY}: see {_TROUBLESHOOTING}#bugs-in-your-code",
+        f"Correct the timer, on_time or deadline_ms, and {HOW_TO_DEPLOY}: see {_TROUBLESHOOTING}#bugs-in-your-code",
     ),
     "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "effects_paused": (WARNING, "Unless this cluster is a copy, restart each such member without effects.paused"),
     "partial_write": (
         WARNING,
         f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
@@ -542,9 +543,19 @@ def _timers_and_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem(
             "timer_stuck", group, f"has a timer that has been failing for {age}, so later timers do not fire"
         )
+    elif leading.failing_timer:
+        yield _problem("timer_stuck", group, f"retries the failing timer {leading.failing_timer!r} every minute")
     if leading.effect_stuck_s >= STUCK_CODE_S:
         age = as_duration(1000 * leading.effect_stuck_s)
-        yield _problem("effect_stuck", group, f"has been retrying the effect {leading.stuck_effect!r} for {age}")
+        text = f"has been retrying the effect {leading.stuck_effect!r} for {age}"
+        if leading.stuck_effect_error:  # releases up to 0.9.0 do not report it
+            text += f": its backlog is {leading.stuck_effect_backlog}, and it last raised {leading.stuck_effect_error}"
+        yield _problem("effect_stuck", group, text)
+
+
+def _paused_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if paused := _members_with(group, lambda each: each.are_effects_paused):
+        yield _problem("effects_paused", group, f"runs no side effects at {_named(paused)}", paused)
 
 
 def _unresolved_errors(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -602,6 +613,7 @@ _RULES: Final = (
     _sources,
     _migrations,
     _timers_and_effects,
+    _paused_effects,
     _partial_writes,
     _unresolved_errors,
     _hosts,

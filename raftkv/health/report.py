@@ -86,8 +86,12 @@ class Resources(msgspec.Struct, frozen=True):
     source_hash: str = ""
     migration_failure: str = ""
     timer_stuck_s: int = 0
+    failing_timer: str = ""
     stuck_effect: str = ""
     effect_stuck_s: int = 0
+    stuck_effect_backlog: int = 0
+    stuck_effect_error: str = ""
+    are_effects_paused: bool = False
     index_builds_running: int = 0
     index_builds_percent: int = 0
     index_builds_stopped: int = 0
@@ -250,7 +254,11 @@ def _resources(info: Info) -> Resources:
         source_hash=info.get("code_source_hash", ""),
         migration_failure=info.get("migration_failure", ""),
         timer_stuck_s=_number(info, "timer_stuck_seconds") or 0,
+        failing_timer=info.get("timer_failing_name", ""),
         stuck_effect=info.get("effect_stuck_name", ""),
+        stuck_effect_backlog=_number(info, "effect_stuck_backlog") or 0,
+        stuck_effect_error=info.get("effect_stuck_error", ""),
+        are_effects_paused=info.get("effects_paused") == "1",
         effect_stuck_s=_number(info, "effect_stuck_seconds") or 0,
         partial_write=info.get("partial_write_last", ""),
         partial_write_age_s=_number(info, "partial_write_age_seconds") or 0,

@@ -187,6 +187,7 @@ class Context:
 
     __slots__ = (
         "_first",
+        "_has_fired_timers",
         "_random",
         "_whole",
         "base_version",
@@ -285,6 +286,7 @@ class Context:
         """Command -> the checksum of what it has passed to `record_change`."""
 
         self._first = 0
+        self._has_fired_timers = False
         self._random: Random | None = None
         self._whole: Context | None = None
 
@@ -377,6 +379,13 @@ class Context:
         inherited = copy.copy(self)
         inherited.version, inherited._whole = self.base_version, self
         return inherited
+
+    def _claim_timers(self) -> bool:
+        """Return True only once for each entry, whichever of its parts asks."""
+        if self._whole is not None:
+            return self._whole._claim_timers()
+        has_fired, self._has_fired_timers = self._has_fired_timers, True
+        return not has_fired
 
     def still_waiting(self) -> list[Waiter]:
         """Return those of `waiters` that this entry has not served yet."""

@@ -57,7 +57,7 @@ class RetryBudget(msgspec.Struct, gc=False):
         self.earned = min(self.earned + 2, earned_max)
 
 
-class Backlog(msgspec.Struct, gc=False):
+class NameBacklog(msgspec.Struct, gc=False):
     """The unfinished effects of one name. last_error: the class of its latest exception."""
 
     name: str
@@ -71,9 +71,10 @@ class Attempt(msgspec.Struct, eq=False, gc=False):
     """An effect, until it has finished. backoff_ms: the delay before its latest retry."""
 
     due: Due
-    backlog: Backlog
+    backlog: NameBacklog
     kind: AttemptKind
     backoff_ms: int = 0
+    is_cancelled: bool = False
 
 
 class _Queue(msgspec.Struct):
@@ -94,7 +95,7 @@ class EffectQueues:
         """After `take` has returned None: when it may return a retry."""
 
         self._slots = self._free = slots
-        self._backlogs: dict[str, Backlog] = {}
+        self._backlogs: dict[str, NameBacklog] = {}
         self._queues: dict[AttemptKind, OrderedDict[str, _Queue]] = {kind: OrderedDict() for kind in AttemptKind}
         """In the order of their tickets."""
 
@@ -116,7 +117,7 @@ class EffectQueues:
         name = due.effect.name
         backlog = self._backlogs.get(name)
         if backlog is None:
-            backlog = self._backlogs[name] = Backlog(name, RetryBudget(NAME_RETRIES_PER_S))
+            backlog = self._backlogs[name] = NameBacklog(name, RetryBudget(NAME_RETRIES_PER_S))
         backlog.count += 1
         self.plain_count += not due.effect.durable
         self._push(Attempt(due, backlog, AttemptKind.FIRST if due.effect.durable else AttemptKind.PLAIN))

@@ -3,7 +3,7 @@
 The replica says which effects are due, and `group/parts/effects.py` has the promises about them. They wait in
 `effect_queues.py`, and `StateMachine.run_effect` does the work. If it returns an awaitable, this is awaited, at most
 for `effects.timeout_ms`. After an exception, a plain effect has had its one chance. A durable one is retried until it
-succeeds, or until another member leads.
+succeeds, or until another member leads. If it returns a write, it has succeeded only when that write has.
 
 Effects may read the state, so they run in the thread of the event loop, and may block it. Quick ones start in batches.
 Once a batch has held the thread for HOLD_S, nothing starts for a while, so that the member serves its clients and
@@ -22,13 +22,14 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from raftkv.commands.replies import Error
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica
+from raftkv.machine.declared.results import write_in
 from raftkv.machine.interface import StateMachine
-from raftkv.net.dialling import time_limit
 from raftkv.runtime import clock
 from raftkv.runtime.effect_log import EffectLog
-from raftkv.runtime.effect_queues import Attempt, AttemptKind, Backlog, EffectQueues
+from raftkv.runtime.effect_queues import Attempt, AttemptKind, EffectQueues, NameBacklog
 from raftkv.runtime.user_tasks import raise_interruptions, run_detached, timing_steps
 from raftkv.settings import EffectSettings as EffectSettings
 
@@ -44,13 +45,17 @@ _DEPOSED: Final = "another member leads"
 _STOPPED: Final = "the member stops"
 
 
+class ResultNotRecorded(Exception):
+    """The write that an effect has returned was refused, or has raised an exception."""
+
+
 class EffectStats(msgspec.Struct):
     """Counters since the start of this member's incarnation."""
 
     run: int = 0
     failed: int = 0
     dropped: int = 0
-    failing: dict[str, tuple[Backlog, int]] = {}
+    failing: dict[str, tuple[NameBacklog, int]] = {}
     """ID of a durable effect that is being retried -> the backlog of its name, and when it first failed. The oldest
     comes first."""
 
@@ -75,7 +80,10 @@ class EffectRunner:
         self._wake = wake
         self._log = EffectLog(log)
         self._queues = EffectQueues(settings.concurrent_max)
-        self._running: dict[Attempt, trio.CancelScope] = {}
+        self._running: dict[Attempt, trio.CancelScope | None] = {}
+        """An effect has a cancel scope once it waits."""
+
+        self._nursery: trio.Nursery | None = None
         self._has_input = trio.Event()
         self._leadership = self._effects.leadership
         self._batch_size = settings.concurrent_max
@@ -94,14 +102,15 @@ class EffectRunner:
             self._leadership = self._effects.leadership
             self._leave_durable()
             # The next leader executes them. Two members at a time would be allowed, but of no use.
-            for attempt, scope in self._running.items():
+            for attempt in self._running:
                 if attempt.due.effect.durable:
-                    scope.cancel()
+                    self._cancel(attempt)
             if not self._is_draining:
                 self._drop_queued(_DEPOSED)
         for due in self._effects.take_due():
             self._add(due)
-        self._has_input.set()
+        if self._nursery is not None and self._start_batch(self._nursery) != math.inf:
+            self._has_input.set()
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -135,10 +144,10 @@ class EffectRunner:
     def give_up(self) -> None:
         """Cancel all effects, and start no more. The plain ones count as dropped."""
         self._refusal = _STOPPED
-        for attempt, scope in self._running.items():
-            if not (attempt.due.effect.durable or scope.cancel_called):
+        for attempt in self._running:
+            if not (attempt.due.effect.durable or attempt.is_cancelled):
                 self._drop(attempt.due, _STOPPED)
-            scope.cancel()
+            self._cancel(attempt)
         self._leave_durable()
         self._drop_queued(_STOPPED)
         self._log.flush()
@@ -173,34 +182,37 @@ class EffectRunner:
 
     def _end(self, due: Due, well: bool) -> None:
         self._awaited.discard(due.id)
-        self._effects.on_ended(due.id, well)
-        self._wake()
+        if not well:
+            self._has_input.set()  # the log has a new deadline
+        if self._effects.on_ended(due.id, well):
+            self._wake()
 
     async def _dispatch(self) -> None:
+        """Start the effects that have had to wait."""
         async with trio.open_nursery() as nursery:
-            while True:
-                self._has_input = trio.Event()
-                now_s = clock.task_s()
-                if now_s >= self._log.flush_s:
-                    self._log.flush()
-                next_s = min(self._start_batch(nursery, now_s), self._log.flush_s)
-                if next_s == math.inf:
-                    await self._has_input.wait()
-                else:
-                    with trio.move_on_at(next_s):
+            self._nursery = nursery
+            try:
+                while True:
+                    self._has_input = trio.Event()
+                    if clock.task_s() >= self._log.flush_s:
+                        self._log.flush()
+                    with trio.move_on_at(self._start_batch(nursery)):
                         await self._has_input.wait()
+            finally:
+                self._nursery = None
 
-    def _start_batch(self, nursery: trio.Nursery, now_s: float) -> float:
-        """Return when to start the next one, unless an effect arrives or ends earlier."""
+    def _start_batch(self, nursery: trio.Nursery) -> float:
+        """Return when `_dispatch` has to look again, unless an effect ends earlier."""
+        now_s = clock.task_s()
         if now_s < self._rests_until_s:
             return self._rests_until_s
         self._held_s = 0.0
         for _ in range(self._batch_size):
             attempt = self._queues.take(now_s)
             if attempt is None:
-                return self._queues.next_s
-            self._running[attempt] = trio.CancelScope()
-            nursery.start_soon(self._run, attempt, self._leadership)
+                return min(self._queues.next_s, self._log.flush_s)
+            self._running[attempt] = None
+            nursery.start_soon(self._run, attempt, self._leadership, name="effect")
         self._batch_size = min(2 * self._batch_size, self._settings.concurrent_max)
         return now_s
 
@@ -208,8 +220,8 @@ class EffectRunner:
 
     async def _run(self, attempt: Attempt, leadership: int) -> None:
         """The event loop and other effects may have run since this task was created."""
-        due, scope = attempt.due, self._running[attempt]
-        if scope.cancel_called or (self._is_draining and due.effect.durable):
+        due = attempt.due
+        if attempt.is_cancelled or (self._is_draining and due.effect.durable):
             self._discard(attempt)
         elif leadership != self._leadership and not self._is_draining:
             self._discard(attempt)
@@ -217,37 +229,49 @@ class EffectRunner:
         elif self._held_s >= HOLD_S:
             self._queues.put_back(attempt)
         else:
-            await self._try(attempt, scope)
-        del self._running[attempt]
-        if self._queues.has_waiting or self._log.flush_s != math.inf:
-            self._has_input.set()
-
-    async def _try(self, attempt: Attempt, scope: trio.CancelScope) -> None:
-        with scope:
             try:
-                await self._execute(attempt.due)
+                await self._execute(attempt)
             except BaseException as error:
                 raise_interruptions(error)
-                if not scope.cancel_called:
-                    self._on_failed(attempt, error)
-                    return
-        if scope.cancel_called:
-            self._discard(attempt)
-            return
-        self.stats.run += 1
-        self.stats.failing.pop(attempt.due.id, None)
-        self._queues.finish(attempt, has_succeeded=True)
-        self._end(attempt.due, True)
+                self._on_ended(attempt, error)
+            else:
+                self._on_ended(attempt, None)
+        del self._running[attempt]
+        if not self._has_input.is_set() and self._queues.has_waiting:
+            self._has_input.set()
 
-    async def _execute(self, due: Due) -> None:
-        began_s = clock.task_s()
+    async def _execute(self, attempt: Attempt) -> None:
+        due, began_s = attempt.due, clock.task_s()
         try:
             result = self._machine.run_effect(due.effect, due.id)
         finally:
             self._on_step(due, began_s)
         if result is not None and inspect.isawaitable(result):
-            with time_limit(self._settings.timeout_ms / 1000, "not done (effects.timeout_ms)"):
-                await timing_steps(result, partial(self._on_step, due))
+            timeout_s = self._settings.timeout_ms / 1000
+            with trio.CancelScope(deadline=began_s + timeout_s) as scope:
+                self._running[attempt] = scope
+                result = await timing_steps(result, partial(self._on_step, due))
+            if scope.cancelled_caught:
+                raise trio.TooSlowError(f"not done (effects.timeout_ms) within {timeout_s:g} s")
+        if result is not None and not attempt.is_cancelled and (argv := write_in(result, due.effect)) is not None:
+            with trio.CancelScope() as scope:
+                self._running[attempt] = scope
+                await self._record(due, argv)
+
+    async def _record(self, due: Due, argv: list[bytes]) -> None:
+        """Raises ResultNotRecorded. The end of this leadership cancels the wait."""
+        outcomes: list[Error | None] = []
+        is_known = trio.Event()
+
+        def on_outcome(error: Error | None) -> None:
+            outcomes.append(error)
+            is_known.set()
+
+        self._effects.results.add(due.id, argv, on_outcome)
+        self._wake()
+        await is_known.wait()
+        if outcomes[0] is not None:
+            raise ResultNotRecorded(f"the effect will run again, because its write has failed: {outcomes[0].text}")
 
     def _on_step(self, due: Due, began_s: float) -> None:
         now_s = clock.task_s()
@@ -258,6 +282,22 @@ class EffectRunner:
             self._batch_size = 1
             if now_s - began_s >= BLOCKING_S:
                 self._log.blocked(due.effect.name, now_s - began_s)
+
+    def _cancel(self, attempt: Attempt) -> None:
+        attempt.is_cancelled = True
+        if (scope := self._running[attempt]) is not None:
+            scope.cancel()
+
+    def _on_ended(self, attempt: Attempt, error: BaseException | None) -> None:
+        if attempt.is_cancelled:
+            self._discard(attempt)
+        elif error is not None:
+            self._on_failed(attempt, error)
+        else:
+            self.stats.run += 1
+            self.stats.failing.pop(attempt.due.id, None)
+            self._queues.finish(attempt, has_succeeded=True)
+            self._end(attempt.due, True)
 
     def _on_failed(self, attempt: Attempt, error: BaseException) -> None:
         due, settings = attempt.due, self._settings

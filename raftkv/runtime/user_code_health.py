@@ -6,6 +6,7 @@ from typing import Final
 
 from raftkv.commands.replies import printable
 from raftkv.group.replica import Replica
+from raftkv.machine.declared.machine import timers_of
 from raftkv.machine.user_code import is_custom, user_code_of
 from raftkv.runtime.effect_runner import EffectStats
 
@@ -40,11 +41,13 @@ class UserCodeHealth:
         if self.code is None:
             return {}
         stuck, failing_since_ms = next(iter(self._effects.failing.values()), (None, now_ms))
+        timers = timers_of(self._replica.machine)
         return {
             "code_versions": self.code.versions,
             "code_source_hash": self.code.source_hash,
             "migration_failure": self._replica.machine_config.migration_failure,
             "timer_stuck_seconds": 0 if self._missed_ms is None else (now_ms - self._missed_since_ms) // 1000,
+            "timer_failing_name": printable(timers.failing.encode()) if timers else "",
             "effects_succeeded": self._effects.run,
             "effects_failed": self._effects.failed,
             "effects_dropped": self._effects.dropped,

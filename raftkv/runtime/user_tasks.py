@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextvars
+import inspect
 import types
 from collections.abc import Awaitable, Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 import trio
@@ -49,6 +51,18 @@ def has_detached_tasks() -> bool:
     return _detached.get() > 0
 
 
+def run_alone(call: Callable[[], object], timeout_ms: int) -> object:
+    """Make a call that may return an awaitable, without a member. The caller's thread may already run trio."""
+
+    async def run() -> object:
+        with trio.fail_after(timeout_ms / 1000):
+            returned = call()
+            return await returned if inspect.isawaitable(returned) else returned
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(trio.run, run).result()
+
+
 def raise_interruptions(error: BaseException) -> None:
     """Raise the part of `error` that is not the user code's own failure, if there is one."""
     kinds = (trio.Cancelled, KeyboardInterrupt)
@@ -61,7 +75,7 @@ def raise_interruptions(error: BaseException) -> None:
 @types.coroutine
 def timing_steps(awaitable: Awaitable[Any], on_step: Callable[[float], None]) -> Generator[Any, Any, Any]:
     """Await `awaitable`. Whenever it releases the thread, `on_step` gets the time at which it took the thread."""
-    coroutine = _awaiting(awaitable)
+    coroutine = awaitable if isinstance(awaitable, types.CoroutineType) else _awaiting(awaitable)
     resume: Callable[[Any], Any] = coroutine.send
     value = None
     while True:

@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Unsupported
-from raftkv.machine.declared.machine import Machine
+from raftkv.machine.declared.machine import Machine, next_deadline_ms
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.strict import watch
@@ -265,7 +265,7 @@ class ConformanceChecks:
 
 def _deadline_ms(machine: StateMachine, index: int) -> int | None:
     with must_not_raise("deadlines pass", index, "deadline_ms()"):
-        return machine.deadline_ms()
+        return next_deadline_ms(machine)
 
 
 @contextmanager

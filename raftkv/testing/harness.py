@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 from typing import Any, Final, overload
 
@@ -14,8 +16,10 @@ from raftkv.commands.replies import Error, Reply, unknown_command, wrong_arity
 from raftkv.errors import RaftkvError
 from raftkv.frontend.calls import decode
 from raftkv.machine.declared.losses import EveryValue
+from raftkv.machine.declared.machine import next_deadline_ms
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.declared.records import from_record
+from raftkv.machine.declared.results import write_in
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
@@ -23,8 +27,9 @@ from raftkv.machine.lineage import Lineage
 from raftkv.machine.meter import Meter
 from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.extensions.procedure_host import Submit
+from raftkv.runtime.user_tasks import run_alone
 from raftkv.server.embed import MachineLike, machine_factory
-from raftkv.settings import Settings
+from raftkv.settings import EffectSettings, Settings
 from raftkv.testing.conformance_log import START_MS, spec_of
 from raftkv.testing.procedure_host import HarnessHost
 from raftkv.wire.arguments import Argument, encode_arguments
@@ -56,7 +61,7 @@ class Harness:
         seed: int = 1,
     ) -> None:
         self.effects: list[Effect] = []
-        """The effects that commands and timers have requested, in order. They are not run."""
+        """The effects that commands and timers have requested, in order. Only `run_effects` runs them."""
 
         self.messages: list[tuple[bytes, bytes]] = []
         """The (channel, message) pairs that commands and timers have published, in order."""
@@ -64,6 +69,7 @@ class Harness:
         self._time_ms = time_ms
         self._random = Random(seed)
         self._index = 0
+        self._pending_effects: deque[tuple[str, Effect]] = deque()
         make, _ = machine_factory(machine, Settings(), extensions)
         self._machine = make()
         self._every_value = EveryValue()
@@ -120,14 +126,36 @@ class Harness:
             self._time_ms = deadline_ms
         self._time_ms = end_ms
 
+    def run_effects(self, *, limit: int = 1000) -> int:
+        """Run the requested effects in order, and the writes that they return with `raftkv.then`. Stop when none is
+        left, or after `limit` effects. Returns how many have run.
+
+        The exception of an effect or its write is raised. A durable effect then stays pending, with the same ID."""
+        for count in range(limit):
+            if not self._pending_effects:
+                return count
+            effect_id, effect = self._pending_effects.popleft()
+            try:
+                returned = run_alone(partial(self._machine.run_effect, effect, effect_id), EffectSettings().timeout_ms)
+                if (argv := write_in(returned, effect)) is not None:
+                    self.call(*argv)
+            except BaseException:
+                if effect.durable:
+                    self._pending_effects.append((effect_id, effect))
+                raise
+        return limit
+
     def _expire(self) -> int | None:
         """Apply empty entries while something is due, as the leader does. Return the next deadline."""
         for _ in range(EXPIRING_ENTRIES_MAX):
-            deadline_ms = self._machine.deadline_ms()
+            deadline_ms = next_deadline_ms(self._machine)
             if deadline_ms is None or deadline_ms > self._time_ms:
                 return deadline_ms
             self._write([])
-        raise StateError(f"deadline_ms() stays at {deadline_ms}, which has passed: on_time must remove what is due")
+        raise StateError(
+            f"deadline_ms() stays at {deadline_ms}, which has passed: on_time must remove what is due, and a timer that"
+            " sets itself again must choose a later time"
+        )
 
     def _execute(self, argv: list[bytes]) -> Reply:
         if argv and (procedure := self._procedures.get(argv[0].lower())) is not None:
@@ -168,6 +196,8 @@ class Harness:
 
     def _take_results(self, context: Context) -> None:
         self.effects += [_with_models(effect) for _, effect in context.effects]
+        for number, (_, effect) in enumerate(context.effects):
+            self._pending_effects.append((f"{context.index}.{context.seed + number}", effect))
         self.messages += [(channel, message) for channel, message, _ in context.published]
         for _, error in context.exceptions:
             raise error

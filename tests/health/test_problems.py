@@ -95,6 +95,7 @@ CASES = {
     "index_too_large": with_info(index_builds_stopped="1"),
     "index_building": with_info(index_builds_running="1", index_builds_percent="40"),
     "partial_write": with_info(partial_write_last="script {name}", partial_write_age_seconds="5"),
+    "effects_paused": with_info(effects_paused="1"),
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
     "overloaded": with_info(last_shed_age_seconds="0"),
     "memory_exhausted": everybody(report(5, INFO | {"used_memory_rss": "91", "total_system_memory": "100"})),

@@ -6,7 +6,8 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -120,20 +121,26 @@ def cpu_s(member):
 def test_a_long_outage_of_the_receiver_costs_little_and_loses_nothing(tmp_path):
     count, receiver, waits_s = 100_000, Receiver(), []
 
+    def read(client):
+        began_s = time.monotonic()
+        try:
+            client("BILLED")
+        finally:
+            waits_s.append(time.monotonic() - began_s)
+
+    @contextmanager
     def reading_at(members):
-        def read():
-            for member in members:
-                began_s = time.monotonic()
-                try:
-                    call(member, "BILLED")
-                finally:
-                    waits_s.append(time.monotonic() - began_s)
+        with ExitStack() as stack:
+            reads = [partial(read, stack.enter_context(each.client())) for each in members]
+            with repeating(0.2, *reads):
+                yield
 
-        return repeating(0.1, read)
+    def wait_log_lines(member, more):
+        goal = member.log_text().count("effect_failed") + more
+        wait_until("the failures are logged", lambda: member.log_text().count("effect_failed") >= goal)
 
-    def wait_failures(member, goal):
-        while (failed := member.status()["effects_failed"]) < goal:
-            wait_until("more have failed", lambda: member.status()["effects_failed"] > failed)
+    def wait_failures(member):
+        wait_until("all have failed", lambda: member.status()["effects_failed"] >= count, 600)
 
     with Cluster(tmp_path, 3, *billing(receiver)) as cluster:
         first = cluster.wait_leader()
@@ -142,20 +149,18 @@ def test_a_long_outage_of_the_receiver_costs_little_and_loses_nothing(tmp_path):
             for start in range(0, count, 500):
                 client.send_all(("BILL", number) for number in range(start, start + 500))
                 assert [client.receive() for _ in range(500)] == [b"OK"] * 500
-            wait_failures(first, count)
+            wait_failures(first)
         assert first.status()["term"] == term
         first.kill()
         leader = cluster.wait_leader(survivors)
         term = leader.status()["term"]
         with reading_at(survivors):
-            began_s = time.monotonic()
-            wait_failures(leader, count)
-            wait_failures(leader, count + min(100, 20 * (time.monotonic() - began_s)))
+            wait_failures(leader)
+            wait_log_lines(leader, 1)  # the count has included some retries
             before = time.monotonic(), cpu_s(leader), len(leader.log_text())
-            lines = leader.log_text().count("effect_failed")
-            wait_until("the log has two more counts", lambda: leader.log_text().count("effect_failed") >= lines + 2)
+            wait_log_lines(leader, 2)
             after = time.monotonic(), cpu_s(leader), len(leader.log_text())
-            status = raftkv("status", "--at", f":{leader.port}", code=1)
+            status = raftkv("status", "--at", f":{leader.port}")
             with receiver:
                 wait_empty_outbox(leader.status, 600)
         took_s, used_s, logged = (end - start for start, end in zip(before, after, strict=True))
@@ -199,6 +204,7 @@ def test_after_a_restore_pending_effects_keep_their_ids_and_new_ones_get_new_ids
         receiver.requests.clear()
         with restored(tmp_path / "drill", *words, serve=(*serve, *pause)) as client:
             client("BILL_AND_MAIL", "drill", 0)
+            assert "effects.paused" in raftkv("status", "--at", f":{client.sock.getpeername()[1]}")
             assert (client.status()["outbox"], client.status()["effects_dropped"]) == (len(pending) + 1, 1)
         assert receiver.requests == []
 
@@ -248,3 +254,18 @@ def test_each_effect_keeps_its_id_through_a_held_upgrade_its_rollback_and_its_fi
     assert sorted(receiver.accepted.values()) == sorted([*texts, "keyword"])
     assert sum(not key.endswith(".0") for key in receiver.accepted) == 3
     assert not any("results_differ" in member.log_text() for member in cluster)
+
+
+@pytest.mark.parametrize("source", ["backup", "archive"])
+def test_a_restore_has_the_recorded_results_and_the_pending_timers(tmp_path, source):
+    serve, archive = ("--machine", "tests.support.reminders:Reminders"), tmp_path / "archive"
+    with Cluster(tmp_path, 1, *serve, *flags(archive)) as cluster:
+        member = cluster.wait_leader()
+        wait_written(archive, member)
+        for line in ("REMIND fired 0", "REQUEST recorded", "REMIND pending 3000"):
+            call(member, *line.split())
+        raftkv("backup", tmp_path / "backup", "--at", f":{member.port}")
+        wait_written(archive, member)
+    with restored(tmp_path / "new", tmp_path / source, *serve, serve=serve) as client:
+        wait_until("the timer fires", lambda: b"pending" in client("NOTES"))
+        assert (client("NOTES"), client.status()["effects_run"]) == ([b"fired", b"recorded", b"pending"], 0)

@@ -36,7 +36,7 @@ class Scene:
             leading=True,
             leadership=1,
             unrecorded=0,
-            on_ended=lambda *ended: self.ended.append(ended),
+            on_ended=lambda *ended: self.ended.append(ended) or True,
         )
         self.desk = desk
         replica: Any = SimpleNamespace(machine=machine, effects=desk)

@@ -9,10 +9,14 @@ import pytest
 import trio
 
 import raftkv
+from raftkv.frontend.health_watch import own_report
+from raftkv.health import problems
 from raftkv.net.dialling import open_tcp_stream
+from raftkv.testing import check_code
 from tests.support.billing import Billing
 from tests.support.embedding import FAST
 from tests.support.receiver import Receiver
+from tests.support.reminders import EditedTimer, Fixed, Reminders
 from tests.support.waiting import TIMEOUT_S, let_run_until
 
 pytestmark = pytest.mark.slow
@@ -67,3 +71,32 @@ async def test_a_member_restarts_and_resolves_names_while_effects_hold_all_threa
             assert threads.borrowed_tokens == 40
         finally:
             released.set()
+
+
+async def test_a_delayed_reply_also_waits_for_the_result(tmp_path):
+    async with raftkv.open_server(Reminders, data=tmp_path, settings=FAST) as server:
+        await server.invoke(Reminders.request, "a")
+        assert await server.read_dirty("NOTES") == [b"a"]
+
+
+@pytest.mark.long
+async def test_a_failing_result_is_reported_and_completes_under_a_new_version(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(problems, "STUCK_CODE_S", 1)
+    settings = FAST | {"effects.outbox_max": 1, "snapshot.idle_bytes_max": 0, "snapshot.stop_timeout_ms": 0}
+    async with raftkv.open_server(Reminders, data=tmp_path, settings=settings) as server:
+        await server.invoke(Reminders.remind, "a", 0)
+        await server.invoke(Reminders.request, "refuses")
+        frontend = server._member.frontend
+
+        def reported():
+            return [each.text for each in problems.assess([own_report(frontend)]).problems if "'fetch'" in each.text]
+
+        assert "backlog is 1, and it last raised ResultNotRecorded" in (await let_run_until("it shows", reported))[0]
+        assert "its write has failed: ERR not today" in caplog.text
+        assert frontend.replica.admission.outbox_is_full
+    assert check_code(tmp_path, Fixed) == []
+    with pytest.raises(AssertionError, match="the timer of due"):
+        check_code(tmp_path, EditedTimer)
+    async with raftkv.open_server(Fixed, data=tmp_path, settings=settings) as server:
+        await let_run_until("it succeeds", lambda: server._member.frontend.effects.run)
+        assert await server.invoke(Reminders.notes) == ["a", "refuses"]

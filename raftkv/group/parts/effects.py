@@ -25,6 +25,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from raftkv.commands.replies import Reply
+from raftkv.group.effect_results import EffectResults
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, answer, apart
 from raftkv.group.system.outbox import ids_of_effects
@@ -56,9 +57,10 @@ class _Held(msgspec.Struct):
 
 class Effects(Part):
     def __init__(self, group: ReplicaContext, on_done: Callable[[], None]) -> None:
-        """`on_done`: called when `done` has more."""
+        """`on_done`: called when `done` or `results` has more."""
         super().__init__(group)
         self._on_done = on_done
+        self.results = EffectResults(group, on_done)
         self.has_input = False
         """Whether something is due, or leadership was lost. `EffectRunner` then has to look."""
 
@@ -93,14 +95,16 @@ class Effects(Part):
         self.has_input = True
         self._due = [due for due in self._due if not due.effect.durable]
         self._done.clear()
+        self.results.clear()
         self.release_all()
         if leading:
             for effect_id, effect in self._outbox.waiting.items():
                 self._hand_out(Due(effect_id, effect))
 
     def on_applied(self, applied: Applied) -> None:
-        if applied.context.effects:
-            self._answer(applied.requests, applied.replies, self._take(applied.context, is_own=applied.is_own))
+        self.results.on_applied(applied)
+        if applied.context.effects and (awaited := self._take(applied.context, is_own=applied.is_own)):
+            self._answer(applied.requests, applied.replies, awaited)
             applied.requests = []
 
     def _take(self, context: Context, *, is_own: bool) -> dict[int, list[str]]:
@@ -139,17 +143,19 @@ class Effects(Part):
         due, self._due = self._due, []
         return due
 
-    def on_ended(self, effect_id: str, well: bool) -> None:
-        """An effect from `take_due` was executed, or has failed."""
-        self.group.ask_turn()  # a reply that has waited for the effect may go to another member
+    def on_ended(self, effect_id: str, well: bool) -> bool:
+        """An effect from `take_due` was executed, or has failed. Returns whether this needs a turn."""
         held = self.held.pop(effect_id, None)
         if held is not None:
+            self.group.ask_turn()  # the reply may go to another member
             held.effect_ids.discard(effect_id)
             if not held.effect_ids:
                 held.answer()
-        if well and self.leading and effect_id in self._outbox.waiting:
+        is_done = well and self.leading and effect_id in self._outbox.waiting
+        if is_done:
             self._done[effect_id] = None
             self._on_done()
+        return is_done or held is not None
 
     def done(self) -> list[str]:
         """Durable effects that were executed and are still in the outbox: as many as fit into one entry."""

@@ -24,6 +24,7 @@ ACL.
     RAFT.GROUPS ...        a change of the groups (`extension.py`)
     RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
     RAFT.EFFECTS id ...    these durable effects were executed, and leave the outbox (`parts/effects.py`)
+    RAFT.THEN id write ... the same for one effect, if the write that it has returned succeeds (`effect_results.py`)
     (an empty batch)       time has passed: expired sessions go
 
 Rules for handlers: the result depends on the log alone, and time is the time of the entry. Every argv gets a reply.
@@ -48,6 +49,7 @@ from raftkv.group.system.sessions import NEW, SessionLimits, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.group.system.users import users_refusal
 from raftkv.machine.declared.migrations import run_migrations
+from raftkv.machine.declared.results import result_refusal
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
@@ -60,6 +62,7 @@ Handler = Callable[[Context, int, list[bytes]], Reply]
 SET_LIMITS: Final = b"RAFT.LIMITS"
 SET_SESSION_KEY: Final = b"RAFT.SESSIONKEY"
 EFFECTS_DONE: Final = b"RAFT.EFFECTS"
+EFFECT_RESULT: Final = b"RAFT.THEN"
 MARK: Final = b"RAFT.MARK"
 PASSWORD: Final = "client.requirepass"
 SETTINGS_BYTES_MAX: Final = 64 * 1024
@@ -86,6 +89,7 @@ class SystemMachine(SystemState):
         self._handlers[USERS.lower()] = self._change_users
         self._handlers[GROUPS.lower()] = self._change_groups
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
+        self._handlers[EFFECT_RESULT.lower()] = self._record_result
         self._handlers[MARK.lower()] = self._mark
         self.meter = Meter()
         self.is_marked = False
@@ -241,7 +245,7 @@ class SystemMachine(SystemState):
         try:
             return handler(context, position, argv)
         except Exception as error:
-            if is_once(argv):
+            if is_once(argv) or argv[0] == EFFECT_RESULT:
                 raise  # the machine has raised: see its contract
             return context.contain(argv, error)
         finally:
@@ -288,6 +292,18 @@ class SystemMachine(SystemState):
     def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.outbox.remove([effect_id.decode() for effect_id in argv[1:]])
         return OK
+
+    def _record_result(self, context: Context, position: int, argv: list[bytes]) -> Reply:
+        effect_id, write = argv[1].decode(), argv[2:]
+        if effect_id not in self.outbox:
+            return OK
+        reply: Reply = result_refusal(self.machine, write)
+        if reply is None:
+            [reply] = self.machine.handle_write(context.part(position, position + 1), [write])
+        context.record_change("raftkv.then", (effect_id, isinstance(reply, Error)))
+        if not isinstance(reply, Error):
+            self.outbox.remove([effect_id])
+        return reply
 
     def _mark(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         self.is_marked = True

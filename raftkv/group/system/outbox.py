@@ -36,6 +36,9 @@ class Outbox:
     def __len__(self) -> int:
         return len(self.waiting)
 
+    def __contains__(self, effect_id: str) -> bool:
+        return effect_id in self.waiting
+
     def put_durable(self, context: Context, data_format: int) -> None:
         """Add the durable effects that an entry has asked for."""
         for effect_id, (_, effect) in zip(ids_of_effects(context, data_format), context.effects, strict=True):

@@ -48,6 +48,12 @@ class EffectMark(msgspec.Struct, frozen=True):
     before_reply: bool
 
 
+class TimerMark(msgspec.Struct, frozen=True):
+    """The argument of `timer`."""
+
+    field: str
+
+
 @overload
 def write(
     function: Function,
@@ -91,7 +97,7 @@ def write(
     """
     if memory is not None and memory not in get_args(MemoryUse):
         raise DeclarationError(f'memory must be "uses" or "frees", not {memory!r}')
-    return _marking(function, CommandMark(Kind.WRITE, name, version, since, memory, wait_until))
+    return marking(function, CommandMark(Kind.WRITE, name, version, since, memory, wait_until))
 
 
 @overload
@@ -102,7 +108,7 @@ def read(
     function: Function | None = None, /, *, name: str | None = None, version: int = 1, since: str = "1.0.0"
 ) -> Any:
     """Declare a linearizable read, which needs no log entry. The options are as for `write`."""
-    return _marking(function, CommandMark(Kind.READ, name, version, since))
+    return marking(function, CommandMark(Kind.READ, name, version, since))
 
 
 @overload
@@ -114,7 +120,7 @@ def dirty(
 ) -> Any:
     """Declare a dirty read, which any member serves from its possibly stale local state. The options are as for
     `write`."""
-    return _marking(function, CommandMark(Kind.DIRTY, name, version, since))
+    return marking(function, CommandMark(Kind.DIRTY, name, version, since))
 
 
 @overload
@@ -127,12 +133,12 @@ def effect(function: Function | None = None, /, *, durable: bool = False, before
     If a write handler calls the method, it only requests the effect. The leader runs the method after the entry is
     committed (docs/guides/effects.md). MessagePack must be able to encode the arguments of a durable effect.
     The method may be async. If it has a keyword-only parameter `effect_id`, it gets an id that is the same each
-    time a durable effect runs.
+    time a durable effect runs. A durable effect can record its result with `then`.
 
     durable: the effect runs at least once, even if the leader dies. Otherwise it runs at most once.
     before_reply: the client's reply waits until the effect finishes.
     """
-    return _marking(function, EffectMark(durable, before_reply))
+    return marking(function, EffectMark(durable, before_reply))
 
 
 def migrate(*, version: int) -> Callable[[Function], Function]:
@@ -164,16 +170,19 @@ def declared_migrations(cls: Any) -> dict[int, Callable[..., Any]]:
     return dict(sorted(migrations.items()))
 
 
-def _marking(function: Any, mark: Any) -> Any:
+def marking(function: Any, mark: Any) -> Any:
     def decorate(function: Any) -> Any:
+        earlier = getattr(function, MARK, mark)
+        if earlier != mark and TimerMark in (type(earlier), type(mark)):
+            raise DeclarationError(f"{function.__qualname__}: a timer needs a method of its own, which may call others")
         setattr(function, MARK, mark)
         return function
 
     return decorate if function is None else decorate(function)
 
 
-def marked_methods(cls: type) -> dict[str, tuple[CommandMark | EffectMark, Callable[..., Any]]]:
-    """Return the commands and effects of a class: attribute name -> (mark, method).
+def marked_methods(cls: type) -> dict[str, tuple[CommandMark | EffectMark | TimerMark, Callable[..., Any]]]:
+    """Return the commands, effects and timers of a class: attribute name -> (mark, method).
 
     A method that overrides a marked one without a decorator inherits the mark. ``method = None`` removes the command.
     """

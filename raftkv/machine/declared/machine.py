@@ -56,6 +56,7 @@ from raftkv.machine.declared.decorators import (
     MARK,
     CommandMark,
     EffectMark,
+    TimerMark,
     declared_migrations,
     marked_methods,
 )
@@ -69,6 +70,7 @@ from raftkv.machine.declared.rows import new_map
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.machine.declared.state import Map, StateError, UndoLog
 from raftkv.machine.declared.stored_form import StoredForm, UnreadableState
+from raftkv.machine.declared.timers import Timer, Timers, check_timers
 from raftkv.machine.declared.values import checker, is_mutable
 from raftkv.machine.digests import EFFECTS_OF, part_hash
 from raftkv.machine.extensions import USE_AN_EXTENSION
@@ -149,6 +151,9 @@ class Machine(StateMachine):
     _stored_form: StoredForm
     _member_meter: Meter | None = None
     _wake_ups: Dependencies | None = None
+    __raftkv_timers__: Timers | None = None
+    """Subclasses may already use any ordinary name."""
+
     _in_system_write = False
     _in_blocking_command = False
     _position: int
@@ -174,7 +179,14 @@ class Machine(StateMachine):
         owners: dict[str, str] = {}
         methods = marked_methods(cls)
         can_free = any(isinstance(mark, CommandMark) and mark.memory == "frees" for mark, _ in methods.values())
+        check_timers(cls, methods)
         for attribute, (mark, function) in methods.items():
+            if isinstance(mark, TimerMark):
+                if hasattr(Machine, attribute) or attribute in cls._fields:
+                    raise DeclarationError(
+                        f"{cls.__name__}.{attribute}: this name is taken. Give the timer another one"
+                    )
+                continue
             if isinstance(mark, EffectMark):
                 warn_of_annotations(function, f"{cls.__name__}.{attribute}")
                 # Read at the first use, because the annotations may name later classes.
@@ -217,6 +229,7 @@ class Machine(StateMachine):
         for name, kind in cls._fields.items():
             is_plain = name in cls._first_values
             put(machine, name, cls._first_values[name] if is_plain else new_map(undo_log, name, *typing.get_args(kind)))
+        _add_timers(machine)
         return machine
 
     def __setattr__(self, name: str, value: Any) -> None:
@@ -248,7 +261,7 @@ class Machine(StateMachine):
 
     def on_time(self) -> None:
         """Override this to remove expired items. It runs at the start of an entry whose time has reached
-        `deadline_ms()`, which should return a later time afterwards."""
+        `deadline_ms()`, which should return a later time afterwards. `timer` is simpler, but can be late."""
         return
 
     # ---- StateMachine
@@ -271,6 +284,8 @@ class Machine(StateMachine):
         if self._is_time(context):
             put(self, "_position", 0)
             self._execute(_ON_TIME, [])
+        if self.__raftkv_timers__ is not None:
+            self.__raftkv_timers__.fire_due(context, self.time_ms, functools.partial(_write_first, self))
         if context.waiters and self._conditions_by_command:
             _serve_waiters(self, context)
         replies = []
@@ -480,6 +495,30 @@ def declared_machine(machine: StateMachine) -> Machine | None:
     return declared if isinstance(declared, Machine) else None
 
 
+def timers_of(machine: StateMachine) -> Timers | None:
+    """None unless this is a `Machine` with a `@timer`."""
+    declared = declared_machine(machine)
+    return None if declared is None else declared.__raftkv_timers__
+
+
+def next_deadline_ms(machine: StateMachine) -> int | None:
+    """Return the earlier one of the machine's own deadline and that of its timers."""
+    timers = timers_of(machine)
+    deadlines = (machine.deadline_ms(), None if timers is None else timers.deadline_ms)
+    return min((each for each in deadlines if each is not None), default=None)
+
+
+def _add_timers(machine: Machine) -> None:
+    timers = []
+    for mark, method in marked_methods(type(machine)).values():
+        if isinstance(mark, TimerMark):
+            stored_name, key_type = machine._stored_form.names[mark.field], getattr(machine, mark.field).key_type
+            timers.append(Timer(method, machine._undo_log, mark.field, stored_name, key_type))
+            object.__setattr__(machine, mark.field, timers[-1].rows)
+    if timers:
+        object.__setattr__(machine, "__raftkv_timers__", Timers(timers))
+
+
 def store_rows(machine: Machine) -> None:
     """Store the mutable rows that the present write has changed. Raises TypeError or ValueError."""
     codec = machine._stored_form.codec
@@ -536,8 +575,12 @@ def _initial_state(machine: Machine) -> object:
 def run_as_write(machine: Machine, context: Context, name: str, function: Callable[[Machine], Any]) -> Reply:
     """Run a function like the first command of an entry. If it returns an Error, its changes are undone."""
     _begin_entry(machine, context)
-    machine._position = 0
-    return machine._execute(_Handler(Signature(name), function, writes=True, answers_ok=True), [])
+    return _write_first(machine, Signature(name), function)
+
+
+def _write_first(machine: Machine, signature: Signature, function: Callable[[Machine], Any]) -> Reply:
+    object.__setattr__(machine, "_position", 0)
+    return machine._execute(_Handler(signature, function, writes=True, answers_ok=True), [])
 
 
 def _requesting(

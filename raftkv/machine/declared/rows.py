@@ -263,7 +263,7 @@ class AdaptedRows(MutableRows[K, V]):
         return not self._has_post_init and super().load_unchanged(data)
 
 
-class _NormalizingKeys(Map[K, V]):
+class NormalizingKeys(Map[K, V]):
     """For keys that have several forms. The decimals 1.0 and 1.00 are equal, but are encoded differently. A local time
     in the hour that repeats in autumn is not equal to the same time in UTC, which is its stored form."""
 
@@ -292,7 +292,7 @@ class _NormalizingKeys(Map[K, V]):
 
 
 _NORMALIZING: Final[dict[type, type]] = {
-    cls: type(cls.__name__, (_NormalizingKeys, cls), {}) for cls in (Map, FrozenRows, MutableRows, AdaptedRows)
+    cls: type(cls.__name__, (NormalizingKeys, cls), {}) for cls in (Map, FrozenRows, MutableRows, AdaptedRows)
 }
 
 
@@ -300,9 +300,13 @@ def new_map(undo_log: UndoLog, name: str, key_type: Any, value_type: Any) -> Map
     cls: type = MutableRows if is_mutable(value_type) else FrozenRows if _can_be_encoded(value_type) else Map
     if adapter_for(value_type, "row") is not None:
         cls = AdaptedRows
-    if contains(key_type, inspect.DecimalType, inspect.DateTimeType, inspect.TimeType):
+    if has_several_forms(key_type):
         cls = _NORMALIZING[cls]
     return cls(undo_log, name, key_type, value_type)  # type: ignore[no-any-return]
+
+
+def has_several_forms(key_type: Any) -> bool:
+    return contains(key_type, inspect.DecimalType, inspect.DateTimeType, inspect.TimeType)
 
 
 def _has_post_init(kind: Any) -> bool:

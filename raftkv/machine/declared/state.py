@@ -52,7 +52,7 @@ SLICE_ITEMS: Final = 1000
 """How many keys a snapshot looks at for one slice: about a millisecond of work."""
 _OUTSIDE_OF_A_WRITE: Final = (
     "the state was changed outside of a write: only @write handlers, setup, on_time, handle_system_write and migrations"
-    " may change it"
+    " may change it, and so may timers. An effect returns raftkv.then(...) instead"
 )
 
 

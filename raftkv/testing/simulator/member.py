@@ -28,6 +28,7 @@ from raftkv.errors import LeaseInForce, ProtocolError
 from raftkv.group.events import ConsistencyVerdict, Event, MembersChanged, SettingsChanged
 from raftkv.group.parts.effects import Due
 from raftkv.group.request import INTERNAL, Request, Responder
+from raftkv.machine.declared.results import Then
 from raftkv.machine.interface import StateMachine
 from raftkv.net.event_loop import QUIET_S
 from raftkv.raft.membership import Membership
@@ -179,8 +180,8 @@ class SimulatedMember:
         self.on_event: Callable[[SimulatedMember, Event], None] = lambda member, event: None  # noqa: ARG005
         """Is called with each event of the replica."""
 
-        self.execute_effect: Callable[[Due], bool] = lambda due: True  # noqa: ARG005
-        """Executes an effect of the state machine. Returns whether it succeeded."""
+        self.execute_effect: Callable[[Due], bool | Then] = lambda due: True  # noqa: ARG005
+        """Executes an effect of the state machine. Returns whether it succeeded, or its result."""
 
         self.digests = DigestLog()
         self._schedule = schedule

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from raftkv.group.parts.effects import Due, Effects
 from raftkv.group.snapshots.file_jobs import Job
+from raftkv.machine.declared.results import Then
 from raftkv.runtime.disk_thread import Promises
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.storage.interface import Write
@@ -107,15 +108,29 @@ class SimulatedEffectRunner:
     _post: Post
     _random: Random
     _effects: Effects
-    _execute: Callable[[Due], bool]
+    _execute: Callable[[Due], bool | Then]
 
     def on_input(self) -> None:
         for due in self._effects.take_due():
             self._after(self._random.choice((100, 5000, 200_000)), partial(self._attempt, due))
 
     def _attempt(self, due: Due) -> None:
-        has_succeeded = self._execute(due)
-        self._post(partial(self._effects.on_ended, due.id, has_succeeded))
+        outcome = self._execute(due)
+        if isinstance(outcome, Then):
+            self._post(partial(self._record, due, outcome))
+        else:
+            self._end(due, outcome)
+
+    def _record(self, due: Due, result: Then) -> None:
+        """Unlike the real runner, this also records the results of earlier leaderships, so some come twice."""
+        if self._effects.leading:
+            self._effects.results.add(due.id, result.argv, lambda error: self._end(due, error is None))
+
+    def _end(self, due: Due, has_succeeded: bool) -> None:
+        def tell() -> None:
+            self._effects.on_ended(due.id, has_succeeded)
+
+        self._post(tell)
         if due.effect.durable and not has_succeeded and self._effects.leading:
             self._after(50_000, partial(self._attempt, due))
 

@@ -1,0 +1,84 @@
+"""The leader logs the writes that durable effects have returned (`raftkv.then`), and tells each effect the outcome.
+
+They travel at the end of the entries of `housekeeping.py`, of which at most one is in flight. An effect keeps its slot
+until it has the outcome, so `effects.concurrent_max` limits their number.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftkv.commands.replies import Error
+from raftkv.group.part import Applied, ReplicaContext
+from raftkv.group.system.formats import FORMAT_0_10, needs_finalization
+from raftkv.group.system.machine import EFFECT_RESULT
+from raftkv.machine.declared.results import result_refusal
+from raftkv.wire.limits import command_bytes
+
+OnOutcome = Callable[[Error | None], None]
+"""None: the write was executed, and the effect has left the outbox."""
+
+
+class _Result(NamedTuple):
+    effect_id: str
+    argv: list[bytes]
+    on_outcome: OnOutcome
+
+    @property
+    def command(self) -> list[bytes]:
+        return [EFFECT_RESULT, self.effect_id.encode(), *self.argv]
+
+
+class EffectResults:
+    def __init__(self, group: ReplicaContext, on_waiting: Callable[[], None]) -> None:
+        """`on_waiting`: called when `take_commands` has more."""
+        self._group = group
+        self._on_waiting = on_waiting
+        self._waiting: deque[_Result] = deque()
+        self._proposed: list[_Result] = []
+        self._position = (0, 0)
+        """The index and term of the entry with `_proposed`."""
+
+    def add(self, effect_id: str, argv: list[bytes], on_outcome: OnOutcome) -> None:
+        """`on_outcome` is not called if this leadership ends first."""
+        self._waiting.append(_Result(effect_id, argv, on_outcome))
+        self._on_waiting()
+
+    def clear(self) -> None:
+        self._waiting.clear()
+        self._proposed.clear()
+
+    def take_commands(self) -> list[list[bytes]]:
+        """Return the last commands of the next entry, which the caller must propose at once."""
+        assert not self._proposed, "one entry is in flight at a time"
+        node, settings = self._group.node, self._group.settings
+        room_bytes = min(settings.entry_bytes_max, settings.message_bytes_max)
+        while self._waiting:
+            room_bytes -= command_bytes(self._waiting[0].command)
+            if room_bytes < 0 and self._proposed:
+                break
+            result = self._waiting.popleft()
+            if refusal := self._refusal(result):
+                result.on_outcome(refusal)
+            else:
+                self._proposed.append(result)
+        self._position = node.log.last_index + 1, node.term
+        return [result.command for result in self._proposed]
+
+    def on_applied(self, applied: Applied) -> None:
+        if self._proposed and self._position == (applied.context.index, applied.context.term):
+            proposed, self._proposed = self._proposed, []
+            for result, reply in zip(proposed, applied.replies[-len(proposed) :], strict=True):
+                result.on_outcome(reply if isinstance(reply, Error) else None)
+        if self._waiting and not self._proposed:
+            self._on_waiting()
+
+    def _refusal(self, result: _Result) -> Error | None:
+        group = self._group
+        if group.state.system_machine.format < FORMAT_0_10:
+            return Error(f"ERR {needs_finalization('raftkv.then')}")
+        if command_bytes(result.command) > group.settings.message_bytes_max:
+            return Error("ERR the result is larger than peer.frame_bytes_max allows")
+        return result_refusal(group.state.machine, result.argv) or group.admission.refusal_of_result(result.argv)
