@@ -346,7 +346,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is overloaded, and its clients time out"
-          description: "Reduce the load, check SLOWLOG, and let clients retry with backoff. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
+          description: "Reduce the load, check SLOWLOG, and bound the connection pools. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
+
+      - alert: RaftkvHighCpu
+        expr: rate(raftkv_cpu_seconds_total[2m]) > 0.7
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of a core"
+          description: "A member executes commands on one core, so a peak may overload it. Check SLOWLOG, bound the connection pools, or add shards. See docs/operations/troubleshooting.md#overload."
 
       - alert: RaftkvFenced
         expr: max by (job, group) (raftkv_problem{kind="fenced"})

@@ -630,7 +630,22 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 is overloaded, and its clients time out"
-              description: "Reduce the load, check SLOWLOG, and let clients retry with backoff. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
+              description: "Reduce the load, check SLOWLOG, and bound the connection pools. To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster clients. See docs/operations/sharding.md#use-all-cores."
+
+  - name: one member is near its capacity, and another has only a peak
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_cpu_seconds_total{job="raftkv", instance="a"}', values: "0+48x15"}
+      - {series: 'raftkv_cpu_seconds_total{job="raftkv", instance="b"}', values: "0+60x5 336+36x9"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftkvHighCpu}
+      - eval_time: 13m
+        alertname: RaftkvHighCpu
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, instance: a}
+            exp_annotations:
+              summary: "a uses 80% of a core"
+              description: "A member executes commands on one core, so a peak may overload it. Check SLOWLOG, bound the connection pools, or add shards. See docs/operations/troubleshooting.md#overload."
 
   - name: all members die, and then their targets disappear
     interval: 1m

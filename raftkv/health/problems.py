@@ -119,7 +119,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
     ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
-    "overloaded": (WARNING, f"Reduce the load, or check SLOWLOG. {_ADD_THROUGHPUT}"),
+    "overloaded": (WARNING, f"Reduce the load, check SLOWLOG, and bound the connection pools. {_ADD_THROUGHPUT}"),
     "memory_exhausted": (WARNING, f"Restart them one by one with more memory, or delete keys: see {_MEMORY}"),
     "memory_overcommitted": (WARNING, f"{{divide}}: see {_MEMORY}#shards-on-one-machine"),
     "memory_low": (WARNING, _MAKE_MEMORY),
