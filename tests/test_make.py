@@ -18,6 +18,7 @@ ROOT = Path(__file__).parents[1]
 PYTHON = f"""#!/bin/sh
 case "$1 $2" in
 "-c import ensurepip") ;;
+*_base_executable*) echo "$HOME/python" ;;
 "-m venv") mkdir -p "$3/bin" && cp "$0" "$3/bin/python" && cp "$0" "$3/bin/pip" ;;
 "-m build") for last; do :; done; touch "$last/raftkv-2.whl" ;;
 "-m "*) echo "ran $*" >>"$CALLS"; echo "a warning of pip"; [ ! -e "$CALLS.fail" ] ;;
@@ -33,7 +34,7 @@ NOT_ON_MACOS = {
 }
 
 
-def make(target: str, directory: Path) -> tuple[list[str], list[str]]:
+def make(target: str, directory: Path, *more: str) -> tuple[list[str], list[str]]:
     """Returns the lines of the output, and the calls of pip."""
     python, calls = directory / "python", directory / "calls"
     python.write_text(PYTHON, "utf-8")
@@ -41,7 +42,9 @@ def make(target: str, directory: Path) -> tuple[list[str], list[str]]:
     calls.write_text("", "utf-8")
     places = [f"PYTHON={python}", f"VENV={directory}/venv", f"DIST={directory}", f"DATA={directory}/data"]
     env = {"PATH": os.environ["PATH"], "HOME": str(directory), "CALLS": str(calls), "BASH_COMPAT": "3.2"}
-    done = subprocess.run(["make", target, *places], cwd=ROOT, env=env, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["make", target, *places, *more], cwd=ROOT, env=env, capture_output=True, text=True, check=False
+    )
     return done.stderr.splitlines(), [line for line in calls.read_text("utf-8").splitlines() if "pip install" in line]
 
 
@@ -78,6 +81,13 @@ def test_the_environment_of_a_running_cluster_is_extended_and_not_deleted(tmp_pa
     _, [libraries, _] = make("env", tmp_path)
     assert "pytest" in libraries
     assert (tmp_path / "venv/in-use").exists()
+
+
+@pytest.mark.slow
+def test_an_outdated_environment_is_replaced_while_it_is_activated(tmp_path: Path) -> None:
+    make("env", tmp_path)
+    (tmp_path / "venv/.raftkv-dev").write_text("outdated", "utf-8")
+    assert len(make("env", tmp_path, f"PYTHON={tmp_path}/venv/bin/python")[1]) == 2
 
 
 def test_the_constraints_pin_every_package_and_name_no_index() -> None:
