@@ -22,7 +22,7 @@ from benchmarks.peers.raftkv import Raftkv
 from benchmarks.processes import PeerFailed, wait_until
 from benchmarks.resp import RespClient, as_mapping, ask, pack
 
-WRITES_BY_PIPELINE: Final = {1: 200, 100: 3000}
+WRITES_BY_PIPELINE: Final = {1: 50, 100: 1000}
 
 
 class Sending(Raftkv):
@@ -51,7 +51,7 @@ def cpu_us(peer: Peer, effect: str, pipeline: int) -> float:
     return (server.cpu_seconds() - began_s) / count * 1e6
 
 
-def main(old: Path, rounds: int = 9) -> None:
+def main(old: Path, rounds: int = 25) -> None:
     """Compare this checkout with OLD."""
     with ExitStack() as stack:
         peers = []

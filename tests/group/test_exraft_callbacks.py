@@ -427,6 +427,17 @@ def test_a_durable_effect_stays_until_an_entry_records_its_end() -> None:
     assert member.replica.node.log.last_index == 4
 
 
+def test_completions_that_follow_each_other_share_an_entry() -> None:
+    member = Alone(WithEffects())
+    member.send(Kind.WRITE, *[[b"LATE", b"a"]] * 5)
+    last = member.replica.node.log.last_index
+    for effect_id in due_ids(member):
+        member.replica.effects.on_ended(effect_id, True)
+        member.run()
+    member.advance(10)
+    assert (len(member.replica.system_machine.outbox), member.replica.node.log.last_index) == (0, last + 2)
+
+
 def test_after_a_restart_only_durable_effects_are_due_again() -> None:
     member = Alone(WithEffects())
     member.write(b"PUT", b"a")

@@ -35,6 +35,9 @@ from raftkv.raft.state import Role
 DONE_MAX = 1000
 """How many ids go into one entry. Ten thousand effects that end together must not make an entry of megabytes."""
 
+DONE_INTERVAL_MS = 10
+"""Completions that follow each other share an entry. Otherwise quick effects would double the number of commits."""
+
 
 class Due(msgspec.Struct, frozen=True):
     """An effect that has to be executed now. is_late: it is plain, and the leadership that proposed it has ended."""
@@ -74,6 +77,8 @@ class Effects(Part):
         self._is_paused = False
         self._led_term = 0
         self._done: dict[str, None] = {}
+        self._has_untold_done = False
+        self._may_tell_done_ms = 0
         self.held: dict[str, _Held] = {}
         """Id of an effect -> a request whose replies wait for it."""
 
@@ -86,7 +91,11 @@ class Effects(Part):
             self._on_leading(False)
 
     def poll(self) -> bool:
-        return bool(self.held)
+        now_ms = self.group.node.now_ms
+        if self._has_untold_done and now_ms >= self._may_tell_done_ms:
+            self._has_untold_done, self._may_tell_done_ms = False, now_ms + DONE_INTERVAL_MS
+            self._on_done()
+        return self._has_untold_done or bool(self.held)
 
     def _on_leading(self, leading: bool) -> None:
         """This member has begun to lead and may act, or has stopped leading."""
@@ -151,11 +160,13 @@ class Effects(Part):
             held.effect_ids.discard(effect_id)
             if not held.effect_ids:
                 held.answer()
-        is_done = well and self.leading and effect_id in self._outbox.waiting
-        if is_done:
+        if well and self.leading and effect_id in self._outbox.waiting:
             self._done[effect_id] = None
-            self._on_done()
-        return is_done or held is not None
+            if not self._has_untold_done:
+                self._has_untold_done = True
+                self.wake()
+                return True
+        return held is not None
 
     def done(self) -> list[str]:
         """Durable effects that were executed and are still in the outbox: as many as fit into one entry."""
