@@ -16,6 +16,7 @@ SUITES = {
         "portable/test_polling.py",
         "portable/test_calls.py",
         "net",
+        "frontend/test_accept_queue.py",
         "frontend/test_connection.py",
         "frontend/test_fast_path.py",
         "frontend/test_huge_replies.py",
