@@ -45,6 +45,8 @@ class Housekeeping(Part):
     def poll(self) -> bool:
         group, state = self.group, self.group.state
         if group.may_propose and state.applied >= self._index:
+            if self._proposer.rests:
+                return True
             is_new = state.is_new
             configuration = self._config.command(is_new=is_new)
             self._awaits_trial = False

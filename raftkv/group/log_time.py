@@ -252,11 +252,15 @@ class LogTime:
             self._ask_machine()
         return self._deadline_ms
 
-    def deadline_due(self) -> int | None:
+    @property
+    def has_timers(self) -> bool:
+        return self._timers is not None
+
+    def deadline_due(self, *, with_timers: bool = True) -> int | None:
         """The machine's deadline, if it has passed and the machine has to be told so by an entry."""
         if not self._deadline_is_known:
             self._ask_machine()
-        if self._timers_deadline_ms is not None and self._timers_deadline_ms <= self.now_ms:
+        if self._timers_deadline_ms is not None and self._timers_deadline_ms <= self.now_ms and with_timers:
             return self._timers_deadline_ms  # never stuck, because each entry deletes or postpones its rows
         deadline_ms = self._deadline_ms
         if deadline_ms is None or deadline_ms > self.now_ms:

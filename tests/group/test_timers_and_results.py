@@ -95,6 +95,21 @@ def test_a_burst_needs_no_ticks_and_is_not_stuck(cluster, client):
     assert len(cluster.replicas[1].machine.log) == len(notes(cluster)) == 5200
 
 
+@pytest.mark.slow
+def test_the_leader_rests_between_the_entries_of_a_slow_burst_and_serves_reads(cluster, client):
+    leader = cluster.replicas[1]
+    client.ask("remind_many 2000 100")
+    leader.state.time.read_clock = lambda: cluster.now_ms + 30  # so each entry seems to take this long
+    while not leader.machine.log:
+        cluster.advance(10)
+    cluster.connect().send([b"note", b"write"])
+    cluster.advance(40)
+    assert len(client.ask("notes")) == 500
+    cluster.advance(30)
+    assert leader.machine.notes()[1000:] == ["write"]
+    assert len(notes(cluster)) == 2001
+
+
 @pytest.mark.internal_errors("deadline_ms")
 def test_a_stuck_on_time_delays_no_timer(cluster, client, monkeypatch):
     monkeypatch.setattr(Reminders, "deadline_ms", lambda self: 1)
