@@ -13,6 +13,7 @@ MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
 NO_CHECKS = {
     "tests.redis_machine.placement_player": "test_placement_against_release.py runs it with a release",
     "tests.redis_machine.release_player": "test_against_releases.py runs it with each release",
+    "tests.lua.json_player": "test_json_against_release.py runs it with a release",
     "tests.dashboard_pictures": "takes the manual's pictures",
     "tests.integration.old_data": "writes a release's fixtures",
     "tests.integration.old_extensions": "writes a release's fixtures",

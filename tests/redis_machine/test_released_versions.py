@@ -170,6 +170,7 @@ def test_system_commands_are_known_to_all_members() -> None:
     internal = with_sharding(SystemMachine(RedisMachine()))._handlers.keys() - {
         spec.name.encode() for spec in SYSTEM_SPECS
     }
+    internal.remove(b"raft.then")  # it waits for FORMAT_0_10: see tests/group/test_timers_and_results.py
     assert (names, internal - {GROUPS.lower()}) == (SYSTEM_COMMANDS, INTERNAL_SYSTEM_COMMANDS), (
         "Older members do not have the same commands of raftkv itself, and their states would differ:"
         f" {STOP_ALL_MEMBERS}"

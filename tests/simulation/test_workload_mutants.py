@@ -156,7 +156,11 @@ BUGS = {
         "outage", "fails at once", RemoteGroup._on_down, "self._leaderless_ms < tick.leaderless_ms", "False"
     ),
     "a failed read ends its pipeline": Bug(
-        "outage", "healthy shards work", pipelines.in_order, " and not _only_reads(part, keys)", ""
+        "outage",
+        "healthy shards work",
+        pipelines.in_order,
+        " and (failure in (SHED, SHED_AS_OLD) or not _only_reads(part, keys))",
+        "",
     ),
 }
 
