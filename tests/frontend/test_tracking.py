@@ -9,6 +9,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Push, Simple
 from raftkv.frontend.parts import tracking
+from raftkv.frontend.parts.stranded import UNREADY_MS
 from raftkv.group.events import KeysChanged
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
@@ -234,11 +235,16 @@ def test_an_idle_cluster_leaves_the_caches_alone(members: Cluster) -> None:
 
 @pytest.mark.long
 def test_a_member_with_a_full_disk_has_its_clients_drop_everything_again_and_again(make_cluster) -> None:
-    """The member has a leader, which answers its reads. But it gets no entries, so it sees no change."""
+    """The member has a leader, which answers its reads. But it gets no entries, so it sees no change. It disconnects
+    the clients that it had, so this concerns those that come back."""
     cluster = make_cluster(voters=3, at=2)
-    reader, writer = caching(cluster), cluster.connect(at=1)
+    earlier, writer = caching(cluster), cluster.connect(at=1)
     cluster.replicas[2].disk_room.on_measured(is_enough=False)
     cluster.advance(1000)
+    writer.ask("incr b")
+    cluster.advance(UNREADY_MS + 3000, step_ms=50)
+    assert earlier.connection.closed
+    reader = caching(cluster)
     for value in (None, b"1"):
         assert reader.ask("get a") == value
         writer.ask("incr a")
