@@ -16,7 +16,7 @@ from raftkv.frontend.handlers.info import raftkv_version
 from tests.acl.compare_users import TABLE
 from tests.hostile.test_unauthenticated import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
 from tests.hostile.test_unauthenticated_tls import client_hello
-from tests.integration.cluster import Cluster, Member, free_ports
+from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 from tests.integration.conftest import ca
 from tests.support.certificates import CertificateAuthority
 from tests.support.redis_server import encode_command
@@ -65,6 +65,7 @@ class Target:
 def plain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
     target = Target(tmp_path_factory.mktemp("plain"))
     with target.cluster:
+        wait_until("it has loaded its data", lambda: "cluster_id=" in target.member.log_text())
         yield target
 
 
@@ -74,6 +75,7 @@ def encrypted(ca: CertificateAuthority, tmp_path_factory: pytest.TempPathFactory
     argv = [arg for name, value in flags.items() for arg in (f"--{name.replace('_', '-')}", value)]
     target = Target(tmp_path_factory.mktemp("encrypted"), *argv)
     with target.cluster:
+        wait_until("it has loaded its data", lambda: "cluster_id=" in target.member.log_text())
         yield target
 
 
