@@ -52,7 +52,7 @@ class Callbacks(Part):
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._untold += entered
-        if not self.group.node.voter_peers:
+        if not self.group.node.voter_peers or type(self._machine).transition is StateMachine.transition:
             self._tell_roles()
         elif self._untold and self.group.node.role is not Role.CANDIDATE:
             self.wake()
