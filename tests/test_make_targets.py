@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from raftkv.testing.simulator.scenario import WORKLOAD_SEEDS, draw_scenario
+from raftkv.testing.simulator.scenario import BACKLOG_SEEDS, WORKLOAD_SEEDS, draw_scenario
 
 ROOT = Path(__file__).parents[1]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
@@ -51,7 +51,8 @@ def test_sim_long_has_sharded_clusters_by_default() -> None:
     assert {draw_scenario(int(first) + offset).groups for offset in range(16)} == {1, 2, 4}
 
 
-def test_sim_long_draws_workloads_for_any_seed() -> None:
-    [(first, count)] = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
-    assert int(first) in WORKLOAD_SEEDS
-    assert int(first) + int(count) in WORKLOAD_SEEDS
+def test_sim_long_draws_workloads_and_slow_members_for_any_seed() -> None:
+    mapped = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
+    for (first, count), seeds in zip(mapped, (WORKLOAD_SEEDS, BACKLOG_SEEDS), strict=True):
+        assert int(first) in seeds
+        assert int(first) + int(count) in seeds
