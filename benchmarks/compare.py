@@ -107,6 +107,8 @@ def _compare(
     if load.kind in ("get", "dirtyget"):
         for cluster, leader in zip(clusters, leaders, strict=True):
             _fill(cluster, cluster.ports[leader], generator, load)
+    for cluster, port in zip(clusters, ports, strict=True):
+        _warm_up(cluster, port, generator, load)
     figures = []
     for number in track(range(pairs), load.name, console=Console(stderr=True), disable=not sys.stderr.isatty()):
         pair: dict[int, Figures] = {}
@@ -130,6 +132,12 @@ def _fill(cluster: Peer, port: int, generator: Generator, load: Load) -> None:
     """Write all keys that `load` reads."""
     keys, workload = _keys_of(load), _workload(cluster, "set", load.value_bytes)
     generator.run(port, workload, clients=10, pipeline=20, seconds=60, keyspace=keys, requests=keys, sequential=True)
+
+
+def _warm_up(cluster: Peer, port: int, generator: Generator, load: Load) -> None:
+    """Until a script has run once, each of its calls takes a commit. For 50 clients, that can outlast a round."""
+    workload = _workload(cluster, load.kind, load.value_bytes)
+    generator.run(port, workload, clients=1, pipeline=1, seconds=60, keyspace=_keys_of(load), requests=1)
 
 
 def _measure(cluster: Peer, leader: int, port: int, generator: Generator, load: Load, seconds: float) -> Figures:
