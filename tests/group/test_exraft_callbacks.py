@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -445,6 +446,24 @@ def test_after_a_restart_only_durable_effects_are_due_again() -> None:
     _, durable_id = due_ids(member)
     member.restart(WithEffects())
     assert names(member) == [(durable_id, (b"b",))]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_new_leader_hands_out_a_large_outbox_in_slices_and_in_order(is_paused: bool) -> None:
+    member = Alone(WithEffects())
+    member.send(Kind.WRITE, *([b"LATE", b"%d" % number] for number in range(4500)))
+    member.restart(WithEffects(), leads=False)
+    effects, slices = member.replica.effects, []
+    member.driver._effects = SimpleNamespace(on_input=lambda: slices.append(names(member)))
+    set_paused, effects.set_paused = effects.set_paused, lambda _is_paused: None  # the member itself would resume
+    set_paused(is_paused)
+    member.send(Kind.WRITE, [b"LATE", b"4500"])
+    member.advance(10)
+    assert any(slices) != is_paused
+    set_paused(False)
+    member.run()
+    assert max(map(len, slices)) == 1000
+    assert [int(number) for each in slices for _, [number] in each] == [*range(4501)]
 
 
 def test_a_member_that_does_not_lead_hands_out_no_effects() -> None:

@@ -20,6 +20,7 @@ The IDs are the same on every member and in every repeat (`group/system/outbox.p
 from __future__ import annotations
 
 import itertools
+from collections import deque
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -34,6 +35,9 @@ from raftkv.raft.state import Role
 
 DONE_MAX = 1000
 """How many ids go into one entry. Ten thousand effects that end together must not make an entry of megabytes."""
+
+HAND_OUT_MAX = 1000
+"""A new leader serves its clients between slices of this many effects. Timers can put millions into the outbox."""
 
 DONE_INTERVAL_MS = 10
 """Completions that follow each other share an entry. Otherwise quick effects would double the number of commits."""
@@ -74,6 +78,9 @@ class Effects(Part):
 
         self._outbox = group.state.system_machine.outbox
         self._due: list[Due] = []
+        self._queued_ids: deque[str] = deque()
+        """The effects of the outbox that this leader has yet to hand out, oldest first."""
+
         self._is_paused = False
         self._led_term = 0
         self._done: dict[str, None] = {}
@@ -95,7 +102,16 @@ class Effects(Part):
         if self._has_untold_done and now_ms >= self._may_tell_done_ms:
             self._has_untold_done, self._may_tell_done_ms = False, now_ms + DONE_INTERVAL_MS
             self._on_done()
-        return self._has_untold_done or bool(self.held)
+        return self._has_untold_done or bool(self.held or self._queued_ids)
+
+    def work(self) -> bool:
+        if self._is_paused or not self._queued_ids:
+            return False
+        for _ in range(min(len(self._queued_ids), HAND_OUT_MAX)):
+            effect_id = self._queued_ids.popleft()
+            if (effect := self._outbox.waiting.get(effect_id)) is not None:
+                self._hand_out(Due(effect_id, effect))
+        return bool(self._queued_ids)
 
     def _on_leading(self, leading: bool) -> None:
         """This member has begun to lead and may act, or has stopped leading."""
@@ -106,9 +122,9 @@ class Effects(Part):
         self._done.clear()
         self.results.clear()
         self.release_all()
-        if leading:
-            for effect_id, effect in self._outbox.waiting.items():
-                self._hand_out(Due(effect_id, effect))
+        self._queued_ids = deque(self._outbox.waiting if leading else ())
+        if self._queued_ids:
+            self.wake()
 
     def on_applied(self, applied: Applied) -> None:
         self.results.on_applied(applied)
@@ -128,7 +144,10 @@ class Effects(Part):
         effect_ids = ids_of_effects(context, self.group.state.system_machine.format)
         for effect_id, (position, effect) in zip(effect_ids, context.effects, strict=True):
             if self.leading if effect.durable else takes_plain:
-                self._hand_out(Due(effect_id, effect, is_late and not effect.durable))
+                if effect.durable and self._queued_ids:
+                    self._queued_ids.append(effect_id)
+                else:
+                    self._hand_out(Due(effect_id, effect, is_late and not effect.durable))
                 if effect.before_reply and not is_late:
                     awaited.setdefault(position, []).append(effect_id)
         return awaited
@@ -139,7 +158,7 @@ class Effects(Part):
 
     def set_paused(self, is_paused: bool) -> None:
         """Effects wait while this member's state may be wrong, because a wrong state may have invented them."""
-        if self._is_paused and not is_paused and self._due:
+        if self._is_paused and not is_paused and (self._due or self._queued_ids):
             self.has_input = True
             self.group.ask_turn()
         self._is_paused = is_paused
