@@ -5,6 +5,7 @@
 
 import decimal
 import enum
+import logging
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
@@ -175,5 +176,6 @@ def check(seed):
 
 
 if __name__ == "__main__":
+    logging.disable(logging.WARNING)  # each seed has a new machine, which warns about time zones again
     for each in range(len(KEYS) * len(VALUES)):
         print(each, *check(each))
