@@ -1,6 +1,9 @@
 """Timers and the results of effects in a group of three, in simulated time."""
 
+from random import Random
+
 import pytest
+import trio
 from msgspec.structs import replace
 
 from raftkv.commands.replies import OK
@@ -216,3 +219,35 @@ def test_a_migration_precedes_the_timers_of_its_entry(cluster, client):
     client.ask("remind a 1000000")
     deploy(cluster, "Migrated")
     assert notes(cluster) == ["a in version 2"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_random_transactions_bursts_and_results_during_a_rolling_upgrade(make_cluster, monkeypatch, seed):
+    """Each timer and result leaves one note, and none of them inside a transaction."""
+    monkeypatch.setattr("raftkv.machine.declared.timers.PER_ENTRY_MAX", 2)
+    cluster, chance = make_cluster(voters=3, machine=f"{MODULE}:Reminders"), Random(seed)
+    upgraded_at, expected = dict(zip(chance.sample(range(30), 3), (1, 2, 3), strict=True)), []
+
+    def record_results():
+        for due in leader_of(cluster).effects.take_due():
+            result = trio.run(Reminders().run_effect, due.effect, due.id)
+            record(cluster, [due.id] * chance.randint(1, 2), *result.argv)
+
+    for step in range(30):
+        timers = [f"timer{step}.{number}" for number in range(chance.randrange(8))]
+        reminders = [f"remind {name} {chance.choice([0, 0, 20, 1000])}" for name in timers]
+        lines = ["MULTI", f"note begin{step}", *reminders, f"request result{step}", f"note end{step}", "EXEC"]
+        cluster.connect(at=chance.randint(1, 3)).send(*(line.encode().split() for line in lines))
+        expected += [f"begin{step}", *timers, f"result{step}", f"end{step}"]
+        cluster.advance(chance.choice([10, 30]))
+        if chance.random() < 0.4:
+            record_results()
+        if step in upgraded_at:
+            deploy(cluster, "Fixed", [upgraded_at[step]])
+    record_results()
+    cluster.advance(1000)
+    found = notes(cluster)
+    assert sorted(found) == sorted(expected)
+    assert all(found.index(f"end{step}") == found.index(f"begin{step}") + 1 for step in range(30))
+    assert cluster.connect(at=1).ask("newer") == OK

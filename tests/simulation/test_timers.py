@@ -110,6 +110,13 @@ def test_timers_fire_once_and_results_are_recorded_once(seeds):
     assert sum(map(run, seeds)) > 20 * len(seeds)
 
 
+@pytest.mark.parametrize("seeds", [range(1, 4), pytest.param(range(4, 40), marks=pytest.mark.deep)], ids=str)
+def test_the_rules_hold_in_bursts_and_while_a_new_leader_hands_out_its_outbox(seeds, monkeypatch):
+    monkeypatch.setattr("raftkv.machine.declared.timers.PER_ENTRY_MAX", 2)
+    monkeypatch.setattr("raftkv.group.parts.effects.HAND_OUT_MAX", 1)
+    assert sum(map(run, seeds)) > 20 * len(seeds)
+
+
 def ignore_the_outbox(monkeypatch):
     monkeypatch.setattr(Outbox, "__contains__", lambda *_: True)
 
