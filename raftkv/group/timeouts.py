@@ -20,8 +20,9 @@ STALL_MS_MIN: Final = 300
 """After this time without a tick, the answers to waiting requests may still lie in the sockets."""
 
 EXCUSED_MS: Final = 1000
-"""How long such a pause is an excuse. Further pauses within this time do not excuse the silence of others: a member
-that is always busy must notice that its leader is dead, too."""
+EXCUSED_TIMEOUTS: Final = 1.25
+"""Such a pause is an excuse for this time, or for this many of the longest election timeouts if that is longer. Further
+pauses within it do not excuse the silence of others: a member that is always busy must notice a dead leader, too."""
 
 CALM_MS: Final = 2000
 """When nobody has been busy for this long, all time counts again. Requests that were held have had their turn."""
@@ -71,7 +72,8 @@ class Timeouts(Part):
         node = self.group.node
         pause_ms, self._ticked_ms = now_ms - self._ticked_ms, now_ms
         if pause_ms >= STALL_MS_MIN and now_ms > self._excused_until_ms:
-            self._excused_until_ms = now_ms + EXCUSED_MS
+            excused_ms = max(EXCUSED_MS, int(EXCUSED_TIMEOUTS * node.settings.election_timeout_ms_max))
+            self._excused_until_ms = now_ms + excused_ms
             node.on_stalled(now_ms)
         follows = node.leader_id not in (None, node.id)  # otherwise `leader_busy_ms` is about a former leader
         busy_ms = max(pause_ms, node.leader_busy_ms if follows else 0)

@@ -407,3 +407,24 @@ def test_without_the_rule_for_long_pauses_such_a_call_costs_an_election(monkeypa
     monkeypatch.setattr(Node, "on_stalled", lambda *_: None)
     with pytest.raises(AssertionError):
         test_a_long_call_in_c_on_all_members_costs_no_election()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout_ms", [400, 3000])
+def test_frequent_pauses_prevent_neither_an_election_nor_a_step_down(timeout_ms: int) -> None:
+    raft = RaftSettings(
+        election_timeout_ms_min=timeout_ms, election_timeout_ms_max=2 * timeout_ms, heartbeat_interval_ms=100
+    )
+    simulation = directed(3, raft)
+    simulation.run_for(2 * timeout_ms)
+    old = leader_of(simulation)
+    separate(simulation, {old.id})
+    for _ in range(20):
+        for member in simulation.members.values():
+            member.pause()
+        simulation.run_for(400)
+        for member in simulation.members.values():
+            member.resume()
+        simulation.run_for(300)
+    assert not old.leads
+    assert any(member.leads for member in simulation.members.values())
