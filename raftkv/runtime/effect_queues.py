@@ -170,15 +170,13 @@ class EffectQueues:
         return attempt.due
 
     def drop_durable(self) -> None:
-        """Remove all durable effects that are not running."""
-        for attempt in (
-            *self.queued(AttemptKind.FIRST),
-            *self.queued(AttemptKind.RETRY),
-            *(each[2] for each in self._backing_off),
-        ):
+        """Remove all durable effects that are not running. A queue may have millions, so it is not traversed."""
+        for kind in (AttemptKind.FIRST, AttemptKind.RETRY):
+            for name, queue in self._queues[kind].items():
+                self._shrink(self._backlogs[name], len(queue.attempts))
+            self._queues[kind].clear()
+        for _, _, attempt in self._backing_off:
             self._forget(attempt)
-        self._queues[AttemptKind.FIRST].clear()
-        self._queues[AttemptKind.RETRY].clear()
         self._backing_off.clear()
 
     def _next_queue(self, now_s: float) -> _Queue | None:
@@ -235,6 +233,9 @@ class EffectQueues:
 
     def _forget(self, attempt: Attempt) -> None:
         self.plain_count -= not attempt.due.effect.durable
-        attempt.backlog.count -= 1
-        if not attempt.backlog.count:
-            del self._backlogs[attempt.backlog.name]
+        self._shrink(attempt.backlog, 1)
+
+    def _shrink(self, backlog: NameBacklog, count: int) -> None:
+        backlog.count -= count
+        if not backlog.count:
+            del self._backlogs[backlog.name]
