@@ -71,6 +71,8 @@ class MovedKeys(Observer):
 
         self._before: _Items = {}
         self._given: _Items = {}
+        self._unchecked: list[tuple[_Item, float]] = []
+        """The items that have arrived in this step, each with the time of its `Take`."""
 
     def on_submit(self, commands: list[list[bytes]]) -> None:
         now_ms = self._schedule.now_us / 1000
@@ -107,7 +109,12 @@ class MovedKeys(Observer):
                 after = _Item(before.value, before.timer)  # it may have ended on its way
             if before is None or after is None or (before.value, before.timer) != (after.value, after.timer):
                 raise RuleBroken("moved keys", f"{name} of database {database} was {before}, and is {after}")
-            self._check_time(after, taken_ms)
+            self._unchecked.append((after, taken_ms))
+
+    def after_step(self, member: SimulatedMember) -> None:  # noqa: ARG002
+        """The running time may jump with `Take` itself, which `TimeToLive` learns only at the end of the step."""
+        while self._unchecked:
+            self._check_time(*self._unchecked.pop())
 
     def _check_time(self, item: _Item, now_ms: float) -> None:
         if not item.timer or item.timer not in self._timers:
