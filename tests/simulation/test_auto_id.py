@@ -58,7 +58,14 @@ MUTANTS = {
     ignores_the_history: "only the same history",
     comes_back_after_its_removal: "removed stays out",
 }
-QUIET = Scenario(members=5, clients=1, faults=AUTO_FAULTS | {"remove_member": 8}, converge_ms_max=10_000)
+QUIET = Scenario(
+    members=5,
+    clients=1,
+    think_us=(100_000, 400_000),
+    faults=AUTO_FAULTS | {"remove_member": 8},
+    duration_ms=12_000,  # one replacement takes two seconds
+    converge_ms_max=10_000,
+)
 
 
 @pytest.mark.deep
@@ -66,6 +73,12 @@ QUIET = Scenario(members=5, clients=1, faults=AUTO_FAULTS | {"remove_member": 8}
 def test_the_simulator_finds_a_broken_rule(monkeypatch, mutant):
     mutant(monkeypatch)
     assert MUTANTS[mutant] in map(broken_rule, range(100))
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("seed", range(16))
+def test_the_simulator_finds_nothing_without_a_bug(seed):
+    assert broken_rule(seed) is None
 
 
 def broken_rule(seed):
