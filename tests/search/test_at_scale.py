@@ -17,7 +17,7 @@ import pytest
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, named
 
-pytestmark = [pytest.mark.long, pytest.mark.deep]
+pytestmark = [pytest.mark.long, pytest.mark.deep, pytest.mark.processes]
 
 MIB = 1 << 20
 MAXMEMORY = 256 * MIB
