@@ -101,10 +101,11 @@ def publishable(result: Result) -> Result:
 def blocks(result: Result) -> dict[str, str]:
     """Return the Markdown of each block by its name."""
     samples = Samples(result.samples)
+    overview = Samples(each for each in result.samples if each.row in (OURS, REDIS) and each.load in OVERVIEW)
     machine = f"All servers and clients share one machine: {result.conditions['CPU']}."
     return {
         "conditions": f"{condition_list(result, CONDITIONS)}\n\n{samples.steal_note()}",
-        "overview": f"{_overview_table(samples)}\n\n{machine}\n{samples.steal_note()}",
+        "overview": f"{_overview_table(overview)}\n\n{machine}\n{overview.steal_note()}",
         "jobs": _table(samples, SYSTEMS, JOBS, RATE),
         "throughput": _table(samples, SYSTEMS, BASIC, RATE),
         "variants": _table(samples, VARIANTS, ("set", "get"), RATE),

@@ -269,6 +269,13 @@ class TestPages:
         without = Result(result.conditions, [each for each in result.samples if each.load not in pages.FEW_CLIENTS])
         assert pages.blocks(pages.publishable(without))["few_clients"] == ""
 
+    def test_the_overview_reports_only_the_steal_time_of_its_own_samples(self, result: Result) -> None:
+        for sample in result.samples:
+            sample.values["steal_share"] = 0.2 if sample.row == "etcd" or sample.round == 0 else 0
+        texts = pages.blocks(result)
+        assert texts["overview"].endswith("\n10 of 50 samples have over 5% steal time, and are left out.")
+        assert "no others: etcd set" in texts["conditions"]
+
     def test_four_rounds_are_refused(self, result: Result) -> None:
         result.samples.pop()
         with pytest.raises(pages.Unpublishable, match="4 of 5 rounds"):
