@@ -23,8 +23,11 @@ ALLOWANCE_SHARE: Final = 32
 HOST_SHARE: Final = 4
 """Without a memory limit, the budget is one part in this many of the memory of the machine or container."""
 
+MEASUREMENT_AGE_MS_MAX: Final = 20
+"""Measuring used memory reads thousands of pages, so queries share one measurement for this long."""
+
 ALLOWANCE_BYTES_MIN: Final = 1 << 20
-_MEASURE_INTERVAL_BYTES: Final = 64 * 1024
+_CHECK_INTERVAL_BYTES: Final = 64 * 1024
 _GRANTED_BYTES: Final = 16 * 1024
 """A reservation always gets this much, so that FT.INFO works while the budget is exhausted."""
 
@@ -63,6 +66,7 @@ class QueryMemory:
         used_bytes: Callable[[], int] = lambda: 0,
         resident_room_bytes: Callable[[], float] = lambda: inf,
         default_bytes: float = inf,
+        now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         self.reserved_bytes = 0
         self.unfinished_view_bytes: Callable[[], int] = lambda: 0
@@ -70,7 +74,10 @@ class QueryMemory:
         self._used_bytes = used_bytes
         self._resident_room_bytes = resident_room_bytes
         self._default_bytes = default_bytes
-        self._unmeasured_bytes = 0
+        self._now_ms = now_ms
+        self._unchecked_bytes = 0
+        self._measured_ms = -inf
+        self._used_without_queries_bytes = 0
 
     @property
     def allowance_bytes(self) -> int:
@@ -79,11 +86,22 @@ class QueryMemory:
     def _free_bytes(self) -> float:
         return (self._limit_bytes() - self._used_bytes()) if self._limit_bytes() else inf
 
+    def _estimated_free_bytes(self) -> int:
+        """Like `_free_bytes`, from a recent measurement and the reservations since then."""
+        if self._now_ms() - self._measured_ms > MEASUREMENT_AGE_MS_MAX:
+            self._measure()
+        return self._limit_bytes() - self._used_without_queries_bytes - self.reserved_bytes
+
+    def _measure(self) -> None:
+        self._used_without_queries_bytes = self._used_bytes() - self.reserved_bytes
+        self._measured_ms = self._now_ms()
+
     def available_bytes(self) -> float:
         if not self._limit_bytes():
             return self._default_bytes - self.reserved_bytes
         allowance_bytes = self.allowance_bytes
-        free_bytes = self._free_bytes() - allowance_bytes  # eviction begins about one allowance below the limit
+        # Eviction begins about one allowance below the limit.
+        free_bytes = self._estimated_free_bytes() - allowance_bytes
         resident_room_bytes = self._resident_room_bytes() + _QUERY_SLACK * allowance_bytes
         return max(allowance_bytes - self.reserved_bytes, min(free_bytes - self.reserved_bytes, resident_room_bytes))
 
@@ -93,7 +111,7 @@ class QueryMemory:
 
     def is_overdrawn(self) -> bool:
         """Whether the data need memory that was free when it was reserved."""
-        if self.reserved_bytes <= self.allowance_bytes + _MEASURE_INTERVAL_BYTES:
+        if self.reserved_bytes <= self.allowance_bytes + _CHECK_INTERVAL_BYTES:
             return False
         return self.reserved_bytes > 2 * (self._free_bytes() - self.allowance_bytes)
 
@@ -135,13 +153,19 @@ class QueryMemory:
 
     def _check(self, size_bytes: int, held_bytes: int) -> None:
         """Unless a query is alone, it must leave as much as it holds. So the largest ones fail first."""
-        self._unmeasured_bytes += size_bytes
-        if self._unmeasured_bytes < _MEASURE_INTERVAL_BYTES:
+        self._unchecked_bytes += size_bytes
+        if self._unchecked_bytes < _CHECK_INTERVAL_BYTES:
             return
         margin_bytes = min(held_bytes, self.reserved_bytes - held_bytes)
-        if size_bytes + margin_bytes > self.available_bytes():
+        if not self._has_room(size_bytes + margin_bytes):
             raise Refused(
                 "OOM the query needs more memory than is left for queries and cursors (see 'maxmemory')."
                 " Ask for fewer rows or fields, close cursors, or try again later"
             )
-        self._unmeasured_bytes = 0
+        self._unchecked_bytes = 0
+
+    def _has_room(self, size_bytes: int) -> bool:
+        if size_bytes <= self.available_bytes():
+            return True
+        self._measure()  # keys may just have been deleted
+        return size_bytes <= self.available_bytes()

@@ -92,6 +92,7 @@ class Member:
             self._counted_bytes,
             lambda: self.memory.resident_room_bytes(self.now_ms()),
             available_bytes() // HOST_SHARE,
+            lambda: self.now_ms(),
         )
         self.memory: MemoryGauge = MemoryGauge(
             idle_blocks,

@@ -1,6 +1,7 @@
 """Queries load only the values that they need, and neither they nor an index build take memory from the data."""
 
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 from msgspec import msgpack
@@ -198,6 +199,27 @@ def test_the_arrays_of_a_search_count():
         index.search(30 * "w1 (w2 | " + "w3" + 30 * ")")
 
 
+@pytest.mark.parametrize("rewritten", [range(20, 21), range(500)], ids=["runners-up", "new rows"])
+def test_a_search_stops_prefetching_when_memory_runs_out(rewritten):
+    index, document = Driver(IndexDefinition((Field(b"n", b"n", "NUMERIC"),))), {"text": bytes(100_000)}
+
+    def write(keys):
+        for n in keys:
+            index.write(b"%d" % n, {"n": b"%d" % n, **document})
+
+    write(range(500))
+    index.keys.query_memory = query_memory.QueryMemory(default_bytes=10 * MIB).reservation
+    index.keys.hash = read = Mock(wraps=index.keys.hash)
+    search = index.start("*", count=500, sort_by=b"n", load_all=True)
+    while not read.called:
+        next(search)
+    write(rewritten)
+    read.reset_mock()
+    with pytest.raises(raftkv.Refused, match="OOM"):
+        index.finish(search)
+    assert len({call.args[0] for call in read.mock_calls}) < 110  # about 100 documents fit
+
+
 def test_queries_take_turns_while_memory_is_scarce(cluster, client, monkeypatch):
     fill(client)
     client.pipeline(CREATE, "FT.SEARCH i *")
@@ -217,6 +239,33 @@ def test_queries_take_turns_while_memory_is_scarce(cluster, client, monkeypatch)
     for each in readers:
         each.post(b"FT.SEARCH i * LIMIT 0 0".split())
     assert [reader.wait() for reader in readers] == 8 * [[DOCUMENTS]]
+
+
+def test_queries_share_a_recent_measurement_of_memory(cluster, monkeypatch):
+    budget, free_bytes = cluster.frontend.query_memory, Mock(return_value=101 * MIB)
+    limit_memory(cluster, monkeypatch, lambda: free_bytes() - budget.reserved_bytes)
+    free_bytes.reset_mock()
+    with budget.reservation() as reserve:
+        for _ in range(30):
+            reserve(MIB)
+            assert not budget.is_scarce()
+        assert budget.available_bytes() == 40 * MIB
+    assert budget.available_bytes() == 100 * MIB
+    assert free_bytes.call_count == 1
+    free_bytes.return_value = 11 * MIB
+    cluster.advance(query_memory.MEASUREMENT_AGE_MS_MAX + 1)
+    assert budget.available_bytes() == 10 * MIB
+
+
+def test_a_query_can_use_memory_that_has_just_been_freed(cluster, monkeypatch):
+    budget, free_bytes = cluster.frontend.query_memory, Mock(return_value=0)
+    limit_memory(cluster, monkeypatch, free_bytes)
+    with budget.reservation() as reserve:
+        with pytest.raises(raftkv.Refused):
+            reserve(10 * MIB)
+        free_bytes.return_value = 100 * MIB
+        reserve(10 * MIB)
+        assert budget.reserved_bytes == 10 * MIB
 
 
 def test_the_largest_query_fails_first():

@@ -86,12 +86,17 @@ class HitLoader:
             yield
         return values
 
-    def prefetch(self, segment: IndexSegment, row: int) -> Steps[None]:
-        """Load a row that may become a hit. Only then would its size be a reason to refuse the search."""
+    def prefetch(self, segment: IndexSegment, row: int) -> Steps[bool]:
+        """Load a row that may become a hit. Only then would its size be a reason to refuse the search.
+
+        Return False if memory has run out, so that loading more rows would be in vain.
+        """
         try:
             yield from self.values(segment, row)
-        except Refused:
+        except Refused as refused:
             yield
+            return not refused.reply.text.startswith("OOM ")
+        return True
 
     def forget(self) -> Steps[None]:
         while self._remembered:

@@ -158,7 +158,8 @@ class _Search:
             if rank >= count and (is_complete or not self._loader.has_room):
                 break
             if not is_complete:
-                yield from self._loader.prefetch(segment, row)
+                if not (yield from self._loader.prefetch(segment, row)):
+                    break
             elif self._query.nearest is None and not self._request.loads_rank(rank):
                 pages.add(self._hit(segment, row, measures[segment], self._loader.blank()))
             elif (values := (yield from self._loader.values(segment, row))) is None:
@@ -266,7 +267,8 @@ class _Search:
             row = seen_rows.get(segment.number, 0) - 1
             stop = seen_rows[segment.number] = len(segment.alive)
             while self._loader.has_room and (row := segment.alive.find(True, row + 1, stop)) >= 0:
-                yield from self._loader.prefetch(segment, row)
+                if not (yield from self._loader.prefetch(segment, row)):
+                    return
 
 
 def _sort_value(segment: IndexSegment, row: int, field: bytes) -> float | bytes | None:
