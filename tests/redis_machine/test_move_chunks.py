@@ -136,3 +136,24 @@ def test_the_collections_of_a_portion_are_freed_a_few_at_a_time(make_values):
         assert len(alive) in (left, left + 1)  # the iterator of a dict holds its last item
         lazy_free.free_some()
     assert not alive
+
+
+@pytest.mark.parametrize("observer", ["move", "scan", "snapshot", "view", "read across shards"])
+def test_observers_see_keys_leave_at_once_as_they_do_one_by_one(observer):
+    def seen_after(take):
+        db = machine_after("SET a 1", "SET b 2 EX 1000", "SET c 3 EX 1000").machine.keyspace.databases[0]
+        seen = db.note_changes({})
+        if observer == "scan":
+            seen = db.key_index().buckets
+        elif observer == "snapshot":
+            seen = db.begin_snapshot()[2].values
+        elif observer == "view":
+            db.observe((seen := []).append)
+        elif observer == "read across shards":
+            seen = db.unchanged_since = {b"a": 1, b"c": 1}
+        take(db, [b"a", b"b", b"missing"])
+        assert list(db.values) == list(db.expires) == [b"c"]
+        return sorted(seen)
+
+    at_once = seen_after(lambda db, keys: db.take_all_out(keys))
+    assert at_once == seen_after(lambda db, keys: list(map(db.take_out, keys)))

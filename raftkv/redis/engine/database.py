@@ -911,8 +911,11 @@ class Database:
         values: dict[bytes, Stored] = {}
         deadlines_ms: dict[bytes, int] = {}
         pop_value, has_deadlines = self.values.pop, bool(self.expires)
+        # Not `has_observers`: the leader of a move always has `changed`, which `take_out` ignores.
+        observers = self.index, self.old_contents, self.on_change
+        is_observed = bool(self.unchanged_since) or any(each is not None for each in observers)
         for key in keys:
-            if self.has_observers:
+            if is_observed:
                 value, deadline_ms = self.take_out(key) or (None, None)
             else:
                 value = pop_value(key, None)
