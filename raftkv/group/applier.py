@@ -91,7 +91,7 @@ class Applier:
         assert entry.index == state.applied + 1, "entries are applied in order, each once"
         proposal, lost = self._proposals.on_applying(entry.index, entry.term)
         if lost:
-            group.pending.requeue(lost)
+            group.requeue_allowed(lost)
             group.ask_turn()
         self.applying.begin(entry.index, entry.term)
         if entry.index <= self._recorder.replay_end:

@@ -27,6 +27,7 @@ from raftkv.group.hooks import OtherGroups, OwnerCheck
 from raftkv.group.log_time import Report
 from raftkv.group.moments import MomentClock
 from raftkv.group.outbound import Outbound
+from raftkv.group.permissions import Permissions
 from raftkv.group.request import PendingRequests, Request
 from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
@@ -74,6 +75,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     links: Outbound
     moments: MomentClock
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
+    permissions: Permissions = msgspec.field(default_factory=Permissions)
     entry_limit: EntryLimit = msgspec.field(default_factory=EntryLimit)
     old_writes: OldWrites = msgspec.field(default_factory=OldWrites)
     events: list[Event] = []
@@ -121,6 +123,10 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         node = self.node
         stays = member in node.membership.voters or member in node.membership.learners
         return stays and member not in self.lagging and member not in node.behind and not node.has_full_window(member)
+
+    def requeue_allowed(self, requests: list[Request]) -> None:
+        """Queue requests again that were in flight, and certainly not executed. See `permissions.py`."""
+        self.pending.requeue(self.permissions.enforce(requests))
 
     def without_old_writes(self, requests: list[Request]) -> list[Request]:
         """See `OldWrites.shed_from`."""

@@ -168,7 +168,7 @@ class Requester(Protocol):
 
     @property
     def account(self) -> Any:
-        """Its user. Only `Retries.is_still_allowed` looks at it."""
+        """Its user. Only `Permissions.is_still_allowed` looks at it."""
 
 
 INTERNAL: Final[Sequence[Requester]] = ()
@@ -400,7 +400,8 @@ class PendingRequests:
         self.reads.on_quiet()
 
     def requeue(self, requests: list[Request]) -> None:
-        """Try these requests again: they were certainly not executed. Requests of other members go back to them."""
+        """Try these requests again: they were certainly not executed. Requests of other members go back to them.
+        For requests that were in flight, use `ReplicaContext.requeue_allowed`."""
         for request in requests:
             request.refusals = None
             if request.responder.remote:

@@ -1,4 +1,4 @@
-"""The one way back for a request that was certainly not executed: after a failover, a refusal or a slot move.
+"""Retries a request that was certainly not executed: after a failover, a refusal or a slot move.
 
 It is queued again unless its deadline has passed, or its user has lost a permission that it needs.
 """
@@ -8,24 +8,24 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.commands.command import READ
-from raftkv.commands.failures import LEADERSHIP_LOST, NO_QUORUM, RIGHTS_CHANGED
+from raftkv.commands.failures import LEADERSHIP_LOST, NO_QUORUM
 from raftkv.group.part import ReplicaContext
 from raftkv.group.parts.users import UserChanges
-from raftkv.group.request import Request, apart, by_age
+from raftkv.group.request import Request, by_age
 from raftkv.group.timeouts import Timeouts
 
 
 class Retries:
     def __init__(self, group: ReplicaContext, timeouts: Timeouts, users: UserChanges) -> None:
-        self.is_still_allowed: Callable[[Request], bool] = lambda _: True
-        """Whether the senders of a request may still send its commands. The front end provides it."""
-
         self._group = group
         self._timeouts = timeouts
         self._users = users
 
+    def set_permission_check(self, is_still_allowed: Callable[[Request], bool]) -> None:
+        self._group.permissions.is_still_allowed = is_still_allowed
+
     def is_allowed(self, request: Request) -> bool:
-        return self.is_still_allowed(request.original)
+        return self._group.permissions.allow(request)
 
     def retry(self, requests: list[Request], refused_by: ReplicaContext | None = None) -> None:
         """`refused_by`: the group that an error names, if it is not this member's."""
@@ -37,15 +37,11 @@ class Retries:
                 self._users.refuse(request)
             else:
                 request.responder.on_not_done((refused_by or group).named(NO_QUORUM))
-        for request in requests:
+        for request in group.permissions.enforce(requests):
             if request.responder.remote:
                 request.responder.on_not_done(LEADERSHIP_LOST)  # its own member retries
-            elif self.is_allowed(request):
-                self._requeue(request)
-            elif request.clients > 1:
-                self.retry(apart(request))
             else:
-                request.responder.on_not_done(RIGHTS_CHANGED)
+                self._requeue(request)
 
     def _requeue(self, request: Request) -> None:
         if self._group.other_groups is None:

@@ -114,5 +114,5 @@ class _Unconfirmed(OwnResponder):
             request.responder.on_not_done(error)
 
     def _requeue(self) -> None:
-        self._group.pending.requeue(self.requests)
+        self._group.requeue_allowed(self.requests)
         self._group.ask_turn()

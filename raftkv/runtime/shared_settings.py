@@ -222,7 +222,7 @@ class SharedSettings:
 
     def judge_requests(self, is_still_allowed: Callable[[Request], bool]) -> None:
         """Have `is_still_allowed` asked about requests that wait while users change."""
-        self._member.replica.retries.is_still_allowed = is_still_allowed
+        self._member.replica.retries.set_permission_check(is_still_allowed)
 
     def others_follow(self, index: int) -> bool:
         """Whether all members that this one is connected to know the change of users in entry `index`."""

@@ -83,7 +83,7 @@ class RemoteGroup:
         self._links = own.links
         self._users = users
         self._retries = retries
-        self._submit = submit
+        self._submit_deferred = own.permissions.enforcing(submit)
         self._syncer: int | None = None
         """The sender of the leader sync, while its link lasts and it leads."""
 
@@ -127,7 +127,7 @@ class RemoteGroup:
             case GroupOutcome():
                 self._on_outcome(sender, message)
             case ForwardReply():
-                self.forwarder.on_reply(sender, message, self._submit)
+                self.forwarder.on_reply(sender, message, self._submit_deferred)
             case ForwardRefused():
                 self._users_needed = max(self._users_needed, message.users_index)
                 self._retries.retry(self.forwarder.on_refused(sender, message), self.context)
@@ -154,7 +154,7 @@ class RemoteGroup:
     def _on_outcome(self, sender: int, outcome: GroupOutcome) -> None:
         """Outcomes are true whoever sends them. But only after a leader sync is none left out."""
         for number, start, replies in outcome.replies:
-            self.forwarder.on_outcome(number, start, replies, self._submit)
+            self.forwarder.on_outcome(number, start, replies, self._submit_deferred)
         if outcome.served:
             self.waiting.on_served([(ticket, unpack(packed)) for ticket, packed in outcome.served])
         if sender == self._syncer:
@@ -225,7 +225,7 @@ class RemoteGroup:
             self.forwarder.tell_abandoned(self._links, leader_id, tick.now_ms)
         since_ms = self.timed_out_ms(tick)
         self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
-        context.pending.requeue(self.forwarder.give_up_older_than(since_ms))
+        context.requeue_allowed(self.forwarder.give_up_older_than(since_ms))
         if leader_id is None or self._users.index < self._users_needed:
             for request in context.pending.give_up_older_than(tick.leaderless_ms):
                 if leader_id is None:

@@ -90,7 +90,7 @@ def test_if_the_rest_fails_the_client_still_gets_the_first_replies(lone: Alone) 
     lone.replica.submit(Request(Kind.WRITE, [list(LONG), list(INCR)], {}, 100, responder, [responder]))
     lone.replica.on_synced(lone.replica.turn().sequence)
     lone.replica.apply()
-    lone.replica.retries.is_still_allowed = lambda request: request.senders != [responder]
+    lone.replica.retries.set_permission_check(lambda request: request.senders != [responder])
     lone.replica.retries.reconsider()
     first, second = responder.replies
     assert first == 1

@@ -27,6 +27,12 @@ def test_seed(groups: int, seed: int) -> None:
     assert run(seed, groups).operations["ok"] > 0
 
 
+@pytest.mark.long
+def test_seed_that_has_failed() -> None:
+    """tests/frontend/test_acl_retries.py has the directed test."""
+    assert run(2027010101713, 2).operations["ok"] > 0
+
+
 def test_only_high_seeds_have_several_groups_by_themselves() -> None:
     assert {draw_scenario(seed).groups for seed in range(32)} == {1}
     assert {draw_scenario(AUTO_SEEDS_FROM + seed).groups for seed in range(16)} == {1, 2, 4}

@@ -82,7 +82,7 @@ class Router(Part):
         if leader_id is not None and leader_id in self.group.links.connected:
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
             self.forwarder.tell_abandoned(self.group.links, leader_id, tick.now_ms)
-        self.group.pending.requeue(self.forwarder.give_up_older_than(tick.timed_out_ms))
+        self.group.requeue_allowed(self.forwarder.give_up_older_than(tick.timed_out_ms))
         if self._users.index < self._users_needed:
             for request in self.group.pending.give_up_older_than(tick.leaderless_ms):
                 self._users.refuse(request, self._users_needed)

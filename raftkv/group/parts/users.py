@@ -2,7 +2,7 @@
 
 Each member checks the rights of its own clients. So members tell each other which change of users they have applied
 (`UsersKnown`), and the leader takes commands only from members that know the newest one. A request that has waited is
-checked again before it goes (`group/retries.py`).
+checked again before it goes (`group/permissions.py`).
 """
 
 from __future__ import annotations

@@ -278,7 +278,8 @@ class SimulatedMember:
         self.replica.on_script_messages = self._on_script_messages
         self.replica.on_wall_clock(self.clock.now_ms(), self.clock.wall_ms())
         self.replica.on_disk_measured(has_room=self.has_room)
-        self._users_index, self.replica.retries.is_still_allowed = self.replica.users.index, self._is_still_allowed
+        self._users_index = self.replica.users.index
+        self.replica.retries.set_permission_check(self._is_still_allowed)
         self._start_driver(self.replica)
         for observer in self._observers:
             observer.on_start(self)

@@ -1,0 +1,43 @@
+"""Checks the permissions of a request again, because users may have changed since its client sent it.
+
+A change of users has all queued requests checked (`Retries.reconsider`), but not those in flight. So each request that
+returns unexecuted from the log, from another member or from a speculative read has to pass here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftkv.commands.failures import RIGHTS_CHANGED
+from raftkv.group.request import Request, Submit, apart
+
+
+class Permissions:
+    def __init__(self) -> None:
+        self.is_still_allowed: Callable[[Request], bool] = lambda _: True
+        """Whether the senders of a request may still send its commands. The front end provides it."""
+
+    def allow(self, request: Request) -> bool:
+        """A forwarded request is checked by the member of its client."""
+        return request.responder.remote or self.is_still_allowed(request.original)
+
+    def enforce(self, requests: list[Request]) -> list[Request]:
+        """Refuse the clients that have lost a permission, and return the requests of the others."""
+        allowed = []
+        for request in requests:
+            if self.allow(request):
+                allowed.append(request)
+            elif request.clients > 1:
+                allowed += self.enforce(apart(request))
+            else:
+                request.responder.on_not_done(RIGHTS_CHANGED)
+        return allowed
+
+    def enforcing(self, submit: Submit) -> Submit:
+        """Return a `submit` that calls `enforce` first."""
+
+        def submit_allowed(request: Request) -> None:
+            for allowed in self.enforce([request]):
+                submit(allowed)
+
+        return submit_allowed
