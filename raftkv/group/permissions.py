@@ -1,7 +1,7 @@
-"""Checks the permissions of a request again, because users may have changed since its client sent it.
+"""Checks the permissions of a request again, because the ACL may have changed since its client sent it.
 
-A change of users has all queued requests checked (`Retries.reconsider`), but not those in flight. So each request that
-returns unexecuted from the log, from another member or from a speculative read has to pass here.
+After an ACL change, `Retries.reconsider` checks the queued requests. It cannot reach those in flight: proposed,
+forwarded or running as a speculative read. They must be checked here before they are retried.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Permissions:
         self.is_still_allowed: Callable[[Request], bool] = lambda _: True
         """Whether the senders of a request may still send its commands. The front end provides it."""
 
-    def allow(self, request: Request) -> bool:
+    def is_allowed(self, request: Request) -> bool:
         """A forwarded request is checked by the member of its client."""
         return request.responder.remote or self.is_still_allowed(request.original)
 
@@ -25,7 +25,7 @@ class Permissions:
         """Refuse the clients that have lost a permission, and return the requests of the others."""
         allowed = []
         for request in requests:
-            if self.allow(request):
+            if self.is_allowed(request):
                 allowed.append(request)
             elif request.clients > 1:
                 allowed += self.enforce(apart(request))

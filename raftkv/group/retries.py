@@ -25,7 +25,7 @@ class Retries:
         self._group.permissions.is_still_allowed = is_still_allowed
 
     def is_allowed(self, request: Request) -> bool:
-        return self._group.permissions.allow(request)
+        return self._group.permissions.is_allowed(request)
 
     def retry(self, requests: list[Request], refused_by: ReplicaContext | None = None) -> None:
         """`refused_by`: the group that an error names, if it is not this member's."""
