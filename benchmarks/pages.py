@@ -17,7 +17,7 @@ from benchmarks.conditions import OPTIMIZED
 from benchmarks.loads import FEW_CLIENT_LOADS, JOB_LOADS, LOADS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.plot import Chart, write_svg
-from benchmarks.samples import Result, Samples, Summary, rounded
+from benchmarks.samples import PublishedSamples, Result, Samples, Summary, rounded
 from benchmarks.targets import OURS, RATE
 
 PUBLISHED = Path("benchmarks/published.json")
@@ -80,7 +80,7 @@ def publishable(result: Result) -> Result:
     """Return the part of a result that the manual shows. Raises Unpublishable."""
     if result.warnings:
         raise Unpublishable(result.warnings[0])
-    samples = Samples(result.samples)
+    samples = PublishedSamples(result.samples)
     shown = []
     for row, loads in SHOWN.items():
         for load in loads:
@@ -94,14 +94,17 @@ def publishable(result: Result) -> Result:
                 raise Unpublishable(f"{row}, {load}: some operations failed")
             if not all(sample.values[figure] for sample in rounds):
                 raise Unpublishable(f"{row}, {load}: a round completed no operation")
+            is_essential = row == OURS or (row == REDIS and load in OVERVIEW)
+            if is_essential and not samples.counted(row, load):
+                raise Unpublishable(f"{row}, {load}: every round has high steal time")
             shown += rounds
     return Result(result.conditions, shown)
 
 
 def blocks(result: Result) -> dict[str, str]:
     """Return the Markdown of each block by its name."""
-    samples = Samples(result.samples)
-    overview = Samples(each for each in result.samples if each.row in (OURS, REDIS) and each.load in OVERVIEW)
+    samples = PublishedSamples(result.samples)
+    overview = PublishedSamples(each for each in result.samples if each.row in (OURS, REDIS) and each.load in OVERVIEW)
     machine = f"All servers and clients share one machine: {result.conditions['CPU']}."
     return {
         "conditions": f"{condition_list(result, CONDITIONS)}\n\n{samples.steal_note()}",
@@ -215,7 +218,7 @@ def write_blocks(texts: dict[str, str]) -> None:
 
 
 def charts(result: Result) -> dict[Path, Chart]:
-    samples = Samples(result.samples)
+    samples = PublishedSamples(result.samples)
 
     def bars(load: str) -> dict[str, Summary]:
         return {label: bar for row, label in LABELS.items() if (bar := samples.summary(row, load, RATE))}

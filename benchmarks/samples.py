@@ -75,6 +75,8 @@ def rounded(number: float) -> str:
 class Samples:
     """All samples of a run."""
 
+    NO_OTHERS = "They are left out, except where there are no others"
+
     def __init__(self, samples: Iterable[Sample] = ()) -> None:
         self.all = list(samples)
 
@@ -84,18 +86,20 @@ class Samples:
     def of(self, row: str, load: str) -> list[Sample]:
         return [sample for sample in self.all if sample.row == row and sample.load == load]
 
+    def with_low_steal(self, row: str, load: str) -> list[Sample]:
+        return [sample for sample in self.of(row, load) if not sample.has_high_steal]
+
     def counted(self, row: str, load: str) -> list[Sample]:
         """Return the samples that make up the figures: those without high steal time, or all if there are none."""
-        samples = self.of(row, load)
-        return [sample for sample in samples if not sample.has_high_steal] or samples
+        return self.with_low_steal(row, load) or self.of(row, load)
 
     def steal_note(self) -> str:
         """Return a sentence on how many samples have high steal time, and whether they count."""
         metered = sum("steal_share" in sample.values for sample in self.all)
         high = [sample for sample in self.all if sample.has_high_steal]
         note = f"{len(high)} of {metered} samples have over {STEAL_SHARE_MAX:.0%} steal time"
-        if kept := [f"{each.row} {each.load}" for each in high if each in self.counted(each.row, each.load)]:
-            return f"{note}. They are left out, except where there are no others: {', '.join(dict.fromkeys(kept))}."
+        if noisy := [f"{each.row} {each.load}" for each in high if not self.with_low_steal(each.row, each.load)]:
+            return f"{note}. {self.NO_OTHERS}: {', '.join(dict.fromkeys(noisy))}."
         return f"{note}, and are left out." if high else f"{note}."
 
     def rows(self, load: str) -> list[str]:
@@ -132,6 +136,16 @@ class Samples:
             if value in sample.values:
                 rounds.setdefault(sample.round, []).append(sample.values[value])
         return {at: statistics.median(numbers) for at, numbers in rounds.items()}
+
+
+class PublishedSamples(Samples):
+    """The samples as the manual counts them. A figure with high steal time would look slow beside one without it, so a
+    row that has no other samples gets no figure."""
+
+    NO_OTHERS = "They are left out, and cells stay empty where there are no others"
+
+    def counted(self, row: str, load: str) -> list[Sample]:
+        return self.with_low_steal(row, load)
 
 
 def _divided(ours: dict[int, float], theirs: dict[int, float]) -> Summary | None:

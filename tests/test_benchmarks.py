@@ -276,6 +276,22 @@ class TestPages:
         assert texts["overview"].endswith("\n10 of 50 samples have over 5% steal time, and are left out.")
         assert "no others: etcd set" in texts["conditions"]
 
+    def test_a_peer_with_only_high_steal_time_gets_no_cell_and_no_bar(self, result: Result) -> None:
+        for sample in Samples(result.samples).of("etcd", "set"):
+            sample.values["steal_share"] = 0.08
+        without = Result(result.conditions, [each for each in result.samples if not each.has_high_steal])
+        texts = pages.blocks(pages.publishable(result))
+        assert texts.pop("conditions").endswith("cells stay empty where there are no others: etcd set.")
+        assert texts.items() <= pages.blocks(without).items()
+        assert pages.charts(result) == pages.charts(without)
+
+    @pytest.mark.parametrize(("row", "load"), [("raftkv", "lock"), (pages.REDIS, "set")])
+    def test_raftkv_and_the_overview_need_samples_with_low_steal_time(self, result: Result, row, load) -> None:
+        for sample in Samples(result.samples).of(row, load):
+            sample.values["steal_share"] = 0.08
+        with pytest.raises(pages.Unpublishable, match=f"{row}, {load}: every round has high steal time"):
+            pages.publishable(result)
+
     def test_four_rounds_are_refused(self, result: Result) -> None:
         result.samples.pop()
         with pytest.raises(pages.Unpublishable, match="4 of 5 rounds"):
