@@ -1,7 +1,6 @@
 """A bank. A transfer moves money completely or not at all, and no money appears or disappears.
 
-cd examples
-raftkv dev --machine bank:Bank --data /tmp/bank
+raftkv dev --temp --machine examples.bank:Bank
 redis-cli -p 7001 deposit alice 100
 redis-cli -p 7002 transfer alice bob 30         -> NOACCOUNT there is no bob
 redis-cli -p 7003 deposit bob 1

@@ -1,6 +1,6 @@
 """An extension with a value type: a Bloom filter with about 1% false positives at its capacity.
 
-    raftkv dev --extension examples.bloom:bloom
+    raftkv dev --temp --extension examples.bloom:bloom
     redis-cli -p 7001 BLOOM.RESERVE seen 100000
     redis-cli -p 7001 BLOOM.ADD seen https://example.org/
     redis-cli -p 7001 BLOOM.EXISTS seen https://example.org/

@@ -1,7 +1,6 @@
 """Named counters: the smallest useful service.
 
-cd examples
-raftkv dev --machine counter:Counter --data /tmp/counter
+raftkv dev --temp --machine examples.counter:Counter
 redis-cli -p 7001 incr visits
 redis-cli -p 7002 get visits
 """

@@ -1,7 +1,6 @@
 """A job queue that reports each finished job to the outside, with a durable effect.
 
-cd examples
-raftkv dev --machine jobs:Jobs --data /tmp/jobs -- --machine-options outbox=/tmp/finished.txt
+raftkv dev --temp --machine examples.jobs:Jobs -- --machine-options outbox=/tmp/finished.txt
 redis-cli -p 7001 job.add resize-photo-1
 redis-cli -p 7002 job.take worker-1           -> 1) (integer) 1  2) "resize-photo-1"
 redis-cli -p 7003 job.done 1 worker-1

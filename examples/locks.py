@@ -1,7 +1,6 @@
 """A lock service. Each lock ends after a time, and each holder gets a fencing token.
 
-cd examples
-raftkv dev --machine locks:Locks --data /tmp/locks
+raftkv dev --temp --machine examples.locks:Locks
 redis-cli -p 7001 lock.acquire printer alice TTL_MS 10000      -> 1, the token
 redis-cli -p 7001 lock.acquire printer bob TTL_MS 10000        -> HELD by alice
 redis-cli -p 7001 lock.release printer 1

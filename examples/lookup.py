@@ -1,6 +1,6 @@
 """An extension that finds hashes by the value of a field. docs/guides/views.md explains it.
 
-raftkv dev --extension examples.lookup:lookup
+raftkv dev --temp --extension examples.lookup:lookup
 """
 
 import msgspec

@@ -1,6 +1,6 @@
 """An extension that reserves stock in a hash, and never oversells.
 
-raftkv dev --extension examples.stock:stock
+raftkv dev --temp --extension examples.stock:stock
 redis-cli -p 7001 HSET shop apples 5
 redis-cli -p 7001 STOCK.RESERVE shop apples 2
 """

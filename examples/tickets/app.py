@@ -8,7 +8,7 @@
 
 This embeds a single member, whose data is in TICKETS_DATA. For several workers, run a cluster:
 
-    raftkv dev --machine examples.tickets.seats:Seats --data /tmp/tickets
+    raftkv dev --temp --machine examples.tickets.seats:Seats
     TICKETS_CLUSTER=:7001,:7002,:7003 uvicorn examples.tickets.app:app --workers 4
 """
 

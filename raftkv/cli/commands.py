@@ -409,7 +409,7 @@ def move(
     into the target shard. Ctrl-C stops the move, and the same command resumes it.
 
     \b
-    Examples, with raftkv dev --shards 2:
+    Examples, with raftkv dev --temp --shards 2:
       raftkv move --db 1 --to 2
       raftkv move --db 0 --slots 0-99,200 --to 2
       raftkv move --db 0 --prefix bull:mail: --to 2
@@ -452,7 +452,7 @@ def spread(
     and suggests prefixes. If many commands would span shards, it warns, and at a terminal it asks whether to go on.
 
     \b
-    Examples, with raftkv dev --shards 3:
+    Examples, with raftkv dev --temp --shards 3:
       raftkv spread --db 0
       raftkv spread --db 0 --shards 2,3
       raftkv spread --db 0 --prefix cache: --prefix session:
@@ -644,7 +644,7 @@ def group_remove(
     be lost, and asks. If it is interrupted, repeat it.
 
     \b
-    Example, with raftkv dev --shards 2:
+    Example, with raftkv dev --temp --shards 2:
       raftkv shard remove 2 --at :7001
     """
     if not lost:
