@@ -1111,7 +1111,13 @@ class EffectSettings:
         "milliseconds",
         ge=1,
     )
-    retry_ms_max: int = _setting(30_000, "Maximum backoff of a durable effect.", "milliseconds", ge=1)
+    retry_ms_max: int = _setting(
+        30_000,
+        "The backoff of a durable effect stops doubling here. With jitter, each delay is 0.5 to 1.5 times the backoff,"
+        " so up to 45 seconds by default.",
+        "milliseconds",
+        ge=1,
+    )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
