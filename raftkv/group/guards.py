@@ -15,7 +15,7 @@ class Guards:
     def __init__(self, group: ReplicaContext) -> None:
         self._node = group.node
         self._state = group.state
-        self._watches = group.state.machine._provisional_watches
+        self._watches = group.state.machine.__raftkv_watches__
         self._term = 0
         self._begins_term = False
 

@@ -148,8 +148,8 @@ class ReplicatedState:
             self._use_subclass_versions(entry, batch, context)
         self.time.on_applied(entry.term, context.time_ms, context.date_ms, batch.date_lag_ms)
         self.time.applied_moment_us = batch.moment_us
-        if batch.guard is not None and self.machine._provisional_watches is not None:
-            self.machine._provisional_watches.apply(batch.guard, batch.time_ms)
+        if batch.guard is not None and self.machine.__raftkv_watches__ is not None:
+            self.machine.__raftkv_watches__.apply(batch.guard, batch.time_ms)
         execute = self.system_machine.handle_write if batch.system else self.system_machine.write_to_machine
         extension = self.system_machine.extension
         is_watched = extension.watches_entries

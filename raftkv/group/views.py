@@ -103,7 +103,7 @@ class MachineView:
         self.commands = machine.commands
         self.long_commands = machine.long_commands
         self.has_transactions = machine.has_transactions
-        self.provisional_watches = machine._provisional_watches
+        self.provisional_watches = machine.__raftkv_watches__
         inspection = machine.inspection_part
         self.can_have_groups = inspection.can_have_groups
         self.has_no_writes_flag = inspection.has_no_writes_flag

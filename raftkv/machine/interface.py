@@ -479,7 +479,7 @@ class StateMachine(ABC):
     inspection_part: Inspection = Inspection()
     """For the Redis machine only."""
 
-    _provisional_watches: ProvisionalWatches | None = None
+    __raftkv_watches__: ProvisionalWatches | None = None
 
     def __new__(cls, /, *arguments: Any, **options: Any) -> Self:
         machine = super().__new__(cls)
@@ -674,3 +674,12 @@ def changes_of(machine: StateMachine) -> Changes:
 def as_state_machine(machine: StateMachine) -> StateMachine:
     """Return what raftkv calls. This is `machine` itself, except for some that are declared with `raftkv.Machine`."""
     return machine
+
+
+WRAPPED: Final = "__raftkv_machine__"
+"""If `as_state_machine` returns a wrapper, this attribute of it holds the machine."""
+
+
+def unwrapped(machine: StateMachine) -> StateMachine:
+    """Undo `as_state_machine`."""
+    return getattr(machine, WRAPPED, machine)

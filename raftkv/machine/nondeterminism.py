@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from raftkv.commands.replies import Reply
 from raftkv.machine.declared.losses import EveryValue
-from raftkv.machine.declared.machine import declared_machine
+from raftkv.machine.declared.machine import declared_machine, executor_of
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.strict import forbidden_call
 
@@ -38,10 +38,12 @@ class NondeterminismWarnings:
         put(machine, "handle_write", handle_write)
         put(machine, "handle_system_write", self._watched(machine.handle_system_write))
         declared, every_value = declared_machine(machine), EveryValue()
-        # Migrations do not pass through `handle_write`.
-        owner, names = (machine, ["handle_write"]) if declared is None else (declared, ["init", "_execute"])
-        for name in names:
-            put(owner, name, every_value.checked()(getattr(owner, name)))
+        if declared is None:
+            put(machine, "handle_write", every_value.checked()(machine.handle_write))
+        else:  # migrations do not pass through `handle_write`
+            executor = executor_of(declared)
+            put(declared, "init", every_value.checked()(declared.init))
+            put(executor, "execute", every_value.checked()(executor.execute))
 
     def _may_watch(self, second: int, commands: int) -> bool:
         earlier = self._commands if second == self._second else 0

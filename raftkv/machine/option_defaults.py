@@ -18,11 +18,21 @@ from typing import Any, Final, Literal, NamedTuple
 
 from raftkv.commands.command import Kind
 from raftkv.machine.declared.decorators import EFFECT_METHOD, CommandMark, marked_methods
+from raftkv.machine.declared.machine import Machine
 from raftkv.machine.interface import StateMachine
 
 _LOCAL_WORDS: Final = frozenset({"fd", "key", "passcode", "password", "pid", "pin", "port", "salt", "secret", "token"})
 _LOCAL_NAMES: Final = frozenset({"id", "member", "member_id", "node", "node_id"})
 _LOCAL_METHODS: Final = frozenset({"info", "run_effect", "terminate", "transition"})
+_NAMES_IN_MACHINE_0_10: Final = """
+    answer append attempt call cast changed closing codec condition contain context convert deadline_ms decode digest
+    effects encode enumerate exception exceptions execute fields fits forget get handlers holders is_open is_recorded
+    items key_type len list load loading log lower map maps msgpack name names next object partial parts published
+    record removed reply restored roll_back setup sha256 signature sleeping slices sorted stored sum time_ms touched
+    tuple type typing update value_type values waiters writes
+"""
+"""Release 0.10.0 finds these words in the code of `Machine` itself, and so takes such an option for one that writes
+use. Its records must stay in force."""
 
 
 def is_replicable(annotation: Any) -> bool:
@@ -45,21 +55,27 @@ def is_used_locally(kind: type, option: str) -> bool:
     """Whether the attribute named after an option is used, and only by effects and other callbacks outside the log."""
     attributes = {option, f"_{option}"}
     uses = [each.is_local for each in _methods(kind) if attributes.intersection(_names_in(each.function.__code__))]
-    return bool(uses) and all(uses)
+    return bool(uses) and all(uses) and not _counts_as_written(kind, option)
 
 
 @lru_cache
 def is_unused_by_writes(kind: type, option: str) -> bool:
     """Whether the attribute named after an option is used, and only by reads, local callbacks and their helpers."""
+    if _counts_as_written(kind, option):
+        return False
     attributes, methods = {option, f"_{option}"}, list(_methods(kind))
     kinds = {name: mark.kind for name, (mark, _) in marked_methods(kind).items() if isinstance(mark, CommandMark)}
     reads = {"handle_read", *(name for name, each in kinds.items() if each is not Kind.WRITE)}
     outside = [each for each in methods if each.is_local or each.name in reads]
     used_outside = _reached_from(outside, methods)
-    helpers = used_outside - kinds.keys() - set(dir(StateMachine))
+    helpers = used_outside - kinds.keys() - set(dir(Machine if issubclass(kind, Machine) else StateMachine))
     inside = [each for each in methods if each not in outside and each.name not in helpers]
     used_inside = _reached_from(inside, [each for each in methods if not each.is_local])
     return bool(attributes & used_outside) and not attributes & used_inside and _is_only_stored(kind, attributes)
+
+
+def _counts_as_written(kind: type, option: str) -> bool:
+    return issubclass(kind, Machine) and option in _NAMES_IN_MACHINE_0_10.split()
 
 
 def _is_only_stored(kind: type[Any], names: set[str]) -> bool:
@@ -80,7 +96,7 @@ class _Method(NamedTuple):
 
 
 def _methods(kind: type) -> Iterator[_Method]:
-    """Yield each method but `__init__`. A local one runs outside the log."""
+    """Yield each method but `__init__` and those of `Machine`. A local one runs outside the log."""
     for owner in kind.__mro__:
         for name, member in vars(owner).items():
             function = member.fget if isinstance(member, property) else member
@@ -88,7 +104,9 @@ def _methods(kind: type) -> Iterator[_Method]:
                 effect = getattr(function, EFFECT_METHOD, None)
                 inner = inspect.unwrap(effect or function)
                 is_local = effect is not None or name in _LOCAL_METHODS
-                yield _Method(name, inner if inspect.isfunction(inner) else function, is_local)
+                inner = inner if inspect.isfunction(inner) else function
+                if inner.__module__ != Machine.__module__:
+                    yield _Method(name, inner, is_local)
 
 
 def _reached_from(callers: Iterable[_Method], methods: list[_Method]) -> set[str]:

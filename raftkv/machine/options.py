@@ -18,7 +18,7 @@ import msgspec
 
 from raftkv.errors import ConfigError, MemberFailed, SchemaChanged, Unsupported
 from raftkv.machine.construction import arguments_of
-from raftkv.machine.interface import StateMachine
+from raftkv.machine.interface import StateMachine, unwrapped
 from raftkv.machine.option_defaults import has_local_name, is_replicable, is_unused_by_writes, is_used_locally
 from raftkv.machine.schemas.comparison import Comparison, warn_unrecorded
 from raftkv.machine.schemas.declarations import stored_name
@@ -54,7 +54,7 @@ class Options:
         self.before_reload: Callable[[], None] = lambda: None
         """Ends the snapshots and digests that are in progress."""
 
-        self._machine = machine = getattr(machine, "_declared_machine", machine)
+        self._machine = machine = unwrapped(machine)
         try:
             self._call = arguments_of(machine)
         except TypeError:  # its own `__new__` has not passed them on
@@ -78,14 +78,14 @@ class Options:
                 continue
             if declared is not None:
                 self.in_use[name] = self._encoded(name)
-            elif not is_used_locally(kind, name):  # type: ignore[arg-type]
+            elif not is_used_locally(kind, name):
                 self._classify_by_default(name)
 
     def _classify_by_default(self, name: str) -> None:
         if is_replicable(self._type_of(name)) and not has_local_name(name):
             with suppress(ConfigError):
                 self.in_use[name] = self._encoded(name)
-        if is_unused_by_writes(type(self._machine), name):  # type: ignore[arg-type]
+        if is_unused_by_writes(type(self._machine), name):
             self._local_unless_recorded.add(stored_name(type(self._machine), name))
         elif name not in self.in_use and self._has_value(name):
             self.undecided.append(name)

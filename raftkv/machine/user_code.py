@@ -13,7 +13,7 @@ from functools import cache
 from types import ModuleType
 from typing import NamedTuple
 
-from raftkv.machine.interface import StateMachine
+from raftkv.machine.interface import StateMachine, unwrapped
 
 
 class UserCode(NamedTuple):
@@ -30,7 +30,7 @@ def is_user_module(name: str) -> bool:
 
 def class_of(machine: StateMachine) -> type[StateMachine]:
     """Return the class that the user wrote, also if `as_state_machine` has wrapped its instance."""
-    return type(getattr(machine, "_declared_machine", machine))
+    return type(unwrapped(machine))
 
 
 def is_custom(machine: StateMachine) -> bool:

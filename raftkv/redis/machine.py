@@ -109,7 +109,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
     checks_memory_since = SCRIPTS_CHECK_MEMORY_SINCE
     evictor: KeyEvictor
     changes_part: KeyChanges
-    _provisional_watches: KeyspaceWatches
+    __raftkv_watches__: KeyspaceWatches
     space = old_names.attribute("keyspace")
 
     def __init__(self, databases: int = DATABASES, *, _registry: Registry | None = None) -> None:
@@ -119,7 +119,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         if registry is not BUILT_IN:
             self.commands = {**registry.commands, **self.commands}
             vars(self)["long_commands"] = registry.long_commands | self.long_commands
-        self._provisional_watches = KeyspaceWatches(lambda: self.keyspace)
+        self.__raftkv_watches__ = KeyspaceWatches(lambda: self.keyspace)
         self.__make_tables(registry)
         self.waiting_part = WaitingForKeys(self)
         self.changes_part = KeyChanges(self)
@@ -143,7 +143,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.__write_handlers = _table(registry, Use(is_entry=True))
         self.__silent_handlers = _table(registry, Use(is_entry=True, wants_replies=False))
         self.__read_handlers = _table(registry, Use(is_entry=False))
-        watching = _internal(internal_commands.PROVISIONAL, self._provisional_watches.watch_as_read, -4)
+        watching = _internal(internal_commands.PROVISIONAL, self.__raftkv_watches__.watch_as_read, -4)
         self.__speculative_handlers = _speculative_table(registry) | watching
 
     def __make_inspection(self) -> None:
@@ -151,7 +151,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.inspection_part = KeyspaceInspection(lambda: self.keyspace, deadlines)
         if type(self) is RedisMachine:  # a subclass may want to see each script in `handle_write`
             self.inspection_part.speculation = KeyspaceSpeculation(
-                lambda: self.keyspace, self._provisional_watches, self.__read_speculatively
+                lambda: self.keyspace, self.__raftkv_watches__, self.__read_speculatively
             )
 
     def __use_registry(self, registry: Registry) -> None:

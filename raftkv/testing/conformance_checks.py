@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Unsupported
-from raftkv.machine.declared.machine import Machine, next_deadline_ms
+from raftkv.machine.declared.machine import declared_machine, executor_of, next_deadline_ms
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.strict import watch
@@ -271,12 +271,12 @@ def _deadline_ms(machine: StateMachine, index: int) -> int | None:
 @contextmanager
 def _timers_held(machine: StateMachine) -> Iterator[None]:
     """Timers fire at the start of an entry. One that a command sets for the present must not fire between its parts."""
-    declared = getattr(machine, "_declared_machine", machine)
-    if not isinstance(declared, Machine):
+    declared = declared_machine(machine)
+    if declared is None:
         yield
         return
-    vars(declared)["_is_time"] = lambda _context: False  # hides the method of `Machine`
+    executor_of(declared).runs_on_time = False
     try:
         yield
     finally:
-        del vars(declared)["_is_time"]
+        executor_of(declared).runs_on_time = True

@@ -172,7 +172,7 @@ def test_a_logged_command_replays_and_keeps_its_reply_whatever_the_bound(make_cl
     client = cluster.connect()
     line = f"RAFT.ONCE {client.ask('RAFT.SESSION OPEN')} 1 PAY -5"
     with monkeypatch.context() as without_bound:
-        without_bound.setattr(Till._handlers[b"pay"].signature, "_checks", {})
+        without_bound.setattr(Till.__raftkv_declaration__.handlers[b"pay"].signature, "_checks", {})
         assert client.ask(line) == -5
     assert client.ask(line) == -5
     assert cluster.replayed(1).machine.total == -5

@@ -403,7 +403,7 @@ def test_a_restored_machine_is_the_same(client: Client) -> None:
 )
 def test_data_that_does_not_fit_the_class_any_more(declared: dict[str, Any], reason: str) -> None:
     old = declare(__annotations__={"x": raftkv.Map[str, int]})()()
-    old._undo_log.is_open = True
+    old.__raftkv_executor__.undo_log.is_open = True
     old.x["a"] = 1
     with pytest.raises(raftkv.DeclarationError, match=reason):
         declare(__annotations__=declared)()().restore(old.snapshot())

@@ -194,7 +194,12 @@ class Office(BaseModel):
 def test_a_model_has_the_data_checksums_and_schema_of_a_dataclass():
     def results(cls):
         digests = store(machine := machine_of(cls), cls(name="a")).digests
-        return digests, [*machine.snapshot()], machine.state_hash(), machine._stored_form.next_schema(1)
+        return (
+            digests,
+            [*machine.snapshot()],
+            machine.state_hash(),
+            machine.__raftkv_executor__.stored_form.next_schema(1),
+        )
 
     assert results(Office) == results(OfficeData)
 

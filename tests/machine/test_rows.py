@@ -155,7 +155,7 @@ def contents(rows):
 def run_against_a_dict(seed, classes=CLASSES["dataclasses"]):
     """Two members, which restart at different times, and each time with the old or the edited class."""
     chance, model = Random(seed), {}
-    recorded = machine_of(classes[0])._stored_form.next_schema(1)
+    recorded = machine_of(classes[0]).__raftkv_executor__.stored_form.next_schema(1)
 
     def started(slices):
         cls = chance.choice(classes)
@@ -246,7 +246,7 @@ def test_frozen_and_mutable_rows_have_the_same_data_and_checksums():
     def results(kind, row):
         machine = machine_of(kind, Decimal)
         digests = [write(machine, lambda rows: rows.update({Decimal(1): row}))[1].digests for _ in range(2)]
-        return digests, [*machine.snapshot()], machine._stored_form.next_schema(1)
+        return digests, [*machine.snapshot()], machine.__raftkv_executor__.stored_form.next_schema(1)
 
     assert results(tuple[str, ...], ("a",)) == results(list[str], ["a"])
 
@@ -338,7 +338,7 @@ def test_a_row_is_unchanged_if_its_recorded_form_is():
         rows[1].note = rows[1].note.lower()
 
     old, edited = machine_with(""), machine_with("no note")
-    recorded = old._stored_form.next_schema(1)
+    recorded = old.__raftkv_executor__.stored_form.next_schema(1)
     for machine in (old, edited):
         apply_schema(machine, recorded)
         store(machine, machine.ROW("no note"))

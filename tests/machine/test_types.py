@@ -129,7 +129,7 @@ def test_refused_at_import(key, value, reason):
 
 def writable(key_type, value_type):
     machine = machine_of(key_type, value_type)()
-    machine._undo_log.is_open = True
+    machine.__raftkv_executor__.undo_log.is_open = True
     return machine
 
 

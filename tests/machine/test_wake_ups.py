@@ -167,7 +167,7 @@ def test_a_write_evaluates_only_the_conditions_that_it_can_affect():
 def test_notes_end_with_their_queue_and_with_the_leadership():
     with new_cluster(3) as cluster:
         first, _ = (blocked(cluster, f"AWAIT present {n} 0") for n in (1, 2))
-        notes = cluster.replicas[1].machine._wake_ups
+        notes = cluster.replicas[1].machine.__raftkv_executor__.wake_ups
         first.close()
         cluster.advance(10)
         assert (len(notes.sleeping), [*notes._readers["numbers"]]) == (1, [2])
@@ -177,7 +177,11 @@ def test_notes_end_with_their_queue_and_with_the_leadership():
 
 @pytest.mark.parametrize(
     "change",
-    [lambda board: board.restore(iter([*board.snapshot()])), lambda board: board.__init__(3), machine.wake_all],
+    [
+        lambda board: board.restore(iter([*board.snapshot()])),
+        lambda board: board.__init__(3),
+        lambda board: machine.executor_of(board).wake_all(),
+    ],
     ids=["snapshot", "option", "record"],
 )
 def test_a_change_outside_of_a_write_wakes_a_queue(change):

@@ -16,7 +16,7 @@ from raftkv.group.changes.comparison import ChainComparison
 from raftkv.group.changes.recorder import ChangeRecorder
 from raftkv.group.events import Divergence, KeysChanged
 from raftkv.group.state import ReplicatedState
-from raftkv.machine.declared.machine import _record_effects
+from raftkv.machine.declared.executor import _record_effects
 from raftkv.machine.declared.stored_form import StoredForm
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.testing.failure import RuleBroken, SimulationFailed

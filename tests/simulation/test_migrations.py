@@ -116,7 +116,11 @@ def test_migrations_and_blocking_commands_survive_faults(seed, releases):
 MUTANTS = {
     "writes are not held": (MigrationTrial.propose, "group.state.applied < group.node.log.last_index", "False"),
     "the trial has another seed": (MigrationTrial._succeeds, "batch.seed", "0"),
-    "a successful trial is not undone": (try_migrations, "return _UNDO", "declared._undo_log.forget(); return _UNDO"),
+    "a successful trial is not undone": (
+        try_migrations,
+        "return _UNDO",
+        "executor_of(declared).undo_log.forget(); return _UNDO",
+    ),
     "the code of the followers is ignored": (MachineConfig._migration_obstacle, "not self._has_migrations", "True"),
 }
 

@@ -22,7 +22,7 @@ def _held_by(frontend):
     yield from ((name, info[name]) for name in INFO_FIELDS)
     yield "watch", keyspace.watches.count
     yield "unreleased watch", frontend.ended_watches._batch
-    yield "watch at its member", replica.machine._provisional_watches._local or keyspace.databases[0].lost_watches
+    yield "watch at its member", replica.machine.__raftkv_watches__._local or keyspace.databases[0].lost_watches
     yield "lock", keyspace.locks or keyspace.write_locks or keyspace.stopped_clocks or keyspace.prepared_writes
     yield "waiter", frontend.waiting._clients or replica.waiting.tickets or replica._queue.clients
     yield "first try", frontend.first_tries.in_flight or frontend.first_tries._half_closed

@@ -1,7 +1,7 @@
 """A machine with one Map, and writes to it without a command."""
 
 import raftkv
-from raftkv.machine.declared.machine import run_as_write
+from raftkv.machine.declared.machine import executor_of
 from raftkv.machine.interface import Context
 
 
@@ -15,7 +15,7 @@ def entry():
 
 
 def write(machine, function):
-    reply = run_as_write(machine, context := entry(), "write", lambda _: function(machine.rows))
+    reply = executor_of(machine).run_as_write(machine, context := entry(), "write", lambda _: function(machine.rows))
     return reply, context
 
 

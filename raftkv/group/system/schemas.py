@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7, FORMAT_0_8, FORMAT_0_9, FORMAT_0_10
 from raftkv.group.system.machine_record import MachineRecord
-from raftkv.machine.declared.machine import Machine, declared_machine, wake_all
+from raftkv.machine.declared.machine import Machine, declared_machine, executor_of
 from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.interface import Effect, StateMachine
@@ -32,7 +32,7 @@ class LoadedSchemas:
         schema = self._next_of_machine = self._next_before_0_9 = CodeSchema(options=self._option_names)
         if self._declared is not None:
             self._version = machine.version
-            schema = replace(self._declared._stored_form.schema(self._version), options=self._option_names)
+            schema = replace(executor_of(self._declared).stored_form.schema(self._version), options=self._option_names)
             self._follow_declared(self._declared, None, keeps_state=False)
         self._in_format_0_6 = {
             each.checksum(): each for each in (schema, *self._extensions.schemas) if each != CodeSchema()
@@ -56,7 +56,7 @@ class LoadedSchemas:
     @property
     def has_retyped_maps(self) -> bool:
         """Whether a write would stop this member if it stored a row before the schema is recorded."""
-        return self._declared is not None and bool(self._declared._stored_form.retyped)
+        return self._declared is not None and bool(executor_of(self._declared).stored_form.retyped)
 
     def agrees_with(self, offer: MachineOffer) -> bool:
         """Whether another member has the same schemas in the newest versions."""
@@ -78,8 +78,8 @@ class LoadedSchemas:
             self._follow_declared(self._declared, record, keeps_state=keeps_state)
 
     def _follow_declared(self, machine: Machine, record: MachineRecord | None, *, keeps_state: bool) -> None:
-        wake_all(machine)  # each new version, option and schema comes with a record
-        form = machine._stored_form
+        executor_of(machine).wake_all()  # each new version, option and schema comes with a record
+        form = executor_of(machine).stored_form
         form.has_format_0_9 = record is not None and record.format >= FORMAT_0_9
         form.has_format_0_10 = record is not None and record.format >= FORMAT_0_10
         if keeps_state:
@@ -93,7 +93,7 @@ class LoadedSchemas:
     def assume_recorded(self) -> None:
         """For a trial of the migrations, which follow the record in their entry."""
         if self._declared is not None:
-            form = self._declared._stored_form
+            form = executor_of(self._declared).stored_form
             form.has_format_0_9 = form.has_format_0_10 = True
             apply_schema(self._declared, self._next_of_machine)
 
@@ -101,7 +101,7 @@ class LoadedSchemas:
         """Raises SchemaChanged if this code would drop data from the effects in a snapshot."""
         if self._declared is not None:
             for effect in pending:
-                self._declared._stored_form.loaded_arguments(effect.name, effect.arguments)
+                executor_of(self._declared).stored_form.loaded_arguments(effect.name, effect.arguments)
 
     def wanted(self, record: MachineRecord, offers: Sequence[MachineOffer]) -> Schemas | None:
         """Return the schemas for a new record, which has the present ones so far. `offers`: those of all members."""

@@ -18,7 +18,7 @@ import msgspec
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.machine.declared.decimals import encode
-from raftkv.machine.declared.machine import Machine
+from raftkv.machine.declared.machine import Machine, executor_of
 from raftkv.machine.declared.pydantic_models import is_model, model_fields
 from raftkv.machine.declared.standard_types import field_names
 from raftkv.machine.declared.state import Map
@@ -35,10 +35,11 @@ _QUALIFIER: Final = re.compile(r"('[^']*')|[\w<>]+\.(?=[\w<])")
 class StateBrowser:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
+        self._fields = executor_of(machine).declaration.fields
 
     def fields(self) -> Reply:
         listed: list[Reply] = []
-        for name, kind in self._machine._fields.items():
+        for name, kind in self._fields.items():
             value = getattr(self._machine, name)
             rows, size = (len(value), _estimated_bytes(value)) if isinstance(value, Map) else (None, len(encode(value)))
             type_name = kind.__name__ if isinstance(kind, type) else _QUALIFIER.sub(r"\1", str(kind))
@@ -47,8 +48,8 @@ class StateBrowser:
 
     def page(self, name: str, cursor: bytes, count: int) -> Reply:
         """A plain field has one row, whose key is null. Raises Refused."""
-        if name not in self._machine._fields:
-            raise Refused(Error(f"ERR no such field; the fields are {', '.join(self._machine._fields)}"))
+        if name not in self._fields:
+            raise Refused(Error(f"ERR no such field; the fields are {', '.join(self._fields)}"))
         content = getattr(self._machine, name)
         rows: list[Reply] = []
         units, last_key = 0, None

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import enum
 import types
-from collections.abc import Iterable, Iterator, MutableMapping
+from collections.abc import Collection, Iterable, Iterator, MutableMapping
 from typing import Any, Final
 
 from raftkv.machine.declared.standard_types import TEXT_TYPES
@@ -37,7 +37,7 @@ Read = tuple[str, Any]
 class Dependencies:
     """The methods of `KeylessWaiting` have the contract. A queue is either awake, or sleeps with its notes."""
 
-    def __init__(self, machine: Any) -> None:
+    def __init__(self, machine: Any, fields: Collection[str]) -> None:
         self.awake: dict[bytes, None] = {}
         self.sleeping: dict[bytes, set[Read]] = {}
         self._readers: dict[str, dict[Any, dict[bytes, None]]] = {}
@@ -50,7 +50,7 @@ class Dependencies:
         self.reads: set[Read] = set()
         """What was read through `proxy`."""
 
-        self.proxy = _proxy_of(machine, self.reads)
+        self.proxy = _proxy_of(machine, fields, self.reads)
 
     def add(self, queue: bytes) -> None:
         self.remove(queue)
@@ -96,10 +96,10 @@ class Dependencies:
             self.add(queue)
 
 
-def _proxy_of(machine: Any, reads: set[Read]) -> Any:
+def _proxy_of(machine: Any, fields: Collection[str], reads: set[Read]) -> Any:
     """Return an instance of a subclass, so that methods, properties and `super()` read through it, too."""
     attributes, cls = vars(machine), type(machine)
-    maps = {name: _MapProxy(each, name, reads) for name in cls._fields if isinstance(each := attributes[name], Map)}
+    maps = {name: _MapProxy(each, name, reads) for name in fields if isinstance(each := attributes[name], Map)}
 
     class Noting:
         def __init_subclass__(cls) -> None:
@@ -110,7 +110,7 @@ def _proxy_of(machine: Any, reads: set[Read]) -> Any:
                 return maps[name]
             if name in attributes:
                 is_constant = name != "time_ms" and isinstance(attributes[name], _IMMUTABLE)
-                reads.add((name, _VALUE) if is_constant or name in cls._fields else _UNKNOWN)
+                reads.add((name, _VALUE) if is_constant or name in fields else _UNKNOWN)
                 return attributes[name]
             if name == "__dict__" or not hasattr(cls, name) or name in slots:
                 reads.add(_UNKNOWN)

@@ -12,7 +12,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.errors import MigrationFailed
 from raftkv.machine.declared.decorators import declared_migrations
-from raftkv.machine.declared.machine import Machine, declared_machine, run_as_write, store_rows
+from raftkv.machine.declared.machine import Machine, declared_machine, executor_of
 from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.user_code import class_of
@@ -34,7 +34,9 @@ def run_migrations(machine: StateMachine, context: Context, before: int, after: 
     if declared is None:
         return
     for version, method in migrations_between(machine, before, after).items():
-        reply = run_as_write(declared, context, _label(version), partial(_migrate, version, method))
+        reply = executor_of(declared).run_as_write(
+            declared, context, _label(version), partial(_migrate, version, method)
+        )
         if isinstance(reply, Error):
             raise MigrationFailed(
                 f"version {before}, and {reply.text}",
@@ -57,9 +59,9 @@ def try_migrations(
     declared = declared_machine(machine)
     assert declared is not None
     outside_of_undo_log = {"context": declared.context, "time_ms": declared.time_ms}
-    form = declared._stored_form
+    form = executor_of(declared).stored_form
     had_format_0_10, form.has_format_0_10 = form.has_format_0_10, has_format_0_10
-    reply = run_as_write(declared, context, _label(after), migrate_all)
+    reply = executor_of(declared).run_as_write(declared, context, _label(after), migrate_all)
     form.has_format_0_10 = had_format_0_10
     vars(declared).update(outside_of_undo_log)
     assert isinstance(reply, Error)
@@ -85,7 +87,7 @@ def _migrate(version: int, method: Migration, machine: Machine) -> Error | None:
     try:
         reply = reply_of(method(machine), 0, ReplyTypes.ITERATORS)
         if not isinstance(reply, Error):
-            store_rows(machine)  # a trial runs all migrations in one write, which then fails on purpose
+            executor_of(machine).store_rows()  # a trial runs all migrations in one write, which then fails on purpose
     except Refused as refusal:
         reply = refusal.reply
     except Exception as error:

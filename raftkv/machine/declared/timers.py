@@ -46,13 +46,13 @@ def timer(field: str) -> Callable[[Function], Function]:
     return lambda function: marking(function, TimerMark(field))
 
 
-def check_timers(cls: Any, methods: Mapping[str, tuple[object, Method]]) -> None:
+def check_timers(cls: type, fields: Mapping[str, Any], methods: Mapping[str, tuple[object, Method]]) -> None:
     """`methods`: from `marked_methods`. Raises DeclarationError."""
     owners: dict[str, str] = {}
     for attribute, (mark, method) in methods.items():
         if not isinstance(mark, TimerMark):
             continue
-        where, kind = f"{cls.__name__}.{attribute}", cls._fields.get(mark.field)
+        where, kind = f"{cls.__name__}.{attribute}", fields.get(mark.field)
         if typing.get_origin(kind) is not Map or typing.get_args(kind)[1] is not int:
             raise DeclarationError(f"{where}: a timer needs a field such as {mark.field}: raftkv.Map[str, int]")
         if owners.setdefault(mark.field, attribute) != attribute:
