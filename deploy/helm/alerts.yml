@@ -263,7 +263,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a durable effect that keeps failing"
-          description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
+          description: "Find effect_failed in the leader's log, and repair the effect or its receiver. raftkv outbox lists and discards pending effects."
 
       - alert: RaftkvEffectsPaused
         expr: max by (job, group) (raftkv_problem{kind="effects_paused"})
@@ -272,6 +272,21 @@ groups:
         annotations:
           summary: "A member runs no side effects"
           description: "Unless this cluster is a copy, restart the members that raftkv status names without effects.paused."
+
+      - alert: RaftkvOutboxFull
+        expr: max by (job, group) (raftkv_problem{kind="outbox_full"})
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} refuses writes, because its outbox is full"
+          description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
+
+      - alert: RaftkvOutboxFillingUp
+        expr: max by (job, group) (raftkv_problem{kind="outbox_filling"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a nearly full outbox"
+          description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
 
       - alert: RaftkvPartialWrite
         expr: max by (job, group) (raftkv_problem{kind="partial_write"})

@@ -560,7 +560,30 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 has a durable effect that keeps failing"
-              description: "Find effect_failed in the leader's log, and repair the effect or its receiver."
+              description: "Find effect_failed in the leader's log, and repair the effect or its receiver. raftkv outbox lists and discards pending effects."
+
+  - name: the outbox fills up
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="outbox_full", severity="critical"}', values: "_ 1x5"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="outbox_filling", severity="warning"}', values: "_ 1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvOutboxFull}
+      - eval_time: 1m
+        alertname: RaftkvOutboxFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 refuses writes, because its outbox is full"
+              description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
+      - {eval_time: 1m, alertname: RaftkvOutboxFillingUp}
+      - eval_time: 2m
+        alertname: RaftkvOutboxFillingUp
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a nearly full outbox"
+              description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
 
   - name: a shard has members with different histories
     interval: 1m

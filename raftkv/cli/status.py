@@ -107,7 +107,7 @@ def _load_cells(load: Load | None) -> tuple[str, ...]:
     if load is None:
         return ("-",) * len(LOAD_COLUMNS)
     return (
-        f"{load.keys:,}",
+        f"{load.keys:,}" if load.has_keyspace or load.keys else "-",
         as_size(load.memory_bytes),
         as_size(load.memory_limit_bytes) if load.memory_limit_bytes else "unlimited",
         "-" if load.commands_per_s is None else f"{load.commands_per_s:,}",

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
+from raftkv.health.outbox import OutboxUsage
 from raftkv.health.report import KnownGroup, MemberReport, Resources
 from raftkv.settings import FIRST_GROUP
 
@@ -20,6 +21,7 @@ class Load(msgspec.Struct, frozen=True):
     memory_limit_bytes: int
     commands_per_s: int | None
     cpu_percent: int | None
+    has_keyspace: bool = True
 
 
 class Group(msgspec.Struct, frozen=True):
@@ -58,6 +60,12 @@ class Group(msgspec.Struct, frozen=True):
         return next(iter(self.member_resources.values()), None)
 
     @property
+    def outbox(self) -> OutboxUsage | None:
+        """The outbox is replicated, so a follower that has caught up can speak for a leader that does not report it."""
+        usages = (each.resources.outbox for each in self.reports if each.resources and each.caught_up)
+        return next(filter(None, usages), None)
+
+    @property
     def load(self) -> Load | None:
         resources, members = self.resources, self.member_resources.values()
         if resources is None:
@@ -70,6 +78,7 @@ class Group(msgspec.Struct, frozen=True):
             memory_limit_bytes=resources.memory_limit_bytes,
             commands_per_s=sum(each.commands_per_s or 0 for each in members) if is_measured else None,
             cpu_percent=max(each.cpu_percent or 0 for each in members) if is_measured else None,
+            has_keyspace=resources.has_keyspace,
         )
 
 

@@ -58,6 +58,16 @@ _ADD_THROUGHPUT: Final = (
     f" clients: see {USE_ALL_CORES}"
 )
 _MAKE_DISK_SPACE: Final = f"Free disk space, or enlarge the volume: see {_TROUBLESHOOTING}#disk-full"
+_MAKE_OUTBOX_ROOM: Final = (
+    "List the pending effects with `raftkv outbox`. Repair their receiver, remove some with `raftkv outbox --discard"
+    f" --argument VALUE`, or make room with `CONFIG SET {{higher_limits}}`: see {_TROUBLESHOOTING}#full-outbox"
+)
+_REPAIR_EFFECT: Final = (
+    "Repair the effect or its receiver. If its calls time out, raise its timeout_ms, or effects.timeout_ms."
+    " `raftkv outbox` lists and discards pending effects, and max_attempts lets an effect give up: see"
+    f" {_TROUBLESHOOTING}#failing-effects"
+)
+_REDUCE_LOAD: Final = "Reduce the load, check SLOWLOG, and bound the connection pools"
 
 KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "fenced": (CRITICAL, f"Stop these members, and see {_LOST_SHARD}#fenced-members"),
@@ -87,6 +97,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "memory_full": (CRITICAL, _MAKE_MEMORY),
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
+    "outbox_full": (CRITICAL, _MAKE_OUTBOX_ROOM),
     "commits_stalled": (CRITICAL, f"Check the disks and the load of its members: see {_STALLED_DISK}"),
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other shards"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
@@ -112,14 +123,15 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         WARNING,
         f"Correct the timer, on_time or deadline_ms, and {HOW_TO_DEPLOY}: see {_TROUBLESHOOTING}#bugs-in-your-code",
     ),
-    "effect_stuck": (WARNING, f"Repair the effect or its receiver: see {_TROUBLESHOOTING}#bugs-in-your-code"),
+    "effect_stuck": (WARNING, _REPAIR_EFFECT),
     "effects_paused": (WARNING, "Unless this cluster is a copy, restart each such member without effects.paused"),
+    "outbox_filling": (WARNING, _MAKE_OUTBOX_ROOM),
     "partial_write": (
         WARNING,
         f"Check its data, then send CONFIG RESETSTAT to each member: see {_TROUBLESHOOTING}#partial-writes",
     ),
     "index_building": (WARNING, "Wait for the build before you restart another member"),
-    "overloaded": (WARNING, f"Reduce the load, check SLOWLOG, and bound the connection pools. {_ADD_THROUGHPUT}"),
+    "overloaded": (WARNING, f"{_REDUCE_LOAD}. {_ADD_THROUGHPUT}"),
     "memory_exhausted": (WARNING, f"Restart them one by one with more memory, or delete keys: see {_MEMORY}"),
     "memory_overcommitted": (WARNING, f"{{divide}}: see {_MEMORY}#shards-on-one-machine"),
     "memory_low": (WARNING, _MAKE_MEMORY),
@@ -134,6 +146,15 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "unchecked": (WARNING, "Use an account with the permission +info"),
 }
 """Kind -> its severity and the next step. Problems are listed in this order, so causes precede their effects."""
+
+_DELETE_DATA: Final = "Delete data, or {more_memory}"
+_STEPS_WITHOUT_KEYSPACE: Final = {
+    "memory_full": _DELETE_DATA,
+    "memory_low": _DELETE_DATA,
+    "memory_exhausted": f"Restart them one by one with more memory, or delete data: see {_MEMORY}",
+    "overloaded": _REDUCE_LOAD,
+}
+"""These replace the next step for a custom state machine, which has neither keys nor shards."""
 
 Groups = Mapping[int, Group]
 
@@ -187,6 +208,8 @@ def assess(
 def _problem(kind: str, group: Group, text: str, members: Iterable[int] = (), **advice: str) -> Problem:
     """`text` continues a sentence that begins with the group's name. `advice`: further fields of the next step."""
     severity, next_step = KINDS[kind]
+    if group.resources is not None and not group.resources.has_keyspace:
+        next_step = _STEPS_WITHOUT_KEYSPACE.get(kind, next_step)
     next_step = next_step.format(group=group.number, recovery=_recovery(group), **advice)
     return Problem(kind, severity, group.number, sorted(members), f"{group.name} {text}", next_step)
 
@@ -558,6 +581,17 @@ def _paused_effects(group: Group, _groups: Groups) -> Iterator[Problem]:
         yield _problem("effects_paused", group, f"runs no side effects at {_named(paused)}", paused)
 
 
+def _outbox(group: Group, _groups: Groups) -> Iterator[Problem]:
+    usage = group.outbox
+    if usage is None or not (limits := usage.higher_limits()):
+        return
+    if usage.is_full:
+        kind, text = "outbox_full", f"has a full outbox ({usage.described}), so its writes get -BUSY"
+    else:
+        kind, text = "outbox_filling", f"has a nearly full outbox ({usage.described})"
+    yield _problem(kind, group, text, higher_limits=" ".join(f"{name} {value}" for name, value in limits.items()))
+
+
 def _unresolved_errors(group: Group, _groups: Groups) -> Iterator[Problem]:
     for kind, text in (
         ("data_lost", "lacks the votes of {}, which started without data"),
@@ -614,6 +648,7 @@ _RULES: Final = (
     _migrations,
     _timers_and_effects,
     _paused_effects,
+    _outbox,
     _partial_writes,
     _unresolved_errors,
     _hosts,

@@ -9,6 +9,7 @@ import msgspec
 
 from raftkv.client.status import LinkFailure, MemberStatus
 from raftkv.health.agreement import values_in
+from raftkv.health.outbox import OutboxUsage
 from raftkv.settings import is_on_this_machine
 
 INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "settings", "keyspace")
@@ -51,7 +52,10 @@ class ReportedDivergence(msgspec.Struct, frozen=True):
 
 class Resources(msgspec.Struct, frozen=True):
     """The facts from INFO. Members before 0.5.0 do not report `commands_per_s` and `cpu_percent`, and those before
-    0.8.0 do not report `container_limit_bytes`."""
+    0.8.0 do not report `container_limit_bytes`. Only members with user code report `outbox`, from 0.11.0 on.
+
+    has_keyspace: the machine is the Redis machine, or a subclass. Another one may still report `key_counts`.
+    """
 
     key_counts: KeyCounts = {}
     commands_per_s: int | None = None
@@ -97,6 +101,8 @@ class Resources(msgspec.Struct, frozen=True):
     index_builds_stopped: int = 0
     partial_write: str = ""
     partial_write_age_s: int = 0
+    has_keyspace: bool = True
+    outbox: OutboxUsage | None = None
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -176,7 +182,7 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         lock_requests_waiting=status.lock_requests_waiting,
         fenced=status.fenced,
         missed_move=status.missed_move,
-        resources=None if info is None else _resources(info),
+        resources=None if info is None else _resources(info, status.machine),
         versions_active=status.versions_active,
         versions_pending=status.versions_pending,
         holds_upgrade=status.holds_upgrade,
@@ -214,7 +220,7 @@ def read_info(text: str) -> dict[str, str]:
     return {name: value for name, colon, value in lines if colon}
 
 
-def _resources(info: Info) -> Resources:
+def _resources(info: Info, machine: str) -> Resources:
     evicts = info.get("maxmemory") != "0" and info.get("maxmemory_policy", "noeviction") != "noeviction"
     if "shard_memory_is_full" in info:
         memory_is_full = info["shard_memory_is_full"] == "1"
@@ -265,6 +271,28 @@ def _resources(info: Info) -> Resources:
         index_builds_running=_number(info, "index_builds_running") or 0,
         index_builds_percent=_number(info, "index_builds_percent") or 0,
         index_builds_stopped=_number(info, "index_builds_stopped") or 0,
+        has_keyspace=_has_keyspace(info, machine),
+        outbox=_outbox(info),
+    )
+
+
+def _has_keyspace(info: Info, machine: str) -> bool:
+    if "shard_has_keyspace" in info:
+        return info["shard_has_keyspace"] == "1"
+    # Before 0.11.0, only its own fields of INFO reveal a subclass of the Redis machine that has another name.
+    return machine in ("", "redis") or "number_of_functions" in info
+
+
+def _outbox(info: Info) -> OutboxUsage | None:
+    count_max, size_bytes_max = _number(info, "outbox_max"), _number(info, "outbox_bytes_max")
+    if not count_max or not size_bytes_max:
+        return None
+    return OutboxUsage(
+        count=_number(info, "effects_pending") or 0,
+        count_max=count_max,
+        size_bytes=_number(info, "outbox_bytes") or 0,
+        size_bytes_max=size_bytes_max,
+        full_age_s=_number(info, "outbox_full_age_seconds"),
     )
 
 

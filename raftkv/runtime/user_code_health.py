@@ -9,6 +9,7 @@ from raftkv.group.replica import Replica
 from raftkv.machine.declared.machine import timers_of
 from raftkv.machine.user_code import is_custom, user_code_of
 from raftkv.runtime.effect_runner import EffectStats
+from raftkv.settings import EffectSettings
 
 _RAISED: Final = -1
 """Stands for the deadline of a machine whose `deadline_ms` raises."""
@@ -24,8 +25,11 @@ class UserCodeHealth:
         self._has_timers = is_custom(replica.machine) and not replica.system_machine.lineage.has_base
         self._missed_ms: int | None = None
         self._missed_since_ms = 0
+        self._outbox_full_ms: int | None = None
 
     def on_tick(self, now_ms: int) -> None:
+        if self._replica.admission.outbox_is_full:
+            self._outbox_full_ms = now_ms
         if self._has_timers and (missed_ms := self._missed_deadline_ms()) != self._missed_ms:
             self._missed_ms, self._missed_since_ms = missed_ms, now_ms
 
@@ -37,7 +41,7 @@ class UserCodeHealth:
             return _RAISED
         return deadline_ms if deadline_ms is not None and deadline_ms <= time.applied_ms else None
 
-    def fields(self, now_ms: int) -> dict[str, str | int]:
+    def fields(self, now_ms: int, settings: EffectSettings) -> dict[str, str | int]:
         if self.code is None:
             return {}
         stuck, failing_since_ms = next(iter(self._effects.failing.values()), (None, now_ms))
@@ -57,4 +61,14 @@ class UserCodeHealth:
             "effect_stuck_backlog": stuck.count if stuck else 0,
             "effect_stuck_error": printable(stuck.last_error.encode()) if stuck else "",
             "effect_stuck_seconds": (now_ms - failing_since_ms) // 1000,
+            **self._outbox_fields(now_ms, settings),
+        }
+
+    def _outbox_fields(self, now_ms: int, settings: EffectSettings) -> dict[str, int]:
+        full_ms = now_ms if self._replica.admission.outbox_is_full else self._outbox_full_ms
+        return {
+            "outbox_max": settings.outbox_max,
+            "outbox_bytes": self._replica.system_machine.outbox.size_bytes,
+            "outbox_bytes_max": settings.outbox_bytes_max,
+            **({} if full_ms is None else {"outbox_full_age_seconds": (now_ms - full_ms) // 1000}),
         }

@@ -79,6 +79,9 @@ _GAUGES: Final = """
     tls_certificate_days_left tls_certificate_days_left  Days until the certificate ends, if TLS is on
     timer_stuck_seconds timer_stuck_seconds  How long the deadline of a custom state machine has stayed in the past
     effects_pending effects_pending  Durable effects in the outbox
+    outbox_max outbox_max  At this number of pending effects, writes are refused
+    outbox_bytes outbox_used_bytes  The size of the effects in the outbox
+    outbox_bytes_max outbox_limit_bytes  At this size of the outbox, writes are refused
     effect_stuck_seconds effect_stuck_seconds  How long the oldest failing durable effect has been retried
     raft_term term  The term of this member
     raft_last log_last_index  The last entry of the log

@@ -16,7 +16,7 @@ const EVENT_KINDS = {
   flushed: "warn", disk_filling_up: "warn", peer_disconnected: "bad", member_restarts: "bad", archive_failed: "bad",
   disk_full: "bad", scrub_found_damage: "bad", move_finished: "good", move_stopped: "warn", link_relayed: "warn",
 }; // name in the log -> colour
-const OWN_COMMANDS = /^(raft\.|info$|slowlog|latency|hello$|ping$|client|command|config|cluster)/i; // of tools, not of applications
+const OWN_COMMANDS = /^(raft\.|(info|slowlog|latency|hello|ping|client|command|commandlog|config|cluster)(\||$))/i; // of tools, not of applications
 const byId = (id) => document.getElementById(id);
 const known = new Map(); // id -> member, as it has answered last: a dead member had a past, too
 
@@ -157,9 +157,11 @@ function show(state) {
   byId("board").classList.remove("stale");
   byId("sample").hidden = !state.may.top_keys;
   byId("no-sample").hidden = state.may.top_keys;
+  const hasKeyspace = groups.some((group) => group.load?.has_keyspace); // a custom state machine has none
+  byId("sampling").hidden = byId("key-types").hidden = !hasKeyspace;
   showHealth(state.health);
   showUpgrade(state.upgrade);
-  showTiles(alive, groups);
+  showTiles(alive, groups, hasKeyspace);
   showCharts(alive, state.now_ms / 1000);
   showLoads(groups);
   showMembers(state, groups);
@@ -220,7 +222,7 @@ function replaceIfChanged(parent, items) {
 
 const withCode = (text) => text.split("`").map((part, place) => (place % 2 ? element("code", {}, part) : part));
 
-function showTiles(alive, groups) {
+function showTiles(alive, groups, hasKeyspace) {
   const sources = groups.map((group) => group.source).filter(Boolean);
   const total = (name) => sum(groups.map((group) => group.load?.[name] ?? 0));
   const [keys, expiring] = [total("keys"), total("keys_expiring")];
@@ -228,14 +230,16 @@ function showTiles(alive, groups) {
   const silent = groups.filter((group) => !group.load).map((group) => `without shard ${group.number}`).join(", ");
   const hits = sum(alive.map((member) => Number(member.info.keyspace_hits)));
   const lookups = hits + sum(alive.map((member) => Number(member.info.keyspace_misses)));
+  const pending = sum(sources.map((member) => member.status.outbox ?? 0));
   const tiles = [
     ["Commands per second", short(sum(alive.map((member) => Number(member.info.instantaneous_ops_per_sec)))),
       `${counted(sum(alive.map((member) => Number(member.info.connected_clients))), "client")}, including this page`],
     ["p99 write latency", time(Math.max(...sources.map((member) => member.history.at(-1)?.[2] ?? 0))), "until commit"],
-    ["Keys", short(keys), silent || (expiring ? counted(expiring, "has a TTL", "have a TTL") : "none has a TTL")],
+    (hasKeyspace || keys > 0) && ["Keys", short(keys), silent || (expiring ? counted(expiring, "has a TTL", "have a TTL") : "none has a TTL")],
+    (!hasKeyspace || pending > 0) && ["Pending effects", short(pending), silent || "in the outbox", colourOf(problems, "outbox_")],
     ["Memory", bytes(total("memory_bytes")), silent || aboutLimit(groups), colourOf(problems, "memory_")],
-    ["Hit ratio", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
-  ];
+    hasKeyspace && ["Hit ratio", lookups ? `${((100 * hits) / lookups).toFixed(hits === lookups ? 0 : 1)} %` : "–", `of ${counted(lookups, "read")}`],
+  ].filter(Boolean);
   if (groups.some((group) => group.archive)) tiles.push(["Backed up until", ...aboutArchive(groups), colourOf(problems, "archive_")]);
   byId("tiles").replaceChildren(...tiles.map(([name, value, about, kind = ""]) =>
     element("div", { className: `tile ${kind}` }, element("span", {}, name), element("strong", {}, value), element("small", {}, about)),

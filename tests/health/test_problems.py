@@ -16,6 +16,8 @@ OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0
 INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
 DIVERGENCE = {"raft_divergence_index": "9", "raft_divergence_commands": "{pay}", "raft_divergence_members": "5,6"}
 CODE = {"code_versions": "jobs@1", "code_source_hash": "a"}
+OUTBOX = {"outbox_max": "100", "outbox_bytes_max": "1000"}
+FULL_OUTBOX = OUTBOX | {"effects_pending": "100", "outbox_full_age_seconds": "0"}
 LEADERLESS = {"second": {"leader": None}}
 REFUSED = [{"id": 4, "reason": "{secret}", "refused": 1}, {"id": 5, "reason": "no route"}]
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
@@ -97,6 +99,8 @@ CASES = {
     "partial_write": with_info(partial_write_last="script {name}", partial_write_age_seconds="5"),
     "effects_paused": with_info(effects_paused="1"),
     "effect_stuck": with_info(effect_stuck_seconds="3", effect_stuck_name="{mail}"),
+    "outbox_full": with_info(**FULL_OUTBOX),
+    "outbox_filling": with_info(**OUTBOX, effects_pending="80"),
     "overloaded": with_info(last_shed_age_seconds="0"),
     "memory_exhausted": everybody(report(5, INFO | {"used_memory_rss": "91", "total_system_memory": "100"})),
     "memory_overcommitted": everybody(info=AUTOMATIC),
@@ -113,6 +117,9 @@ HARMLESS = {
     "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
     "an old partial write": with_info(partial_write_last="script name", partial_write_age_seconds="86400"),
     "an effect that has just failed": with_info(effect_stuck_seconds="1", effect_stuck_name="mail"),
+    "an outbox with room": with_info(**OUTBOX, effects_pending="79", outbox_bytes="799", outbox_full_age_seconds="1"),
+    "the outbox of a member that catches up": everybody(report(5, INFO | FULL_OUTBOX, caught_up=0)),
+    "an outbox that the leader has emptied": everybody(report(4, INFO | OUTBOX), report(5, INFO | FULL_OUTBOX)),
     "an old gap in the archive": with_info(backup_gap_age_seconds="3600"),
     "a follower hears of no commit": everybody(report(5, commits_stalled_ms=9000)),
     "a past overload": with_info(last_shed_age_seconds="10"),
@@ -160,6 +167,49 @@ def test_members_that_run_a_script_are_not_down(busy, entry, verdict, may_skip) 
 @pytest.mark.parametrize("case", HARMLESS)
 def test_what_is_no_problem(case) -> None:
     assert assess(HARMLESS[case]).summary == "healthy: 6 members, no problems"
+
+
+@pytest.mark.parametrize(
+    ("count", "size", "full_age_s", "kind", "limits"),
+    [
+        ("1", "800", "", "outbox_filling", "effects-outbox-bytes-max 2000"),
+        ("99", "0", "9", "outbox_full", "effects-outbox-max 200"),
+        ("99", "0", "10", "outbox_filling", "effects-outbox-max 200"),
+        ("700", "900", "0", "outbox_full", "effects-outbox-max 1400 effects-outbox-bytes-max 2000"),
+    ],
+)
+def test_the_outbox_is_judged_by_both_limits(count, size, full_age_s, kind, limits) -> None:
+    reports = with_info(**OUTBOX, effects_pending=count, outbox_bytes=size, outbox_full_age_seconds=full_age_s)
+    [problem] = assess(reports).problems
+    assert problem.kind == kind
+    assert f"`CONFIG SET {limits}`" in problem.next_step
+
+
+def test_a_follower_reports_the_outbox_for_a_leader_of_an_older_release() -> None:
+    assert [each.kind for each in assess(everybody(report(5, INFO | FULL_OUTBOX))).problems] == ["outbox_full"]
+
+
+@pytest.mark.parametrize(
+    ("machine", "info", "has_keyspace"),
+    [
+        ("shop", {"shard_has_keyspace": "0"}, False),
+        ("subclass", {"shard_has_keyspace": "1"}, True),
+        ("shop", {}, False),
+        ("redis", {}, True),
+        ("subclass", {"number_of_functions": "0"}, True),
+    ],
+)
+def test_a_keyspace_is_recognized_in_any_release(machine, info, has_keyspace) -> None:
+    assert assess(everybody(info=info, machine=machine)).groups[1].load.has_keyspace == has_keyspace
+
+
+@pytest.mark.parametrize("is_full", "01")
+def test_the_advice_for_a_custom_machine_names_no_keys_or_shards(is_full) -> None:
+    memory = {"used_memory": "91", "used_memory_rss": "91", "total_system_memory": "100"}
+    reports = with_info(**memory, shard_has_keyspace="0", shard_memory_is_full=is_full, last_shed_age_seconds="0")
+    steps = [each.next_step for each in assess(reports).problems]
+    assert len(steps) == 3
+    assert not any("key" in step or "shard" in step for step in steps)
 
 
 def test_the_next_step_depends_on_whether_a_member_is_left() -> None:

@@ -95,7 +95,9 @@ def doctor(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
         found += _findings_of_groups(frontend)
     for number, (finding, advice) in enumerate(found, 1):
         lines += [f"{number}. {finding}", f"   {advice}"]
-    lines += ["" if found else "Nothing is wrong.", "To find large keys: raftkv top-keys, or redis-cli --memkeys"]
+    lines += ["" if found else "Nothing is wrong."]
+    if frontend.replica.machine_view.can_have_groups:
+        lines += ["To find large keys: raftkv top-keys, or redis-cli --memkeys"]
     return Verbatim("\n".join([*lines, ""]).encode())
 
 

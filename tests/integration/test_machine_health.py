@@ -1,0 +1,81 @@
+"""What `raftkv status` says about real members with a `Machine`, and about their outbox."""
+
+import re
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+from raftkv.cli.survey import survey
+from tests.faults.topology import check_out
+from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
+from tests.support.forked import run_raftkv
+from tests.support.releases import LAST_RELEASE, use_release
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+JOBS = "--machine", "examples.jobs:Jobs", "--effects-outbox-max", "5"
+
+
+def request_effects(client, count):
+    for _ in range(count):
+        client("JOB.ADD", "task")
+        number, _ = client("JOB.TAKE", "worker")
+        client("JOB.DONE", number, "worker")
+
+
+def outbox_problems(member):
+    problems = survey([f"127.0.0.1:{member.port}"], "").health.problems
+    return {each.kind: each for each in problems if each.kind.startswith("outbox")}
+
+
+def shown_keys(member):
+    _, output = run_raftkv("status", f":{member.port}", "--timeout-ms", 30_000)
+    return re.search(r"(?m)^shard 1 +(\S+)", output)[1]
+
+
+def get(port, path):
+    """Raises HTTPError unless the status is 200."""
+    with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}{path}", timeout=30) as answer:
+        return answer.read().decode()
+
+
+def test_a_paused_member_reports_its_full_outbox_and_stays_ready(tmp_path):
+    [http_port] = free_ports(1)
+    with Cluster(tmp_path, 1, *JOBS, "--effects-paused=yes", f"--http-port={http_port}") as cluster:
+        member = cluster.wait_leader()
+        with member.client() as client:
+            request_effects(client, 3)
+            assert shown_keys(member) == "-"
+            assert outbox_problems(member) == {}
+            request_effects(client, 1)
+            wait_until("it warns", lambda: "outbox_filling" in outbox_problems(member))
+            request_effects(client, 1)
+            with pytest.raises(ReplyError, match="BUSY"):
+                client("JOB.ADD", "task")
+            problem = wait_until("it is critical", lambda: outbox_problems(member).get("outbox_full"))
+
+            wait_until("the problem is a metric", lambda: 'kind="outbox_full"' in get(http_port, "/metrics"))
+            assert "raftkv_outbox_max 5\n" in get(http_port, "/metrics")
+            assert get(http_port, "/readyz")
+
+            client(*re.search(r"`(CONFIG SET .+?)`", problem.next_step)[1].split())
+            wait_until("the problem ends", lambda: not outbox_problems(member))
+            request_effects(client, 1)
+
+
+@pytest.mark.deep
+def test_an_upgraded_follower_reports_the_outbox_of_the_last_release(tmp_path):
+    cluster = Cluster(tmp_path, 3, *JOBS, "--machine-options", f"outbox={tmp_path}/missing/file")
+    for member in cluster:
+        use_release(member, check_out(LAST_RELEASE))
+    with cluster:
+        leader = cluster.wait_leader()
+        with leader.client() as client:
+            request_effects(client, 5)
+        assert shown_keys(leader) == "-"
+        follower = next(member for member in cluster if member is not leader)
+        follower.terminate()
+        use_release(follower, None)
+        follower.start()
+        wait_until("it is critical", lambda: "outbox_full" in outbox_problems(leader))
+        wait_until("it is logged", lambda: "outbox_full" in follower.log_text())
