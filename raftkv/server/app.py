@@ -33,6 +33,7 @@ from raftkv.runtime.logs import finish_log, open_log
 from raftkv.runtime.memory import PROGRAM
 from raftkv.runtime.transition_timeout import allow_interruptions
 from raftkv.runtime.user_tasks import has_detached_tasks
+from raftkv.server.child_signals import resetting_signals_in_children
 from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
@@ -91,10 +92,11 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
     PROGRAM.is_member = True
     has_user_code = settings.machine.class_ not in SHIPPED or bool(settings.redis.extensions)
     forced_stop = ForcedStop(settings, log).installed() if has_user_code else nullcontext()
+    child_signals = resetting_signals_in_children() if has_user_code else nullcontext()
     if has_user_code:
         allow_interruptions()
     # Listen for signals before the member reads its log, so that it can be stopped while it does.
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals, forced_stop:
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals, forced_stop, child_signals:
         async with run_server(
             settings,
             lambda: collector.begin(make_machine(settings)),
