@@ -171,7 +171,8 @@ test-full-disks: env ## as root: fill real file systems under three members
 test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and scale, break and recover the chart's pods
 	@$(PROVIDE) minio
 	@tests/kubernetes/lab up && trap 'tests/kubernetes/lab down' EXIT && tests/kubernetes/lab image . raftkv:test && \
-		tests/kubernetes/lab image 46b5b564 raftkv:46b5b564 && tests/kubernetes/lab image 5546a5f1 raftkv:5546a5f1 && \
+		commits=$$("$(VENV)/bin/python" -c 'import tests.kubernetes.maintenance as m; print(m.FIRST_CHART, m.LAST_CHART)') && \
+		for commit in $$commits; do tests/kubernetes/lab image $$commit raftkv:$$commit || exit; done && \
 		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
 # A failed test must not hide the report.

@@ -13,6 +13,7 @@ from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
 from docs import references
 from raftkv.wire.peer import PeerMessage
+from tests.support.releases import RELEASES
 from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
 ROOT = Path(__file__).parent.parent
@@ -126,3 +127,8 @@ def test_the_page_about_releases_has_all_public_modules() -> None:
     public = {name for name in (*WHOLE_MODULES, *REDIS_MACHINE) if not name.startswith("raftkv.machines.")}
     public |= {"raftkv.testing", "raftkv.testing.fixtures"}
     assert set(re.findall(r"`(raftkv\.[\w.]+)`", page("reference/releases.md"))) == {*public, "raftkv.config"}
+
+
+def test_the_table_of_releases_is_that_of_the_tests() -> None:
+    rows = ["| {} | `{}` | {} | {} | {} |".format(version, *release) for version, release in RELEASES.items()]
+    assert re.findall(r"(?m)^\| \d.*", page("reference/releases.md")) == rows

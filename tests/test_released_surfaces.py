@@ -9,7 +9,6 @@ import ast
 import importlib
 import inspect
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,9 +18,9 @@ from raftkv.config import load
 from raftkv.errors import ConfigError
 from raftkv.machine.interface import ReadContext
 from raftkv.settings import DEFAULTS
+from tests.support.releases import data_of, releases_since
 from tests.support.surface import attributes, program, server, signature
 
-DATA = Path(__file__).parent / "data"
 NOT_PROMISED = {
     "python raftkv.ReadContext: scopes has another place": "its old place belongs to its new name, databases",
     "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
@@ -37,12 +36,9 @@ def today() -> set[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "version",
-    ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"],
-)
+@pytest.mark.parametrize("version", releases_since("0.1.0"))
 def test_nothing_that_users_can_name_is_gone(version: str, today: set[str]) -> None:
-    lines = (DATA / version / "surface.txt").read_text("utf-8").splitlines()
+    lines = (data_of(version) / "surface.txt").read_text("utf-8").splitlines()
     missing = {f"{line.partition('(')[0]}: {what}" for line in lines if line not in today for what in changes(line)}
     assert missing <= NOT_PROMISED.keys(), (
         f"\n\nPrograms for {version} may use this. Let old names lead to the new ones (raftkv/old_names.py), and leave"

@@ -41,9 +41,7 @@ def may_use(member, user):
 
 @pytest.mark.processes
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("release", "may"), [("255a8354", True), pytest.param("906ae97a", False, marks=pytest.mark.deep)]
-)
+@pytest.mark.parametrize(("release", "may"), [("0.5.0", True), pytest.param("0.6.0", False, marks=pytest.mark.deep)])
 def test_an_upgrade_changes_no_permissions(tmp_path, release, may):
     def add_user(name):
         with first.client() as client:

@@ -12,8 +12,9 @@ import pytest
 
 import raftkv
 from raftkv.errors import CommandError
+from tests.support.releases import data_of
 
-OLD = Path(__file__).parents[1] / "data" / "18050e3"
+OLD = data_of("0.1.0")
 
 
 @pytest.fixture(autouse=True)

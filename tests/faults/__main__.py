@@ -69,7 +69,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--members", type=positive, default=3, help="of each shard")
     add("--unsplit", action="store_true", help="start with all of database 0 in shard 1")
     add("--archive", choices=("directory", "s3"), default="")
-    add("--release", default="", help="a commit or a checkout whose code the members start with")
+    add("--release", default="", help="a version, a commit or a checkout whose code the members start with")
     add("--flags", type=shlex.split, default=[], help="for the members, as in --flags='--storage-fsync off'")
     return parser
 

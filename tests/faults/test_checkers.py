@@ -144,7 +144,7 @@ def stop_busy_leaders(directory, workloads, release=""):
 )
 def test_the_replies_that_0_7_0_drops_at_a_stop_are_found(tmp_path, workloads, finding):
     with pytest.raises(AssertionError, match=finding):
-        stop_busy_leaders(tmp_path, workloads, release="1b0beb6d")
+        stop_busy_leaders(tmp_path, workloads, release="0.7.0")
 
 
 def test_the_same_stops_drop_no_reply_today(tmp_path):
@@ -155,4 +155,4 @@ def test_the_same_stops_drop_no_reply_today(tmp_path):
 def test_the_jobs_that_0_7_0_loses_on_a_bad_disk_are_found(tmp_path, fault):
     queues = parse_workload("queues:command=BRPOP,producers=1,consumers_each=6,pause_ms=20,roams=false")
     with pytest.raises(AssertionError, match="lost during a lasting fault"):
-        run(tmp_path, [queues], Topology(release="1b0beb6d"), [fault], requests=1)
+        run(tmp_path, [queues], Topology(release="0.7.0"), [fault], requests=1)

@@ -20,20 +20,12 @@ from tests.faults.workloads.locks import Locks
 from tests.faults.workloads.migration import Migration
 from tests.faults.workloads.queues import QUEUES, Queues
 from tests.faults.workloads.transfers import Transfers
-from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE
+from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE, LAST_RELEASE, RELEASES, releases_since
 
 pytestmark = pytest.mark.processes
 
 from_sharded_releases = pytest.mark.parametrize(
-    ("release", "version"),
-    [
-        ("46b5b564", 12),
-        pytest.param("255a8354", 13, marks=pytest.mark.deep),
-        pytest.param("906ae97a", 14, marks=pytest.mark.deep),
-        pytest.param("1b0beb6d", 15, marks=pytest.mark.deep),
-        pytest.param("a7aabdea", 16, marks=pytest.mark.deep),
-        pytest.param(LAST_RELEASE, 17, marks=pytest.mark.deep),
-    ],
+    "release", releases_since("0.4.0", pytest.mark.deep, unmarked=["0.4.0"])
 )
 """In CI, the rollback test upgrades the last release."""
 
@@ -163,7 +155,7 @@ def test_a_change_stream_moves_with_its_database(tmp_path):
 
 @pytest.mark.long
 @from_sharded_releases
-def test_a_rolling_upgrade_of_one_shard(tmp_path, release, version):
+def test_a_rolling_upgrade_of_one_shard(tmp_path, release):
     workloads = [
         Lists(),
         Counters(),
@@ -174,16 +166,16 @@ def test_a_rolling_upgrade_of_one_shard(tmp_path, release, version):
         Dataset(300),
     ]
     counts = run(tmp_path, workloads, Topology(release=release), ["upgrade", "failover"])
-    assert counts[f"members upgraded from machine version {version}"] == 3
+    assert counts[f"members upgraded from machine version {RELEASES[release].machine_version}"] == 3
 
 
 @pytest.mark.long
 @from_sharded_releases
-def test_a_rolling_upgrade_during_resharding(tmp_path, release, version):
+def test_a_rolling_upgrade_during_resharding(tmp_path, release):
     topology = Topology(shards=2, archive="directory", release=release)
     workloads = [Lists(), Counters(), Transfers(restores=5), Queues()]
     counts = run(tmp_path, workloads, topology, ["upgrade", "upgrade", "kill-leader", "reshard"])
-    assert counts[f"members upgraded from machine version {version}"] == 6
+    assert counts[f"members upgraded from machine version {RELEASES[release].machine_version}"] == 6
 
 
 @deep
@@ -192,18 +184,18 @@ def test_a_large_database_is_upgraded_and_moved(tmp_path):
     topology = Topology(shards=2, release=LAST_RELEASE, flags=PATIENT)
     workloads = [Bulk(80_000), Dataset(1000), Counters(), Transfers(scripts=True, ttls=True), Queues()]
     counts = run(tmp_path, workloads, topology, [*["upgrade"] * 3, "merge", "kill-leader", "split"])
-    assert counts["members upgraded from machine version 17"] == 6
+    assert counts[f"members upgraded from machine version {RELEASES[LAST_RELEASE].machine_version}"] == 6
 
 
 @deep
-@pytest.mark.parametrize("release", [*EARLIER_RELEASES, LAST_RELEASE])
+@pytest.mark.parametrize("release", releases_since(FIRST_WITH_ROLLING_UPGRADE))
 def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
     faults = ["add-shard", "upgrade", "failover", "failover"]
     assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=1000)["list elements"]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [LAST_RELEASE, pytest.param("255a8354", marks=pytest.mark.deep)])
+@pytest.mark.parametrize("release", [LAST_RELEASE, pytest.param("0.5.0", marks=pytest.mark.deep)])
 def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path, release):
     topology = Topology(shards=2, archive="directory", release=release, flags=PATIENT)
     workloads = [Documents(), Transfers(scripts=True, restores=2), Queues()]

@@ -13,6 +13,8 @@ from functools import cache
 from io import BytesIO
 from pathlib import Path
 
+from tests.support.releases import RELEASES
+
 ROOT = Path(__file__).parents[2]
 
 PATIENT = ("--raft-no-leader-wait-ms", "60000", "--raft-request-timeout-ms", "60000")
@@ -68,10 +70,11 @@ class Topology:
 
 @cache
 def check_out(release: str) -> Path:
-    """Return a directory with the package of this release. Tests share it and its bytecode, so do not change it."""
+    """Return a directory with the package of this version, commit or checkout. Tests share it, so do not change it."""
     if Path(release, "raftkv").is_dir():
         return Path(release).resolve()
-    command = ["git", "-c", f"safe.directory={ROOT}", "archive", "--format=zip", release, "raftkv"]
+    commit = RELEASES[release].commit if release in RELEASES else release
+    command = ["git", "-c", f"safe.directory={ROOT}", "archive", "--format=zip", commit, "raftkv"]
     try:
         packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except FileNotFoundError:

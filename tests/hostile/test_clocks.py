@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
+from tests.support.releases import data_of
 
 pytestmark = [pytest.mark.long, pytest.mark.processes, pytest.mark.timed]
 
 SUPPORT = Path(__file__).parent.parent / "support"
-OLD_DATA = Path(__file__).parent.parent / "data" / "18050e3"
+OLD_DATA = data_of("0.1.0")
 HOUR_S = 3600
 
 
@@ -98,7 +99,7 @@ def test_a_leader_whose_date_stays_wrong_hands_over_and_says_why(cluster: Cluste
 
 
 def test_a_log_whose_time_is_years_ahead_recovers(tmp_path: Path) -> None:
-    """Commit 18050e3 wrote this log, on a lone member whose date was ten years ahead."""
+    """Release 0.1.0 wrote this log, on a lone member whose date was ten years ahead."""
     port, peer_port = free_ports(2)
     member = Member(1, port, peer_port, tmp_path, [])
     shutil.unpack_archive(OLD_DATA / "time-in-the-future.zip", tmp_path)

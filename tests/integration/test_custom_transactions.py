@@ -15,8 +15,6 @@ from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-RELEASE_0_7 = "1b0beb6d"
-
 
 @pytest.fixture(scope="module")
 def scripts(tmp_path_factory):
@@ -63,7 +61,7 @@ def test_clients_of_a_follower_notice_no_failover(tmp_path, scripts, machine):
 
 
 def test_a_held_upgrade_logs_no_transaction(tmp_path):
-    checkout = check_out(RELEASE_0_7)
+    checkout = check_out("0.7.0")
     cluster = Cluster(tmp_path, 3, "--machine", "register")
 
     def restart(member, release):

@@ -217,7 +217,7 @@ def test_after_a_restore_pending_effects_keep_their_ids_and_new_ones_get_new_ids
 
 @pytest.mark.internal_errors("unexpected keyword argument 'seconds'")
 def test_each_effect_keeps_its_id_through_a_held_upgrade_its_rollback_and_its_finalization(tmp_path):
-    release, unanswered, texts = check_out("5546a5f1"), tmp_path / "unanswered", []
+    release, unanswered, texts = check_out("0.9.0"), tmp_path / "unanswered", []
     unanswered.touch()
 
     def bill_and_verify():

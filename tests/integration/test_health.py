@@ -44,7 +44,7 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
     cluster, archive = GroupedCluster(tmp_path, (1, 1)), tmp_path / "archive"
     archive.mkdir()
     first, second = cluster
-    first.checkout = second.checkout = check_out("46b5b564")
+    first.checkout = second.checkout = check_out("0.4.0")
     problems = ("critical: shard 2 is out of memory", "critical: shard 2 has no archive")
     with cluster:
         cluster.move_slots(2, 8192, 16383)

@@ -3,7 +3,6 @@
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 import trio
@@ -14,11 +13,11 @@ from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.machine import RedisMachine
 from tests.integration.cluster import Cluster
 from tests.support.configured_machines import Seats
+from tests.support.releases import RELEASES, data_of, releases_since
 from tests.support.subclass_data import SETTINGS
 from tests.support.waiting import wait_until
 
 MACHINES = "tests.support.configured_machines"
-DATA = Path(__file__).parents[1] / "data"
 
 
 def replies(machine, data, *lines):
@@ -40,26 +39,15 @@ def run(*words):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("release", "version"),
-    [
-        ("a23bdbbd", 10),
-        ("74259c79", 11),
-        ("46b5b564", 12),
-        ("255a8354", 13),
-        ("906ae97a", 14),
-        ("1b0beb6d", 15),
-        ("a7aabdea", 16),
-        ("5546a5f1", 17),
-    ],
-)
+@pytest.mark.parametrize("release", releases_since("0.2.0"))
 @pytest.mark.parametrize(
     ("writer", "reader"),
     [("Hits", "Hits"), ("RelativeHits", "RelativeHits"), ("RelativeHits", "LaterHits"), ("FixedHits", "FixedHits")],
 )
 @pytest.mark.internal_errors("raftkv 0.3.0 ran no scripts")
-def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, release, version, writer, reader):
-    shutil.unpack_archive(DATA / release / "subclasses.zip", tmp_path)
+def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, release, writer, reader):
+    version = RELEASES[release].machine_version
+    shutil.unpack_archive(data_of(release) / "subclasses.zip", tmp_path)
     entries, advance = [], Keyspace.advance
     monkeypatch.setattr(Keyspace, "advance", lambda self, entry: (entries.append(entry), advance(self, entry)))
     machine, data = f"{MACHINES}:{reader}", tmp_path / writer
@@ -73,7 +61,7 @@ def test_an_old_log_of_a_subclass_replays_by_its_rules(tmp_path, monkeypatch, re
 
 
 def test_the_plain_machine_does_not_take_the_version_of_an_old_subclass_for_its_own(tmp_path):
-    shutil.unpack_archive(DATA / "46b5b564" / "subclasses.zip", tmp_path)
+    shutil.unpack_archive(data_of("0.4.0") / "subclasses.zip", tmp_path)
     with pytest.raises(Fatal, match="--machine MODULE:CLASS"):
         replies("redis", tmp_path / "RelativeHits", "DEL hits")
 

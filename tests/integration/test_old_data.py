@@ -17,17 +17,15 @@ from tests.integration.cluster import Client, Member, free_ports, wait_until
 from tests.integration.old_data import answer, read_keys
 from tests.integration.test_backup import raftkv
 from tests.support.archives import restored
+from tests.support.releases import data_of, releases_since
 
 pytestmark = pytest.mark.processes
 
-DATA = Path(__file__).parent.parent / "data"
-OLDER_RELEASES = ["18050e3", "a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
 
-
-@pytest.fixture(params=[*(pytest.param(each, marks=pytest.mark.long) for each in OLDER_RELEASES), "5546a5f1"])
+@pytest.fixture(params=releases_since("0.1.0", pytest.mark.long))
 def old(request: pytest.FixtureRequest) -> Path:
     """The data of one released version."""
-    return DATA / request.param
+    return data_of(request.param)
 
 
 def read_at_that_time(client: Client, old: Path, part: str = "") -> dict[str, Any]:
@@ -83,11 +81,9 @@ def test_a_backup_is_restored(old: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "version", ["74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"]
-)
+@pytest.mark.parametrize("version", releases_since("0.3.0"))
 def test_an_archive_is_restored(version: str, tmp_path: Path) -> None:
-    archive = DATA / version / "archive"
+    archive = data_of(version) / "archive"
     assert "log:fields: HPERSIST" in raftkv("history", archive, "--keys", "*:fields")
     with restored(tmp_path / "new", archive) as client:
-        assert_has_everything(client, DATA / version)
+        assert_has_everything(client, data_of(version))

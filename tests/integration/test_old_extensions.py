@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shlex
 import shutil
-from pathlib import Path
 
 import pytest
 
@@ -14,13 +13,12 @@ from tests.integration.old_data import answer
 from tests.integration.old_extensions import EXTENSION, PREFIX
 from tests.integration.old_groups import two_groups, wait_connected
 from tests.support.archives import restored
+from tests.support.releases import LAST_RELEASE, data_of, releases_since
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-DATA = Path(__file__).parent.parent / "data"
 
-
-@pytest.fixture(params=["255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"])
+@pytest.fixture(params=releases_since("0.5.0", pytest.mark.deep, unmarked=["0.5.0", LAST_RELEASE]))
 def release(request):
     return request.param
 
@@ -28,7 +26,7 @@ def release(request):
 @pytest.fixture
 def replies(release, tmp_path):
     """Unpacks the data, and returns what its release has replied."""
-    shutil.unpack_archive(DATA / release / "extensions.zip", tmp_path)
+    shutil.unpack_archive(data_of(release) / "extensions.zip", tmp_path)
     return json.loads((tmp_path / "read.json").read_text("utf-8"))
 
 
@@ -51,7 +49,7 @@ def test_the_data_directories_open(release, replies, tmp_path):
             search = ("FT.SEARCH", "log-docs", "@tags:{y} shoes|boots", "NOCONTENT")
             in_dialect_2 = client(*search, "DIALECT", 2)
             wait_until("the upgrade is finalized", lambda: client(*search, "DIALECT", 1) != in_dialect_2)
-            assert client(*search) == client(*search, "DIALECT", 2 if release == "255a8354" else 1)
+            assert client(*search) == client(*search, "DIALECT", 2 if release == "0.5.0" else 1)
             assert client("WALLET.DEPOSIT", f"{PREFIX}log:account", 1, "upgraded") == 121
             members[0].kill()
             assert client("SET", f"{PREFIX}new", "in shard 2") == b"OK"

@@ -24,13 +24,12 @@ from tests.integration.old_groups import (
     wait_connected,
 )
 from tests.support.archives import restored
+from tests.support.releases import data_of, releases_since
 
 pytestmark = [
     pytest.mark.processes,
-    pytest.mark.parametrize("version", ["46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"]),
+    pytest.mark.parametrize("version", releases_since("0.4.0")),
 ]
-
-DATA = Path(__file__).parent.parent / "data"
 
 
 def newest_snapshot(member: Member):
@@ -57,7 +56,7 @@ def assert_is_unfinished(version, source, target) -> None:
     assert list(source.groups.given.slots) == [MOVING]
     assert target.groups.arrival.version == target.groups.owner_of(0).version + 1
     assert b"{c}list" in target.machine.keyspace.hidden.values
-    decider, participant = (target, source) if version == "46b5b564" else (source, target)
+    decider, participant = (target, source) if version == "0.4.0" else (source, target)
     assert len(participant.transactions.prepared) == 2
     [committed] = decider.transactions.committed
     assert committed in participant.transactions.prepared
@@ -79,14 +78,14 @@ def assert_has_everything(client: Client) -> None:
 
 
 def test_the_snapshots_have_unfinished_work(version: str, tmp_path: Path) -> None:
-    shutil.unpack_archive(DATA / version / "groups-snapshot.zip", tmp_path)
+    shutil.unpack_archive(data_of(version) / "groups-snapshot.zip", tmp_path)
     with two_groups(tmp_path) as members:
         assert_is_unfinished(version, *map(newest_snapshot, members))
 
 
 @pytest.mark.long
 def test_the_logs_have_unfinished_work(version: str, tmp_path: Path) -> None:
-    shutil.unpack_archive(DATA / version / "groups-log.zip", tmp_path)
+    shutil.unpack_archive(data_of(version) / "groups-log.zip", tmp_path)
     with two_groups(tmp_path) as members:
         assert not any(newest_snapshot(member).machine.keyspace.databases[0].values for member in members)
         assert_is_unfinished(version, *map(state_after_replay, members))
@@ -95,7 +94,7 @@ def test_the_logs_have_unfinished_work(version: str, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["log", "snapshot"])
 def test_the_move_and_the_transactions_are_completed(version: str, place: str, tmp_path: Path) -> None:
-    shutil.unpack_archive(DATA / version / f"groups-{place}.zip", tmp_path)
+    shutil.unpack_archive(data_of(version) / f"groups-{place}.zip", tmp_path)
     with two_groups(tmp_path) as members:
         for member in members:
             member.start()
@@ -111,6 +110,6 @@ def test_the_move_and_the_transactions_are_completed(version: str, place: str, t
 
 @pytest.mark.long
 def test_the_archive_is_restored(version: str, tmp_path: Path) -> None:
-    shutil.unpack_archive(DATA / version / "groups-log.zip", tmp_path)
+    shutil.unpack_archive(data_of(version) / "groups-log.zip", tmp_path)
     with restored(tmp_path / "new", tmp_path / "archive") as client:
         assert_has_everything(client)

@@ -1,25 +1,38 @@
-"""A released log replays with the schemas, migrations and work limits of its release (`old_replays.py`)."""
+"""A released log replays with the schemas, migrations, work limits and effect IDs of its release (`old_replays.py`)."""
 
 import json
 import shutil
-from pathlib import Path
 
 import pytest
 
 from tests.integration.old_data import answer
 from tests.integration.old_replays import MACHINES, alone
+from tests.support.releases import data_of, releases_since
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-DATA = Path(__file__).parent.parent / "data"
 
-
-@pytest.mark.parametrize("name", MACHINES)
-@pytest.mark.parametrize("release", ["906ae97a", "1b0beb6d", "a7aabdea", "5546a5f1"])
-def test_the_replay_gives_the_acknowledged_data(tmp_path, release, name):
-    shutil.unpack_archive(DATA / release / "replays.zip", tmp_path)
+def assert_replays(tmp_path, release, name):
+    shutil.unpack_archive(data_of(release) / "replays.zip", tmp_path)
     expected = json.loads((tmp_path / name / "read.json").read_text("utf-8"))
     for source in ("the released log", "a new snapshot"):
         with alone(tmp_path / name, MACHINES[name]) as cluster, cluster.wait_leader().client(60) as client:
+            wait_until("no effect is pending", lambda: not cluster.wait_leader().status()["outbox"])
             assert {line: answer(client, line.split()) for line in expected} == expected, source
             client("RAFT.SNAPSHOT", "NOW")
+
+
+@pytest.mark.parametrize("release", releases_since("0.6.0"))
+def test_schemas_and_migrations(tmp_path, release):
+    assert_replays(tmp_path, release, "ledger")
+
+
+@pytest.mark.parametrize("release", releases_since("0.6.0"))
+def test_work_limits(tmp_path, release):
+    assert_replays(tmp_path, release, "limits")
+
+
+@pytest.mark.parametrize("release", releases_since("0.10.0"))
+def test_effects_results_and_timers(tmp_path, release):
+    assert_replays(tmp_path, release, "courier")

@@ -17,7 +17,7 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-RELEASE_WITHOUT_HEADER = "a7aabdea"
+RELEASE_WITHOUT_HEADER = "0.8.0"
 FALL_S = 5
 """Longer than the proxy needs to mark a member down."""
 

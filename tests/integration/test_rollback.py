@@ -7,7 +7,7 @@ import pytest
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError
 from tests.support.forked import run_raftkv
-from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE, use_release
+from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE, RELEASES, releases_since, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -38,9 +38,7 @@ def finalize(member, *flags):
 
 
 @pytest.mark.parametrize("machine", WORKLOADS)
-@pytest.mark.parametrize(
-    "release", [LAST_RELEASE, *(pytest.param(each, marks=pytest.mark.deep) for each in EARLIER_RELEASES)]
-)
+@pytest.mark.parametrize("release", releases_since(FIRST_WITH_ROLLING_UPGRADE, pytest.mark.deep))
 def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, release, machine):
     write, read, expected = WORKLOADS[machine]
     checkout = check_out(release)
@@ -49,7 +47,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
     use_release(member, checkout)
     with cluster:
         call(cluster, write)
-        knows_formats = release in ("906ae97a", "1b0beb6d", "a7aabdea", LAST_RELEASE)
+        knows_formats = RELEASES[release].data_format > 0
         answer = "nothing is pending" if knows_formats else "member 1 runs 0.5.0 or earlier"
         assert answer in finalize(member, "--yes")[1]
 
@@ -78,7 +76,7 @@ def test_a_release_opens_the_data_until_the_upgrade_is_finalized(tmp_path, relea
 
 @pytest.mark.internal_errors("Receipt|takes no model")
 @pytest.mark.parametrize(
-    "release", ["a7aabdea", *(pytest.param(each, marks=pytest.mark.deep) for each in ("906ae97a", "1b0beb6d"))]
+    "release", ["0.8.0", *(pytest.param(each, marks=pytest.mark.deep) for each in ("0.6.0", "0.7.0"))]
 )
 def test_writes_with_models_fail_until_the_upgrade_is_finalized(tmp_path, release):
     """Each start replays the whole log, and compares the checksums of its entries."""

@@ -10,7 +10,7 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
-RELEASE_WITHOUT_BACKLOG = "5546a5f1"
+RELEASE_WITHOUT_BACKLOG = "0.9.0"
 ENTRIES = 1500
 
 

@@ -11,10 +11,11 @@ import trustme
 
 from tests.kubernetes.release import PATIENCE_S, get, kubectl, put_certificate, run, wait
 from tests.support.charts import CHART
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import LAST_RELEASE, RELEASES
 
-FIRST_CHART = "46b5b564"
-"""The Makefile builds images of this commit and of `LAST_RELEASE`."""
+FIRST_CHART = RELEASES["0.4.0"].commit
+LAST_CHART = RELEASES[LAST_RELEASE].commit
+"""The Makefile builds images of both commits."""
 
 FORCE = ("--force-replace", "--server-side=false")
 
@@ -41,7 +42,7 @@ def upgrade_from_release(db, writer):
 
 def held_upgrade(db, writer):
     """All pods are upgraded, rolled back and upgraded again. Then the upgrade is finalized."""
-    image = _install_release(db, LAST_RELEASE)
+    image = _install_release(db, LAST_CHART)
     released = _revision(db)
     writer.go_on()
 
@@ -57,7 +58,7 @@ def held_upgrade(db, writer):
     assert "rollback: possible" in db.exec(1, "status", "localhost:6379").stdout
 
     run("helm", "rollback", db.name, released, "--wait", "--timeout", f"{PATIENCE_S}s")
-    verify("rolled back", LAST_RELEASE)
+    verify("rolled back", LAST_CHART)
 
     db.helm("upgrade")
     verify("held again", image["tag"])

@@ -57,7 +57,7 @@ def text_of(seed):
 @pytest.mark.long
 def test_results_and_steps_are_those_of_0_9_0():
     texts = [text_of(seed) for seed in range(5000)]
-    released = played_by(json_player, check_out("5546a5f1"), texts)
+    released = played_by(json_player, check_out("0.9.0"), texts)
     assert sum(result.startswith(b"true") for result, _ in released) > len(texts) / 2
     assert len({steps for _, steps in released}) > 100
     for text, old, new in zip(texts, released, json_player.play(texts), strict=True):

@@ -9,17 +9,9 @@ from raftkv.redis.engine.versions import NEWEST
 from tests.faults.topology import check_out
 from tests.redis_machine import release_player
 from tests.redis_machine.release_log import Log, payments
-from tests.support.releases import EARLIER_RELEASES, LAST_RELEASE, played_by
+from tests.support.releases import RELEASES, played_by, releases_since
 
 pytestmark = pytest.mark.long
-
-VERSIONS = {"18050e3": 1} | {release: 10 + age for age, release in enumerate([*EARLIER_RELEASES, LAST_RELEASE])}
-"""Release -> its version of the Redis machine."""
-
-
-def releases(since_version):
-    wanted = [release for release, version in VERSIONS.items() if version >= since_version]
-    return [pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.deep) for each in wanted]
 
 
 def state_hash(name, version, snapshot):
@@ -48,14 +40,14 @@ def differences(checkout, name, version, entries):
             yield f"entry {index}, {entry!r:.300}: {old[0]!r:.200} for {old[1]} units, now {new[0]!r:.200} for {new[1]}"
 
 
-@pytest.mark.parametrize("release", releases(since_version=1))
+@pytest.mark.parametrize("release", releases_since("0.1.0", pytest.mark.deep))
 def test_entries_of_the_redis_machine(release):
-    version = VERSIONS[release]
+    version = RELEASES[release].machine_version
     assert version <= NEWEST
     found = list(differences(check_out(release), "redis", version, Log(version).entries))
     assert not found, "\n".join([f"{len(found)} differences", *found[:10]])
 
 
-@pytest.mark.parametrize("release", releases(since_version=14))
+@pytest.mark.parametrize("release", releases_since("0.6.0", pytest.mark.deep))
 def test_entries_of_a_declared_machine(release):
     assert list(differences(check_out(release), "ledger", 1, list(payments()))) == []

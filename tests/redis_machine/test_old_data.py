@@ -1,4 +1,4 @@
-"""Old entries and snapshots, written by commit 18050e3, lead to the same state as they did then.
+"""Old entries and snapshots, written by release 0.1.0, lead to the same state as they did then.
 
 `tests/data/18050e3/redis_machine.bin` has some hundred entries with absurd writes (tests/hostile/extremes.py), and two
 snapshots of the old code: one from the middle of this log, and one from its end. Members had machine version 1 at that
@@ -8,14 +8,14 @@ time.
 from __future__ import annotations
 
 import zlib
-from pathlib import Path
 
 import msgspec
 
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import START_MS, context
+from tests.support.releases import data_of
 
-DATA = Path(__file__).parents[1] / "data" / "18050e3" / "redis_machine.bin"
+DATA = data_of("0.1.0") / "redis_machine.bin"
 
 
 def replay(machine: RedisMachine, log: list[list[list[bytes]]], first: int) -> None:

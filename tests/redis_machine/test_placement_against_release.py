@@ -99,7 +99,7 @@ class Case:
 def test_routes_and_reach_are_those_of_0_7_0(monkeypatch):
     cases = [Case(seed).drawn() for seed in range(CASES)]
     inputs = [each for *_, batches, scripts in cases for each in (*batches, *scripts)]
-    released = played_by(placement_player, check_out("1b0beb6d"), CALL_EACH, cases)
+    released = played_by(placement_player, check_out("0.7.0"), CALL_EACH, cases)
     for is_pure in "01":
         monkeypatch.setenv("RAFTKV_PURE", is_pure)
         for sent, old, new in zip(inputs, released, played_by(placement_player, ROOT, CALL_EACH, cases), strict=True):

@@ -44,6 +44,7 @@ from raftkv.sharding.table import GroupMembers
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made
 from tests.redis_machine.test_key_index import POLYNOMIAL
+from tests.support.releases import LAST_RELEASE, RELEASES
 
 COMMANDS_OF_VERSION: Final = {
     1: {
@@ -89,8 +90,8 @@ COMMANDS_OF_VERSION: Final = {
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
-RELEASED: Final = 17
-"""The version of the last release. Whoever makes a release raises it, and lists the new commands above."""
+RELEASED: Final = RELEASES[LAST_RELEASE].machine_version
+"""The version of the last release. Whoever makes a release lists its new commands above."""
 
 PINNED: Final = {
     name: (version, kind)

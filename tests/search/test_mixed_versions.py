@@ -80,7 +80,7 @@ def make_leader(group, member):
 @pytest.mark.parametrize("shards", [1, 2])
 def test_old_and_new_members_give_the_replies_of_the_release(tmp_path, shards):
     cluster = GroupedCluster(tmp_path, (2,) * shards)
-    checkout = check_out("255a8354")
+    checkout = check_out("0.5.0")
     for member in cluster:
         use_release(member, checkout)
     old, new = zip(*cluster.groups.values(), strict=True)

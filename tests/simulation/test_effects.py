@@ -11,7 +11,7 @@ from raftkv.commands.replies import Reply
 from raftkv.group.parts.effects import Due, Effects
 from raftkv.machine.interface import Context, Effect
 from raftkv.redis.machine import RedisMachine
-from raftkv.testing.failure import RuleBroken
+from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 
@@ -89,7 +89,9 @@ def test_the_runs_are_not_empty() -> None:
 def is_broken(seed: int) -> bool:
     try:
         World(seed).run()
-    except (AssertionError, RuleBroken):
+    except AssertionError as failure:
+        if isinstance(failure, SimulationFailed) and failure.rule == "no exception":
+            raise  # the mutant does not fit the code
         return True
     return False
 

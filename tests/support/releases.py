@@ -1,16 +1,51 @@
-"""Runs the code of releases, and switches a member between a release and a held upgrade."""
+"""Lists the releases, runs their code, and switches a member between a release and a held upgrade."""
 
 import os
 import pickle
 import subprocess
 import sys
 from pathlib import Path
+from typing import NamedTuple
+
+import pytest
 
 from tests.integration.cluster import Member
 
-LAST_RELEASE = "5546a5f1"
-EARLIER_RELEASES = ["a23bdbbd", "74259c79", "46b5b564", "255a8354", "906ae97a", "1b0beb6d", "a7aabdea"]
-"""Those that support a rolling upgrade."""
+
+class Release(NamedTuple):
+    commit: str
+    machine_version: int
+    data_format: int
+    peer_protocol: int
+
+
+RELEASES = {
+    "0.1.0": Release("18050e3", 1, 0, 3),
+    "0.2.0": Release("a23bdbbd", 10, 0, 7),
+    "0.3.0": Release("74259c79", 11, 0, 8),
+    "0.4.0": Release("46b5b564", 12, 0, 8),
+    "0.5.0": Release("255a8354", 13, 0, 9),
+    "0.6.0": Release("906ae97a", 14, 1, 10),
+    "0.7.0": Release("1b0beb6d", 15, 2, 11),
+    "0.8.0": Release("a7aabdea", 16, 3, 11),
+    "0.9.0": Release("5546a5f1", 17, 4, 11),
+    "0.10.0": Release("0ababbae", 17, 5, 11),
+}
+"""By version, oldest first. docs/reference/releases.md shows this table."""
+
+LAST_RELEASE = list(RELEASES)[-1]
+FIRST_WITH_ROLLING_UPGRADE = "0.2.0"
+
+
+def releases_since(first: str, marks=(), unmarked=(LAST_RELEASE,)) -> list:
+    """Return the versions from `first` on as pytest parameters. All but the `unmarked` ones get the `marks`."""
+    versions = list(RELEASES)
+    return [pytest.param(each, marks=() if each in unmarked else marks) for each in versions[versions.index(first) :]]
+
+
+def data_of(release: str) -> Path:
+    """Return the directory with the public names and the data that were recorded with this release."""
+    return Path(__file__).parents[1] / "data" / RELEASES[release].commit
 
 
 def use_release(member: Member, checkout: Path | None) -> None:

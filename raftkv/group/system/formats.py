@@ -13,7 +13,8 @@ FORMAT_0_7: Final = 2
 FORMAT_0_8: Final = 3
 FORMAT_0_9: Final = 4
 FORMAT_0_10: Final = 5
-NEWEST_FORMAT: Final = FORMAT_0_10
+FORMAT_0_11: Final = 6
+NEWEST_FORMAT: Final = FORMAT_0_11
 
 
 def needs_finalization(feature: str) -> str:
