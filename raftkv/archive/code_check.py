@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from itertools import chain, takewhile
 from typing import Final
 
+from raftkv.archive.pending_effects import PendingEffects
 from raftkv.archive.recordings import Recording
 from raftkv.archive.replay import apply_archived, empty_state
 from raftkv.commands.replies import printable
@@ -37,7 +38,8 @@ _REFUSALS: Final = (WrongMachine, MachineTooOld, MemberFailed)
 
 
 class CodeCheck:
-    """passed: the steps that succeeded. problems: why the code is not safe. warnings: the limits of the result."""
+    """passed: the steps that succeeded. problems: why the code is not safe. warnings: the limits of the result.
+    pending: the durable effects that the code would have to run."""
 
     def __init__(self, files: Files, recording: Recording, make_machine: MakeMachine) -> None:
         """Runs the check. Raises YourFault, StorageCorrupt and OSError if the data or the code cannot be loaded."""
@@ -45,6 +47,7 @@ class CodeCheck:
         self.passed: list[str] = []
         self.problems: list[str] = []
         self.warnings: list[str] = []
+        self.pending: list[str] = []
         self._compared = 0
         try:
             with collecting_warnings(self.problems):
@@ -69,6 +72,9 @@ class CodeCheck:
             self.warnings.append("the data has no schemas or digests, because the upgrade of raftkv is not finalized")
         elif state.changes.unchecked:
             self.warnings.append(f"there are no digests to compare for {state.changes.unchecked} of the entries")
+        effects = PendingEffects(state.machine, state.system_machine.outbox.waiting.values())
+        self.pending += effects.listed
+        self.problems += effects.problems
         self._migrate(state)
         if isinstance(state.machine, RedisMachine):
             self._decode_values(state.machine)

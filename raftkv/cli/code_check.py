@@ -20,7 +20,8 @@ def show_check(source: Source, settings: Settings) -> bool:
             check = CodeCheck(source.files, recording, partial(make_machine, settings))
         checks.append(check)
         print_line(f"{recording.name}:")
-        for label, texts in (("ok", check.passed), ("warning", check.warnings), ("problem", check.problems)):
+        findings = {"ok": check.passed, "pending": check.pending, "warning": check.warnings, "problem": check.problems}
+        for label, texts in findings.items():
             for text in texts:
                 print_line(f"  {label}: {text}")
     if any(each.problems for each in checks):
@@ -30,4 +31,9 @@ def show_check(source: Source, settings: Settings) -> bool:
         print_line("Safe with limits: this code starts on this data, but read the warnings.")
     else:
         print_line("Safe: this code keeps the data, and gives the recorded results.")
+    if any(each.pending for each in checks):
+        print_line(
+            "Pending effects get their arguments by position, also after a clean stop. Check that each parameter has"
+            " kept its meaning: see docs/guides/changing-code.md#change-an-effect"
+        )
     return True

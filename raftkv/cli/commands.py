@@ -871,7 +871,8 @@ def check_code(
     """Try a changed state machine or extension on existing data.
 
     Loads the data into memory, checks the schema, compares a replay of the log with the recorded results, and runs the
-    migrations. It changes nothing, and runs no effects. The exit code is 1 if the code is not safe.
+    migrations. It lists the pending effects, and checks the number of their arguments. It changes nothing, and runs no
+    effects. The exit code is 1 if the code is not safe.
 
     \b
     Examples:

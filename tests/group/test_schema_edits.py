@@ -165,6 +165,16 @@ def test_a_pending_effect_uses_its_fields_and_enums():
         refuses(cluster, edited(source, {"OPEN PAID": "PAID OPEN"}), "PAID = 2")
 
 
+def test_a_retyped_argument_needs_a_new_effect():
+    mails = "Old, New = (msgspec.defstruct('Mail', [('to', kind)]) for kind in (int, str))\nclass Jobs"
+    base, old_effect = edited(machine(), {"class Jobs": mails}), edited(EFFECT, {"Row": "Old"})
+    new_effect = edited(EFFECT, {"send": "post", "Row": "New"})
+    with serving(base + old_effect) as cluster:
+        refuses(cluster, base + edited(EFFECT, {"Row": "New"}), "Mail.to as int, not as str.* Add a new effect")
+        restart(cluster, base + old_effect + new_effect, *cluster.replicas)
+        deploy(cluster, edited(base, {"class Jobs": '@raftkv.removed("send")\nclass Jobs'}) + new_effect)
+
+
 def test_a_restored_key_never_loses_a_dropped_field():
     with serving(extension(NOTE), 'ROW.PUT used {"note":"x"}', cluster_upgrade="manual") as cluster:
         payload, _ = cluster.connect().pipeline("DUMP used", "DEL used")

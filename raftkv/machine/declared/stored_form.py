@@ -122,11 +122,13 @@ class StoredForm:
 
     def _compare(self, recorded: FieldShape, comparison: Comparison) -> None:
         info, where = self._types[recorded.name], f"{self._cls.__name__}.{recorded.name}"
+        is_of_effect = recorded.name not in self._maps
         try:
             # A trial, because the shape of a retyped Map must not affect how its classes are stored elsewhere.
-            Comparison(comparison.version, may_drop_unused=True).check(recorded.shape, info, where)
+            trial = Comparison(comparison.version, may_drop_unused=True, is_of_effect=is_of_effect)
+            trial.check(recorded.shape, info, where)
         except SchemaChanged as change:
-            if recorded.name not in self._maps:
+            if is_of_effect:
                 raise
             self.retyped[recorded.name] = change
         else:

@@ -28,6 +28,10 @@ _log: Final = logging.getLogger("raftkv.machine")
 _collected: Final[ContextVar[list[str] | None]] = ContextVar("schema warnings", default=None)
 _decode: Final = msgspec.msgpack.decode
 _MIGRATE: Final = "undo this edit. To convert the data, declare a migration in a new version"
+_ADD_AN_EFFECT: Final = (
+    "undo this edit, because a migration cannot convert pending effects. Add a new effect that takes a new type, and"
+    " remove the old effect with @raftkv.removed when none of its calls is pending"
+)
 
 
 class Comparison:
@@ -36,10 +40,14 @@ class Comparison:
     version: that of the code that wrote the shape. Check the shapes of several versions in ascending order.
     may_drop_unused: whether somebody will check that a lacking field holds no data.
     checks_factories: whether a new field needs a deterministic default.
+    is_of_effect: whether the types are those of the arguments of a durable effect.
     """
 
-    def __init__(self, version: int, *, may_drop_unused: bool = False, checks_factories: bool = True) -> None:
+    def __init__(
+        self, version: int, *, may_drop_unused: bool = False, checks_factories: bool = True, is_of_effect: bool = False
+    ) -> None:
         self.version = version
+        self._how_to_retype = _ADD_AN_EFFECT if is_of_effect else _MIGRATE
         self._may_drop_unused = may_drop_unused
         self._checks_factories = checks_factories
         self._first_defaults: dict[tuple[type, str], tuple[int, bytes]] = {}
@@ -52,7 +60,9 @@ class Comparison:
                 continue  # a model in an effect's argument, which formats before 0.9 cannot store
             reader = next((each for each in alternatives_of(info) if _reads(each, shape)), None)
             if reader is None:
-                raise SchemaChanged(f"{where} as {shown(recorded)}, not as {shown(shape_of(info))}", _MIGRATE)
+                raise SchemaChanged(
+                    f"{where} as {shown(recorded)}, not as {shown(shape_of(info))}", self._how_to_retype
+                )
             if isinstance(reader, ClassType) and shape != RECURSIVE:
                 self.check_class(shape, layout_of(reader))
             if isinstance(reader, inspect.EnumType):
