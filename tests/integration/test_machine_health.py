@@ -60,6 +60,7 @@ def test_a_paused_member_reports_its_full_outbox_and_stays_ready(tmp_path):
 
             client(*re.search(r"`(CONFIG SET .+?)`", problem.next_step)[1].split())
             wait_until("the problem ends", lambda: not outbox_problems(member))
+            assert b"outbox_full_age_seconds:" in client("INFO", "raft"), "it remembers when it was full"
             request_effects(client, 1)
 
 
