@@ -25,7 +25,7 @@ SUBJECTS = {
     "client": ("Client API", ("raftkv.client",)),
     "embedding": ("Embedding API", ("raftkv.server", "raftkv.config")),
     "extensions": ("Extension API", ("raftkv.redis",)),
-    "machine": ("Machine API", ("raftkv.machine.declared", "raftkv.machine.schemas")),
+    "machine": ("Machine API", ("raftkv.machine.declared", "raftkv.machine.schemas", "raftkv.runtime.offloading")),
     "state-machine": ("StateMachine API", ("raftkv.machine",)),
     "commands": ("Commands and replies", ("raftkv.commands",)),
     "errors": ("Exceptions", ("raftkv.errors",)),

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from raftkv.redis.extensions.database import DatabaseHandle
     from raftkv.redis.extensions.extension import Extension
     from raftkv.redis.extensions.views.interface import KeyReader, Steps, View
+    from raftkv.runtime.offloading import offload
     from raftkv.server.embed import local_members, open_server
     from raftkv.server.handle import EmbeddedServer
 
@@ -65,6 +66,7 @@ __all__ = [
     "effect",
     "local_members",
     "migrate",
+    "offload",
     "open_server",
     "read",
     "removed",
@@ -86,6 +88,7 @@ _MODULES = {
     "raftkv.machine.declared.state": ("Map", "StateError"),
     "raftkv.machine.declared.timers": ("timer",),
     "raftkv.machine.declared.results": ("Then", "then"),
+    "raftkv.runtime.offloading": ("offload",),
     "raftkv.machine.interface": ("Context", "Effect", "ReadContext", "StateMachine"),
     "raftkv.machine.schemas.declarations": ("removed", "renamed"),
     "raftkv.redis.extensions.client_handle": ("ClientHandle",),

@@ -27,7 +27,6 @@ from typing import Annotated, Literal
 from urllib.parse import quote
 
 import msgspec
-import trio
 
 import raftkv
 
@@ -154,4 +153,4 @@ class Shop(raftkv.Machine):
         self.stock[order.item] += order.count
 
     async def _post(self, path: str, key: str, body: dict[str, object]) -> str:
-        return await trio.to_thread.run_sync(post, self._provider, path, key, body, abandon_on_cancel=True)
+        return await raftkv.offload(post, self._provider, path, key, body)

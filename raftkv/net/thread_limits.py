@@ -13,14 +13,15 @@ THREADS_MAX: Final = 40
 class ThreadLimit:
     """For one kind of work. Each trio run gets a limiter of its own."""
 
-    def __init__(self) -> None:
+    def __init__(self, threads: int = THREADS_MAX) -> None:
+        self._threads = threads
         self._limiter = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("limiter", default=None)
 
     @property
     def limiter(self) -> trio.CapacityLimiter:
         limiter = self._limiter.get()
         if limiter is None:
-            limiter = trio.CapacityLimiter(THREADS_MAX)
+            limiter = trio.CapacityLimiter(self._threads)
             self._limiter.set(limiter)
         return limiter
 

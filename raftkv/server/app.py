@@ -73,7 +73,7 @@ async def _main(settings: Settings, load: Callable[[], Settings], log: Any, besi
         log.info("stopped", reason="as asked")
     if has_detached_tasks():
         reason = "an effect ignores its cancellation, so the process exits without waiting for it"
-        log.warning("effect_abandoned", reason=reason, to_do="pass abandon_on_cancel=True to trio.to_thread.run_sync")
+        log.warning("effect_abandoned", reason=reason, to_do="make blocking calls with raftkv.offload")
         try:
             finish_log()
             sys.stdout.flush()
