@@ -1103,7 +1103,10 @@ class EffectSettings:
         set_for="cluster",
     )
     timeout_ms: int = _setting(
-        30_000, "Cancel an asynchronous effect that takes longer than this. It counts as failed.", "milliseconds", ge=1
+        30_000,
+        "Cancel an async effect that takes longer than this, unless it has its own timeout_ms. It counts as failed.",
+        "milliseconds",
+        ge=1,
     )
     retry_ms_min: int = _setting(
         100,

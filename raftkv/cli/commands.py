@@ -43,7 +43,7 @@ WITH_SUBCOMMANDS = ("member", "upgrade", "shard", "wal", "kubernetes")
 
 SECTIONS = {
     "Run members": ("dev", "serve", "settings", "secret", "kubernetes"),
-    "Inspect a cluster": ("status", "call", "help", "top-keys", "state"),
+    "Inspect a cluster": ("status", "call", "help", "top-keys", "state", "outbox"),
     "Change a cluster": ("member", "transfer", "upgrade", "check-code", "password"),
     "Manage shards": ("shard", "move", "spread"),
     "Back up and repair": ("backup", "restore", "history", "recover", "wal"),
@@ -325,6 +325,51 @@ def state(
         show_rows(admin, field, cursor, count, as_json=json)
     else:
         show_fields(admin, as_json=json)
+
+
+@app.command(cls=WithoutGuess)
+def outbox(
+    ids: Annotated[list[str] | None, typer.Argument(metavar="ID", help="Only the effects with these IDs.")] = None,
+    at: At = HERE,
+    password: Password = "",
+    name: Annotated[
+        list[str] | None, typer.Option("--name", metavar="NAME", help="Only effects of this name. Can be repeated.")
+    ] = None,
+    argument: Annotated[
+        list[str] | None,
+        typer.Option(metavar="VALUE", help="Only effects with exactly this argument. If repeated, all must match."),
+    ] = None,
+    count: Annotated[
+        int | None, typer.Option(min=0, metavar="NUMBER", help="Effects to show. 0 shows all. [default: 100]")
+    ] = None,
+    cursor: Annotated[str, typer.Option("--cursor", metavar="CURSOR", help="Continue an earlier listing.")] = "",
+    discard: Annotated[bool, typer.Option("--discard", help="Remove all that match, and print their IDs.")] = False,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """List or discard the pending durable effects.
+
+    Shows the oldest first, with the present leader's attempts and last error. Give a text argument without quotes, and
+    any other as it is listed. A discarded effect is not attempted again, and the application gets no result for it.
+
+    \b
+    Examples:
+      raftkv outbox
+      raftkv outbox --name deliver --count 0 --json
+      raftkv outbox --argument https://example.com/hook --discard
+    """
+    from raftkv.cli.outbox import EffectFilter, discard_effects, show_effects
+    from raftkv.client.admin import AdminClient
+
+    if discard and not (ids or name or argument):
+        raise typer.BadParameter("--discard needs IDs, --name or --argument")
+    if discard and (count is not None or cursor):
+        raise typer.BadParameter("--discard removes all that match, so it takes neither --count nor --cursor")
+    admin, wanted = AdminClient(full_address(at), password), EffectFilter(set(ids or ()), name or (), argument or ())
+    if discard:
+        discard_effects(admin, wanted, yes=yes, as_json=json)
+    else:
+        show_effects(admin, wanted, cursor, 100 if count is None else count, as_json=json)
 
 
 @app.command(context_settings={"allow_interspersed_args": False})

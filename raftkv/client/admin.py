@@ -36,6 +36,8 @@ RETRY_S: Final = 0.2
 REACH_S: Final = 2.0
 """How long a member may take for a reply that needs no waiting, such as its status."""
 
+_LISTINGS: Final = {"RAFT.GROUP": "raftkv status", "RAFT.UPGRADE": "raftkv status", "RAFT.OUTBOX": "raftkv outbox"}
+
 OnStatus = Callable[[MemberStatus], None]
 
 
@@ -155,10 +157,19 @@ class AdminClient:
         If no leader has worked on it for PATIENCE_S, raises NotDone if this client has certainly changed nothing, and
         otherwise OutcomeUnknown.
         """
-        listing = "raftkv status" if command[0] in ("RAFT.GROUP", "RAFT.UPGRADE") else "raftkv member list"
+        listing = _LISTINGS.get(str(command[0]), "raftkv member list")
         reply = self._with_retries(partial(self._send, command, on_status), listing)
         self._may_be_done = True
         return reply
+
+    def read(self, *args: str) -> Any:
+        """Like `execute`, for a quick command that changes nothing."""
+
+        def attempt(connection: BlockingConnection) -> Any:
+            self._learn_from(connection)
+            return connection.call(*args)
+
+        return self._with_retries(attempt, "raftkv status")
 
     def group_status(self) -> MemberStatus:
         """The `leaders_view` of any member. Raises as `execute`."""

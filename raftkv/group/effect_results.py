@@ -1,4 +1,5 @@
-"""The leader logs the writes that durable effects have returned (`raftkv.then`), and tells each effect the outcome.
+"""The leader logs the writes that durable effects have returned (`raftkv.then`) and the discards of operators, and
+reports the outcome of each.
 
 They travel at the end of the entries of `housekeeping.py`, of which at most one is in flight. An effect keeps its slot
 until it has the outcome, so `effects.concurrent_max` limits their number.
@@ -10,10 +11,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import Applied, ReplicaContext
 from raftkv.group.system.formats import FORMAT_0_10, needs_finalization
-from raftkv.group.system.machine import EFFECT_RESULT
+from raftkv.group.system.machine import EFFECT_RESULT, EFFECTS_DONE
 from raftkv.machine.declared.results import result_refusal
 from raftkv.wire.limits import command_bytes
 
@@ -22,13 +23,8 @@ OnOutcome = Callable[[Error | None], None]
 
 
 class _Result(NamedTuple):
-    effect_id: str
-    argv: list[bytes]
-    on_outcome: OnOutcome
-
-    @property
-    def command(self) -> list[bytes]:
-        return [EFFECT_RESULT, self.effect_id.encode(), *self.argv]
+    command: list[bytes]
+    on_reply: Callable[[Reply], None]
 
 
 class EffectResults:
@@ -43,7 +39,13 @@ class EffectResults:
 
     def add(self, effect_id: str, argv: list[bytes], on_outcome: OnOutcome) -> None:
         """`on_outcome` is not called if this leadership ends first."""
-        self._waiting.append(_Result(effect_id, argv, on_outcome))
+        command = [EFFECT_RESULT, effect_id.encode(), *argv]
+        self._waiting.append(_Result(command, lambda reply: on_outcome(reply if isinstance(reply, Error) else None)))
+        self._on_waiting()
+
+    def add_discard(self, effect_ids: list[bytes], on_reply: Callable[[Reply], None]) -> None:
+        """Like `add`. The reply lists the IDs that the entry has removed."""
+        self._waiting.append(_Result([EFFECTS_DONE, *effect_ids], on_reply))
         self._on_waiting()
 
     def clear(self) -> None:
@@ -60,8 +62,8 @@ class EffectResults:
             if room_bytes < 0 and self._proposed:
                 break
             result = self._waiting.popleft()
-            if refusal := self._refusal(result):
-                result.on_outcome(refusal)
+            if refusal := self._refusal(result.command):
+                result.on_reply(refusal)
             else:
                 self._proposed.append(result)
         self._position = node.log.last_index + 1, node.term
@@ -71,14 +73,17 @@ class EffectResults:
         if self._proposed and self._position == (applied.context.index, applied.context.term):
             proposed, self._proposed = self._proposed, []
             for result, reply in zip(proposed, applied.replies[-len(proposed) :], strict=True):
-                result.on_outcome(reply if isinstance(reply, Error) else None)
+                result.on_reply(reply)
         if self._waiting and not self._proposed:
             self._on_waiting()
 
-    def _refusal(self, result: _Result) -> Error | None:
-        group = self._group
+    def _refusal(self, command: list[bytes]) -> Error | None:
+        group, write = self._group, command[2:]
+        is_too_large = command_bytes(command) > group.settings.message_bytes_max
+        if command[0] == EFFECTS_DONE:
+            return Error("ERR too many IDs for peer.frame_bytes_max; nothing was discarded") if is_too_large else None
         if group.state.system_machine.format < FORMAT_0_10:
             return Error(f"ERR {needs_finalization('raftkv.then')}")
-        if command_bytes(result.command) > group.settings.message_bytes_max:
+        if is_too_large:
             return Error("ERR the result is larger than peer.frame_bytes_max allows")
-        return result_refusal(group.state.machine, result.argv) or group.admission.refusal_of_result(result.argv)
+        return result_refusal(group.state.machine, write) or group.admission.refusal_of_result(write)

@@ -1,7 +1,7 @@
-"""Logs effects that fail, are dropped or block, at a bounded rate.
+"""Logs effects that fail, are given up, are dropped or block, at a bounded rate.
 
-The first failure of a name is logged at once, with its traceback. While it repeats, one line in each interval gives
-the count. Drops are logged in the same way.
+The first failure of a name is logged at once, as an error with its traceback. While it repeats, one warning in each
+interval gives the count. Effects that are given up or dropped are counted in the same way.
 """
 
 from __future__ import annotations
@@ -9,7 +9,10 @@ from __future__ import annotations
 import math
 from typing import Any, Final, NamedTuple
 
+import trio
+
 from raftkv.group.parts.effects import Due
+from raftkv.machine.declared.results import RETURN_THE_RESULT
 from raftkv.runtime import clock
 
 INTERVAL_S: Final = 10
@@ -17,10 +20,16 @@ TOPICS_MAX: Final = 5
 """Further ones are counted under OTHER_NAMES, because a machine may invent a name for each effect."""
 
 OTHER_NAMES: Final = "(others)"
-BLOCKING_NAMES_MAX: Final = 20
+MISTAKES_MAX: Final = 20
 
-_IN_A_THREAD: Final = "in `await trio.to_thread.run_sync(..., abandon_on_cancel=True)`: see docs/guides/effects.md"
-_ASYNCIO_ERRORS: Final = ("no running event loop", "no current event loop", "unrecognized yield message")
+_WITH_OFFLOAD: Final = "with `await raftkv.offload(function, ...)`: see docs/guides/effects.md"
+_ALLOW_MORE_TIME: Final = "The call may have succeeded. If it needs more time, set @raftkv.effect(timeout_ms=...)"
+_ASYNCIO_ERRORS: Final = (
+    "no running event loop",
+    "no current event loop",
+    "unrecognized yield message",
+    "Event loop is closed",
+)
 
 
 class _Topic(NamedTuple):
@@ -36,22 +45,34 @@ class EffectLog:
 
         self._log = log
         self._unlogged: dict[_Topic, int] = {}
-        self._blocking: set[str] = set()
+        self._mistakes: set[tuple[str, str]] = set()
 
     def failed(self, due: Due, error: BaseException) -> None:
         fields = {"id": due.id, "durable": due.effect.durable, "exc_info": error}
         if _comes_from_asyncio(error):
-            fields["to_do"] = f"Effects run under trio, not asyncio. Call asyncio.run {_IN_A_THREAD}"
+            fields["to_do"] = f"Effects run under trio, not asyncio. Create one client, and call it {_WITH_OFFLOAD}"
         self._add(_Topic("effect_failed", due.effect.name, type(error).__name__), fields)
 
     def dropped(self, due: Due, reason: str) -> None:
         self._add(_Topic("effect_dropped", due.effect.name, reason), {"id": due.id})
 
+    def given_up(self, due: Due, reason: str) -> None:
+        self._add(_Topic("effect_given_up", due.effect.name, reason), {"id": due.id})
+
     def blocked(self, name: str, took_s: float) -> None:
-        if name not in self._blocking and len(self._blocking) < BLOCKING_NAMES_MAX:
-            self._blocking.add(name)
-            to_do = f"All clients have waited for it. Make the effect async, and run blocking calls {_IN_A_THREAD}"
+        if self._is_new_mistake("blocks", name):
+            to_do = f"All clients have waited for it. Make the effect async, and make blocking calls {_WITH_OFFLOAD}"
             self._log.warning("effect_blocks", effect=name, took_ms=round(1000 * took_s), to_do=to_do)
+
+    def result_ignored(self, name: str) -> None:
+        if self._is_new_mistake("result", name):
+            self._log.warning("effect_result_ignored", effect=name, to_do=RETURN_THE_RESULT)
+
+    def _is_new_mistake(self, kind: str, name: str) -> bool:
+        if (kind, name) in self._mistakes or len(self._mistakes) >= MISTAKES_MAX:
+            return False
+        self._mistakes.add((kind, name))
+        return True
 
     def flush(self) -> None:
         """Log the counts, and forget what has not repeated."""
@@ -72,10 +93,17 @@ class EffectLog:
             self._write(topic, count=1, **fields)
 
     def _write(self, topic: _Topic, **fields: Any) -> None:
-        if topic.event == "effect_failed":
-            self._log.warning("effect_failed", effect=topic.effect, reason=topic.reason, **fields)
+        fields = {"effect": topic.effect, "reason": topic.reason, **fields}
+        if topic.reason == trio.TooSlowError.__name__:
+            fields["to_do"] = _ALLOW_MORE_TIME
+        if topic.event == "effect_dropped":
+            self._log.warning("effect_dropped", **fields)
+        elif topic.event == "effect_given_up":
+            self._log.error("effect_given_up", **fields)
+        elif "exc_info" in fields:  # error trackers ignore warnings
+            self._log.error("effect_failed", **fields)
         else:
-            self._log.warning("effect_dropped", effect=topic.effect, reason=topic.reason, **fields)
+            self._log.warning("effect_failed", **fields)
 
 
 def _comes_from_asyncio(error: BaseException) -> bool:

@@ -4,7 +4,7 @@ Effects with the same name probably have the same receiver. Each name has a queu
 queues are served round-robin, within two limits:
 
 - A name starts an effect only while it runs fewer than SHARE times the free slots. So it gets at most 48 of 64.
-- Retries have a budget for each name, and one for all names.
+- Retries have a budget for each name, and one for all names, unless they count towards `max_attempts`.
 
 A machine may invent a name for each effect. So idle names are forgotten, and `take` skips only the few names that are
 at a limit.
@@ -16,12 +16,13 @@ import enum
 import heapq
 import itertools
 import math
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from typing import Final
 
 import msgspec
 
 from raftkv.group.parts.effects import Due
+from raftkv.machine.declared.giving_up import FailedAttempts
 
 SHARE: Final = 3
 NAME_RETRIES_PER_S: Final = 20
@@ -33,6 +34,8 @@ class AttemptKind(enum.IntEnum):
     FIRST = enum.auto()
     """The first attempt of a durable effect at this leader."""
     RETRY = enum.auto()
+    BOUNDED_RETRY = enum.auto()
+    """It needs no budget. With one, a few effects per second for a dead receiver would fill the outbox."""
 
 
 class RetryBudget(msgspec.Struct, gc=False):
@@ -68,20 +71,23 @@ class NameBacklog(msgspec.Struct, gc=False):
 
 
 class Attempt(msgspec.Struct, eq=False, gc=False):
-    """An effect, until it has finished. backoff_ms: the delay before its latest retry."""
+    """An effect, until it has finished. backoff_ms: the delay before its latest retry. calls: how often its method
+    was called."""
 
     due: Due
     backlog: NameBacklog
     kind: AttemptKind
     backoff_ms: int = 0
     is_cancelled: bool = False
+    calls: int = 0
+    failures: FailedAttempts = msgspec.field(default_factory=FailedAttempts)
 
 
 class _Queue(msgspec.Struct):
     """Never empty. ticket: the queue with the lowest one is served next."""
 
     ticket: int
-    attempts: deque[Attempt]
+    attempts: OrderedDict[Attempt, None]
 
 
 class EffectQueues:
@@ -94,6 +100,9 @@ class EffectQueues:
         self.next_s = math.inf
         """After `take` has returned None: when it may return a retry."""
 
+        self.durable: dict[str, Attempt] = {}
+        """The unfinished durable effects, by ID."""
+
         self._slots = self._free = slots
         self._backlogs: dict[str, NameBacklog] = {}
         self._queues: dict[AttemptKind, OrderedDict[str, _Queue]] = {kind: OrderedDict() for kind in AttemptKind}
@@ -101,7 +110,7 @@ class EffectQueues:
 
         self._plain_by_length: dict[int, dict[str, None]] = {}
         self._backing_off: list[tuple[float, int, Attempt]] = []
-        """A heap, by the time at which each attempt joins its queue."""
+        """A heap, by the time at which each attempt joins its queue. Removed ones stay in it, as cancelled."""
 
         self._retries = RetryBudget(TOTAL_RETRIES_PER_S)
         self._tickets = itertools.count()
@@ -119,18 +128,23 @@ class EffectQueues:
         if backlog is None:
             backlog = self._backlogs[name] = NameBacklog(name, RetryBudget(NAME_RETRIES_PER_S))
         backlog.count += 1
-        self.plain_count += not due.effect.durable
-        self._push(Attempt(due, backlog, AttemptKind.FIRST if due.effect.durable else AttemptKind.PLAIN))
+        if due.effect.durable:
+            attempt = self.durable[due.id] = Attempt(due, backlog, AttemptKind.FIRST)
+        else:
+            attempt = Attempt(due, backlog, AttemptKind.PLAIN)
+            self.plain_count += 1
+        self._push(attempt)
 
     def take(self, now_s: float) -> Attempt | None:
         """Return the next attempt that may start."""
         while self._backing_off and self._backing_off[0][0] <= now_s:
-            self._push(heapq.heappop(self._backing_off)[2])
+            if not (attempt := heapq.heappop(self._backing_off)[2]).is_cancelled:
+                self._push(attempt)
         self.next_s = self._backing_off[0][0] if self._backing_off else math.inf
         queue = self._next_queue(now_s) if self._free else None
         if queue is None:
             return None
-        attempt = queue.attempts.popleft()
+        attempt, _ = queue.attempts.popitem(last=False)
         queue.ticket = next(self._tickets)
         self._queues[attempt.kind].move_to_end(attempt.backlog.name)
         self._on_resized(queue, attempt, -1)
@@ -151,32 +165,43 @@ class EffectQueues:
     def retry(self, attempt: Attempt, at_s: float) -> None:
         assert attempt.due.effect.durable
         self._release(attempt)
-        attempt.kind = AttemptKind.RETRY
+        attempt.kind = AttemptKind.BOUNDED_RETRY if attempt.failures.is_bounded else AttemptKind.RETRY
         heapq.heappush(self._backing_off, (at_s, next(self._tickets), attempt))
 
     def put_back(self, attempt: Attempt) -> None:
         """This attempt has not started after all."""
         self._release(attempt)
-        self._push(attempt).attempts.rotate()
+        self._push(attempt).attempts.move_to_end(attempt, last=False)
+
+    def remove(self, attempt: Attempt) -> None:
+        """Remove an attempt that is not running."""
+        attempt.is_cancelled = True
+        queue = self._queues[attempt.kind].get(attempt.backlog.name)
+        if queue is not None and attempt in queue.attempts:
+            del queue.attempts[attempt]
+            self._on_resized(queue, attempt, -1)
+        self._forget(attempt)
 
     def drop_plain(self) -> Due | None:
         """Remove the newest effect of the longest queue of plain ones, if there is any."""
         if not self._plain_by_length:
             return None
         queue = self._queues[AttemptKind.PLAIN][next(reversed(self._plain_by_length[max(self._plain_by_length)]))]
-        attempt = queue.attempts.pop()
+        attempt, _ = queue.attempts.popitem()
         self._on_resized(queue, attempt, -1)
         self._forget(attempt)
         return attempt.due
 
     def drop_durable(self) -> None:
         """Remove all durable effects that are not running. A queue may have millions, so it is not traversed."""
-        for kind in (AttemptKind.FIRST, AttemptKind.RETRY):
+        self.durable.clear()
+        for kind in (AttemptKind.FIRST, AttemptKind.RETRY, AttemptKind.BOUNDED_RETRY):
             for name, queue in self._queues[kind].items():
                 self._shrink(self._backlogs[name], len(queue.attempts))
             self._queues[kind].clear()
         for _, _, attempt in self._backing_off:
-            self._forget(attempt)
+            if not attempt.is_cancelled:
+                self._shrink(attempt.backlog, 1)
         self._backing_off.clear()
 
     def _next_queue(self, now_s: float) -> _Queue | None:
@@ -207,8 +232,8 @@ class EffectQueues:
         queues, name = self._queues[attempt.kind], attempt.backlog.name
         queue = queues.get(name)
         if queue is None:
-            queue = queues[name] = _Queue(next(self._tickets), deque())
-        queue.attempts.append(attempt)
+            queue = queues[name] = _Queue(next(self._tickets), OrderedDict())
+        queue.attempts[attempt] = None
         self._on_resized(queue, attempt, 1)
         return queue
 
@@ -232,7 +257,10 @@ class EffectQueues:
         assert self._free <= self._slots
 
     def _forget(self, attempt: Attempt) -> None:
-        self.plain_count -= not attempt.due.effect.durable
+        if not attempt.due.effect.durable:
+            self.plain_count -= 1
+        elif self.durable.get(attempt.due.id) is attempt:  # a later leadership may have added the effect again
+            del self.durable[attempt.due.id]
         self._shrink(attempt.backlog, 1)
 
     def _shrink(self, backlog: NameBacklog, count: int) -> None:

@@ -2,8 +2,9 @@
 
 The replica says which effects are due, and `group/parts/effects.py` has the promises about them. They wait in
 `effect_queues.py`, and `StateMachine.run_effect` does the work. If it returns an awaitable, this is awaited, at most
-for `effects.timeout_ms`. After an exception, a plain effect has had its one chance. A durable one is retried until it
-succeeds, or until another member leads. If it returns a write, it has succeeded only when that write has.
+until its timeout. After an exception, a plain effect has had its one chance. A durable one is retried until it
+succeeds, is given up (`machine/declared/giving_up.py`) or discarded, or until another member leads. If it returns a
+write, it has succeeded only when that write has.
 
 Effects may read the state, so they run in the thread of the event loop, and may block it. Quick ones start in batches.
 Once a batch has held the thread for HOLD_S, nothing starts for a while, so that the member serves its clients and
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 import inspect
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -25,11 +26,14 @@ import trio
 from raftkv.commands.replies import Error
 from raftkv.group.parts.effects import Due
 from raftkv.group.replica import Replica
-from raftkv.machine.declared.results import write_in
+from raftkv.machine.declared.giving_up import EffectLimits
+from raftkv.machine.declared.results import ResultNotRecorded, ThenWatch, write_in
+from raftkv.machine.effect_copies import with_own_arguments
 from raftkv.machine.interface import StateMachine
 from raftkv.runtime import clock
 from raftkv.runtime.effect_log import EffectLog
 from raftkv.runtime.effect_queues import Attempt, AttemptKind, EffectQueues, NameBacklog
+from raftkv.runtime.offloading import allow_offloading
 from raftkv.runtime.user_tasks import raise_interruptions, run_detached, timing_steps
 from raftkv.settings import EffectSettings as EffectSettings
 
@@ -45,19 +49,19 @@ _DEPOSED: Final = "another member leads"
 _STOPPED: Final = "the member stops"
 
 
-class ResultNotRecorded(Exception):
-    """The write that an effect has returned was refused, or has raised an exception."""
-
-
 class EffectStats(msgspec.Struct):
     """Counters since the start of this member's incarnation."""
 
     run: int = 0
     failed: int = 0
     dropped: int = 0
+    given_up: int = 0
+    durable: Mapping[str, Attempt] = {}
+    """See `EffectQueues.durable`."""
+
     failing: dict[str, tuple[NameBacklog, int]] = {}
-    """ID of a durable effect that is being retried -> the backlog of its name, and when it first failed. The oldest
-    comes first."""
+    """ID of a durable effect that may be retried without end -> the backlog of its name, and when it first failed. The
+    oldest comes first."""
 
 
 class EffectRunner:
@@ -80,6 +84,8 @@ class EffectRunner:
         self._wake = wake
         self._log = EffectLog(log)
         self._queues = EffectQueues(settings.concurrent_max)
+        stats.durable = self._queues.durable
+        self._limits = EffectLimits(replica.machine, settings.timeout_ms)
         self._running: dict[Attempt, trio.CancelScope | None] = {}
         """An effect has a cancel scope once it waits."""
 
@@ -97,7 +103,7 @@ class EffectRunner:
         """The IDs of the effects that have to end before the handover."""
 
     def on_input(self) -> None:
-        """An effect is due, or this member has stopped leading."""
+        """An effect is due or discarded, or this member has stopped leading."""
         if self._leadership != self._effects.leadership:
             self._leadership = self._effects.leadership
             self._leave_durable()
@@ -107,6 +113,8 @@ class EffectRunner:
                     self._cancel(attempt)
             if not self._is_draining:
                 self._drop_queued(_DEPOSED)
+        for effect_id in self._effects.take_discarded():
+            self._on_discarded(effect_id)
         for due in self._effects.take_due():
             self._add(due)
         if self._nursery is not None and self._start_batch(self._nursery) != math.inf:
@@ -114,10 +122,11 @@ class EffectRunner:
 
     async def run(self) -> None:
         """Serve until cancelled."""
+        allow_offloading(self._settings.concurrent_max)
         try:
             await run_detached(self._dispatch)
         finally:
-            self.give_up()
+            self.cancel_all()
 
     # ---- a clean stop
 
@@ -141,7 +150,7 @@ class EffectRunner:
     def has_plain(self) -> bool:
         return self._queues.plain_count > 0
 
-    def give_up(self) -> None:
+    def cancel_all(self) -> None:
         """Cancel all effects, and start no more. The plain ones count as dropped."""
         self._refusal = _STOPPED
         for attempt in self._running:
@@ -166,6 +175,15 @@ class EffectRunner:
             self._queues.add(due)
             if self._queues.plain_count > self._settings.waiting_max and (dropped := self._queues.drop_plain()):
                 self._drop(dropped, "effects.waiting_max")
+
+    def _on_discarded(self, effect_id: str) -> None:
+        self.stats.failing.pop(effect_id, None)
+        if (attempt := self._queues.durable.get(effect_id)) is None:
+            return
+        if attempt in self._running:
+            self._cancel(attempt)
+        else:
+            self._queues.remove(attempt)
 
     def _leave_durable(self) -> None:
         self._queues.drop_durable()
@@ -222,56 +240,75 @@ class EffectRunner:
         """The event loop and other effects may have run since this task was created."""
         due = attempt.due
         if attempt.is_cancelled or (self._is_draining and due.effect.durable):
-            self._discard(attempt)
+            self._abandon(attempt)
         elif leadership != self._leadership and not self._is_draining:
-            self._discard(attempt)
+            self._abandon(attempt)
             self._drop(due, _DEPOSED)
         elif self._held_s >= HOLD_S:
             self._queues.put_back(attempt)
         else:
-            try:
-                await self._execute(attempt)
-            except BaseException as error:
-                raise_interruptions(error)
-                self._on_ended(attempt, error)
-            else:
-                self._on_ended(attempt, None)
+            well = not attempt.failures.is_given_up and await self._succeeds(attempt, self._execute(attempt))
+            if attempt.failures.is_given_up and not attempt.is_cancelled:
+                well = await self._succeeds(attempt, self._record_failure(attempt))
+            self._on_ended(attempt, well)
         del self._running[attempt]
         if not self._has_input.is_set() and self._queues.has_waiting:
             self._has_input.set()
 
-    async def _execute(self, attempt: Attempt) -> None:
-        due, began_s = attempt.due, clock.task_s()
+    async def _succeeds(self, attempt: Attempt, step: Awaitable[None]) -> bool:
         try:
-            result = self._machine.run_effect(due.effect, due.id)
+            await step
+        except BaseException as error:
+            raise_interruptions(error)
+            if not attempt.is_cancelled:
+                self.stats.failed += 1
+                self._log.failed(attempt.due, error)
+                self._limits.count(attempt.due.effect, attempt.failures, error)
+            return False
+        return True
+
+    async def _execute(self, attempt: Attempt) -> None:
+        due, began_s, then = attempt.due, clock.task_s(), ThenWatch()
+        attempt.calls += 1
+        try:
+            result = self._machine.run_effect(with_own_arguments(due.effect), due.id)
         finally:
             self._on_step(due, began_s)
         if result is not None and inspect.isawaitable(result):
-            timeout_s = self._settings.timeout_ms / 1000
-            with trio.CancelScope(deadline=began_s + timeout_s) as scope:
+            timeout_ms = self._limits.timeout_ms(due.effect)
+            with trio.CancelScope(deadline=began_s + timeout_ms / 1000) as scope:
                 self._running[attempt] = scope
                 result = await timing_steps(result, partial(self._on_step, due))
             if scope.cancelled_caught:
-                raise trio.TooSlowError(f"not done (effects.timeout_ms) within {timeout_s:g} s")
-        if result is not None and not attempt.is_cancelled and (argv := write_in(result, due.effect)) is not None:
-            with trio.CancelScope() as scope:
-                self._running[attempt] = scope
-                await self._record(due, argv)
+                raise trio.TooSlowError(f"not done within {timeout_ms} ms (its timeout_ms, or effects.timeout_ms)")
+        if attempt.is_cancelled:
+            return
+        if (argv := write_in(result, due.effect)) is not None:
+            await self._record(attempt, argv, "the effect will run again, because its write has failed")
+        elif then.was_called:
+            self._log.result_ignored(due.effect.name)
 
-    async def _record(self, due: Due, argv: list[bytes]) -> None:
-        """Raises ResultNotRecorded. The end of this leadership cancels the wait."""
-        outcomes: list[Error | None] = []
+    async def _record_failure(self, attempt: Attempt) -> None:
+        if (argv := self._limits.failure_write(attempt.due.effect, attempt.due.id, attempt.failures)) is not None:
+            await self._record(attempt, argv, "the effect was given up, and its failure write will be retried")
+
+    async def _record(self, attempt: Attempt, argv: list[bytes], consequence: str) -> None:
+        """Raises ResultNotRecorded. A discard, or the end of this leadership, cancels the wait."""
+        errors: list[Error] = []
         is_known = trio.Event()
 
         def on_outcome(error: Error | None) -> None:
-            outcomes.append(error)
+            if error is not None:
+                errors.append(error)
             is_known.set()
 
-        self._effects.results.add(due.id, argv, on_outcome)
-        self._wake()
-        await is_known.wait()
-        if outcomes[0] is not None:
-            raise ResultNotRecorded(f"the effect will run again, because its write has failed: {outcomes[0].text}")
+        with trio.CancelScope() as scope:
+            self._running[attempt] = scope
+            self._effects.results.add(attempt.due.id, argv, on_outcome)
+            self._wake()
+            await is_known.wait()
+        if errors:
+            raise ResultNotRecorded(f"{consequence}: {errors[0].text}")
 
     def _on_step(self, due: Due, began_s: float) -> None:
         now_s = clock.task_s()
@@ -288,30 +325,34 @@ class EffectRunner:
         if (scope := self._running[attempt]) is not None:
             scope.cancel()
 
-    def _on_ended(self, attempt: Attempt, error: BaseException | None) -> None:
+    def _on_ended(self, attempt: Attempt, well: bool) -> None:
+        """`well`: the effect may leave the outbox."""
+        due, failures = attempt.due, attempt.failures
         if attempt.is_cancelled:
-            self._discard(attempt)
-        elif error is not None:
-            self._on_failed(attempt, error)
-        else:
+            self._abandon(attempt)
+            return
+        if well or failures.is_bounded:
+            self.stats.failing.pop(due.id, None)
+        if well and failures.is_given_up:
+            self.stats.given_up += 1
+            self._log.given_up(due, failures.final_error)
+            self._has_input.set()  # the log has a new deadline
+        elif well:
             self.stats.run += 1
-            self.stats.failing.pop(attempt.due.id, None)
-            self._queues.finish(attempt, has_succeeded=True)
-            self._end(attempt.due, True)
-
-    def _on_failed(self, attempt: Attempt, error: BaseException) -> None:
-        due, settings = attempt.due, self._settings
-        self.stats.failed += 1
-        self._log.failed(due, error)
-        attempt.backlog.last_error = type(error).__name__
-        if due.effect.durable and not self._is_draining:
-            self.stats.failing.setdefault(due.id, (attempt.backlog, clock.now_ms()))
-            attempt.backoff_ms = min(2 * attempt.backoff_ms or settings.retry_ms_min, settings.retry_ms_max)
-            self._queues.retry(attempt, clock.task_s() + attempt.backoff_ms * (0.5 + self._random.random()) / 1000)
+        if well or not due.effect.durable or self._is_draining:
+            self._queues.finish(attempt, has_succeeded=well)
         else:
-            self._queues.finish(attempt, has_succeeded=False)
-        self._end(due, False)
+            self._retry(attempt)
+        self._end(due, well)
 
-    def _discard(self, attempt: Attempt) -> None:
+    def _retry(self, attempt: Attempt) -> None:
+        settings = self._settings
+        if not attempt.failures.is_bounded:
+            attempt.backlog.last_error = attempt.failures.last_error
+            self.stats.failing.setdefault(attempt.due.id, (attempt.backlog, clock.now_ms()))
+        attempt.backoff_ms = min(2 * attempt.backoff_ms or settings.retry_ms_min, settings.retry_ms_max)
+        self._queues.retry(attempt, clock.task_s() + attempt.backoff_ms * (0.5 + self._random.random()) / 1000)
+
+    def _abandon(self, attempt: Attempt) -> None:
         self._awaited.discard(attempt.due.id)
         self._queues.finish(attempt, has_succeeded=False)

@@ -55,6 +55,7 @@ class UserCodeHealth:
             "effects_succeeded": self._effects.run,
             "effects_failed": self._effects.failed,
             "effects_dropped": self._effects.dropped,
+            "effects_given_up": self._effects.given_up,
             "effects_pending": len(self._replica.system_machine.outbox),
             "effects_paused": int(self._are_effects_paused),
             "effect_stuck_name": printable(stuck.name.encode()) if stuck else "",

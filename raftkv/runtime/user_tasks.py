@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import contextvars
-import inspect
 import types
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import trio
 
 from raftkv.runtime import clock
+
+R = TypeVar("R")
 
 CLEANUP_S: Final = 0.5
 """How long cancelled tasks may take before they are abandoned."""
@@ -51,13 +52,12 @@ def has_detached_tasks() -> bool:
     return _detached.get() > 0
 
 
-def run_alone(call: Callable[[], object], timeout_ms: int) -> object:
-    """Make a call that may return an awaitable, without a member. The caller's thread may already run trio."""
+def run_alone(call: Callable[[], Awaitable[R]], timeout_ms: int) -> R:
+    """Await a call without a member. The caller's thread may already run trio."""
 
-    async def run() -> object:
+    async def run() -> R:
         with trio.fail_after(timeout_ms / 1000):
-            returned = call()
-            return await returned if inspect.isawaitable(returned) else returned
+            return await call()
 
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(trio.run, run).result()

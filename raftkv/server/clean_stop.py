@@ -64,7 +64,7 @@ async def drain(frontend: Frontend, calls: Calls, effects: EffectRunner) -> None
     stopping.release()
     await _until(replica.wind_down, WIND_DOWN_MS)
     await _until(lambda: not (frontend.is_sending or effects.has_plain), left_ms(DRAIN_MS_MAX))
-    effects.give_up()
+    effects.cancel_all()
     counts = {
         "replies_given_up": calls.waiting + stopping.unanswered + stopping.undelivered + frontend.unsettled_pops,
         "effects_given_up": effects.stats.dropped - dropped_before,

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections import deque
 from collections.abc import Sequence
-from functools import partial
 from random import Random
 from typing import Any, Final, overload
 
@@ -19,7 +17,6 @@ from raftkv.machine.declared.losses import EveryValue
 from raftkv.machine.declared.machine import next_deadline_ms
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.declared.records import from_record
-from raftkv.machine.declared.results import write_in
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
 from raftkv.machine.interface import Context, Effect, ReadContext
@@ -27,10 +24,10 @@ from raftkv.machine.lineage import Lineage
 from raftkv.machine.meter import Meter
 from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.extensions.procedure_host import Submit
-from raftkv.runtime.user_tasks import run_alone
 from raftkv.server.embed import MachineLike, machine_factory
-from raftkv.settings import EffectSettings, Settings
+from raftkv.settings import Settings
 from raftkv.testing.conformance_log import START_MS, spec_of
+from raftkv.testing.harness_effects import HarnessEffects
 from raftkv.testing.procedure_host import HarnessHost
 from raftkv.wire.arguments import Argument, encode_arguments
 from raftkv.wire.resp_encode import encode
@@ -69,9 +66,9 @@ class Harness:
         self._time_ms = time_ms
         self._random = Random(seed)
         self._index = 0
-        self._pending_effects: deque[tuple[str, Effect]] = deque()
         make, _ = machine_factory(machine, Settings(), extensions)
         self._machine = make()
+        self._pending_effects = HarnessEffects(self._machine)
         self._every_value = EveryValue()
         with self._every_value.checked():
             self._machine.init()
@@ -130,20 +127,9 @@ class Harness:
         """Run the requested effects in order, and the writes that they return with `raftkv.then`. Stop when none is
         left, or after `limit` effects. Returns how many have run.
 
-        The exception of an effect or its write is raised. A durable effect then stays pending, with the same ID."""
-        for count in range(limit):
-            if not self._pending_effects:
-                return count
-            effect_id, effect = self._pending_effects.popleft()
-            try:
-                returned = run_alone(partial(self._machine.run_effect, effect, effect_id), EffectSettings().timeout_ms)
-                if (argv := write_in(returned, effect)) is not None:
-                    self.call(*argv)
-            except BaseException:
-                if effect.durable:
-                    self._pending_effects.append((effect_id, effect))
-                raise
-        return limit
+        An effect with `max_attempts` is retried without a delay, and then its `on_failure` runs. Any other exception of
+        an effect or its write is raised. A durable effect then stays pending, with the same ID."""
+        return self._pending_effects.run(self.call, limit)
 
     def _expire(self) -> int | None:
         """Apply empty entries while something is due, as the leader does. Return the next deadline."""
@@ -197,7 +183,7 @@ class Harness:
     def _take_results(self, context: Context) -> None:
         self.effects += [_with_models(effect) for _, effect in context.effects]
         for number, (_, effect) in enumerate(context.effects):
-            self._pending_effects.append((f"{context.index}.{context.seed + number}", effect))
+            self._pending_effects.add(f"{context.index}.{context.seed + number}", effect)
         self.messages += [(channel, message) for channel, message, _ in context.published]
         for _, error in context.exceptions:
             raise error

@@ -111,6 +111,7 @@ _COUNTERS: Final = """
     effects_succeeded effects_succeeded_total  Effects that this member has run successfully
     effects_failed effects_failed_total  Attempts to run an effect that raised an exception or timed out
     effects_dropped effects_dropped_total  Non-durable effects that were not run
+    effects_given_up effects_given_up_total  Durable effects that were given up after max_attempts
     partial_writes partial_writes_total  Scripts and transactions that a limit has cut short after a write
     acl_access_denied_auth logins_failed_total  Wrong passwords
     internal_errors internal_errors_total  Unexpected exceptions in raftkv or your code. The log has the details

@@ -2,11 +2,9 @@
 
 import itertools
 import re
-import threading
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
@@ -14,6 +12,7 @@ import pytest
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support.archives import flags, raftkv, restored, wait_written
+from tests.support.effects import call, repeating, wait_empty_outbox
 from tests.support.receiver import Receiver
 from tests.support.releases import use_release
 
@@ -27,37 +26,8 @@ def billing(receiver, unanswered=None):
     return "--machine", BILLING, "--machine-options", options
 
 
-def call(member, *argv):
-    with member.client() as client:
-        return client(*argv)
-
-
-def wait_empty_outbox(status, timeout_s=60):
-    wait_until("the outbox is empty", lambda: status()["outbox"] == 0, timeout_s)
-
-
 def drained(cluster, field):
     return sum(int(each) for member in cluster for each in re.findall(rf"{field}=(\d+)", member.log_text()))
-
-
-@contextmanager
-def repeating(interval_s, *steps):
-    """Call each step at this interval, in a thread of its own."""
-    is_over = threading.Event()
-
-    def repeat(step):
-        while not is_over.wait(interval_s):
-            with suppress(OSError, ReplyError):
-                step()
-
-    with ThreadPoolExecutor(len(steps)) as pool:
-        futures = [pool.submit(repeat, step) for step in steps]
-        try:
-            yield
-        finally:
-            is_over.set()
-    for future in futures:
-        future.result()
 
 
 @pytest.mark.timed

@@ -33,6 +33,7 @@ class Scene:
         machine = SimpleNamespace(run_effect=run)
         desk = SimpleNamespace(
             take_due=self._take,
+            take_discarded=list,
             leading=True,
             leadership=1,
             unrecorded=0,
@@ -331,7 +332,7 @@ async def test_a_stop_waits_for_the_running_and_the_plain_effects(autojump_clock
     scene.desk.leadership += 1
     scene.add("mail", 3, durable=False, is_late=True)
     await take(3)
-    runner.give_up()
+    runner.cancel_all()
     await take(10)
     assert [effect_id for effect_id, well in scene.ended if well] == ["0", "2", "4", "5", "6"]
     assert (runner.stats.dropped, runner.has_plain) == (2, False)
@@ -360,7 +361,7 @@ async def test_each_plain_effect_ends_once_whatever_happens(seed, autojump_clock
         await take(chance.choice([0, 0, 0.2]))
         if step == 50:
             runner.begin_draining()
-    runner.give_up()
+    runner.cancel_all()
     await take(10)
     ended = [(effect_id, well) for effect_id, well in scene.ended if effect_id in plain_ids]
     assert sorted(effect_id for effect_id, _ in ended) == sorted(plain_ids)
@@ -368,3 +369,18 @@ async def test_each_plain_effect_ends_once_whatever_happens(seed, autojump_clock
     assert len(begun) == len(set(begun))
     assert not runner._queues._backlogs
     assert runner.may_hand_over
+
+
+async def test_each_attempt_gets_its_own_arguments(autojump_clock):
+    sent = []
+
+    def run(effect, effect_id):
+        effect.arguments[0]["cents"].append(490)
+        sent.append(sum(effect.arguments[0]["cents"]))
+        if len(sent) < 3:
+            raise OSError
+
+    scene, invoice = Scene(run), {"cents": [1000]}
+    scene.due.append(Due("1", Effect(name="bill", arguments=(invoice,), durable=True)))
+    await scene.execute(within_s=60)
+    assert (sent, invoice) == ([1490] * 3, {"cents": [1000]})

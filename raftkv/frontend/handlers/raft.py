@@ -71,6 +71,7 @@ def status_of(frontend: Frontend) -> Reply:
         b"effects_run": frontend.effects.run,
         b"effects_failed": frontend.effects.failed,
         b"effects_dropped": frontend.effects.dropped,
+        b"effects_given_up": frontend.effects.given_up,
         b"events": [
             {b"age_ms": frontend.now_ms() - event.at_ms, b"name": event.name.encode(), b"text": event.text.encode()}
             for event in frontend.log.recent.all()

@@ -12,6 +12,7 @@ from typing import Final, Protocol
 import msgspec
 
 from raftkv.commands.command import Command
+from raftkv.commands.effect_ids import DISCARDED_MAX
 from raftkv.commands.replies import Reply, printable
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
 from raftkv.group.events import MembersChanged
@@ -97,4 +98,5 @@ def _shown(spec: Command, argv: list[bytes]) -> list[str]:
         args[1:] = [
             rule[:1] + b"(hidden)" if rule.lstrip(b"( ")[:1] in (b">", b"<", b"#", b"!") else rule for rule in args[1:]
         ]
-    return [printable(arg[:ARG_BYTES_MAX]) for arg in args[:ARGS_MAX]]
+    count = DISCARDED_MAX if spec.name == "raft.outbox|discard" else ARGS_MAX
+    return [printable(arg[:ARG_BYTES_MAX]) for arg in args[:count]]

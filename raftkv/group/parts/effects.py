@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
@@ -30,6 +30,8 @@ from raftkv.group.effect_results import EffectResults
 from raftkv.group.part import Applied, Part, ReplicaContext, Tick
 from raftkv.group.request import Request, answer, apart
 from raftkv.group.system.outbox import ids_of_effects
+from raftkv.machine.declared.machine import declared_machine
+from raftkv.machine.effect_copies import with_own_arguments
 from raftkv.machine.interface import Context, Effect
 from raftkv.raft.state import Role
 
@@ -69,7 +71,7 @@ class Effects(Part):
         self._on_done = on_done
         self.results = EffectResults(group, on_done)
         self.has_input = False
-        """Whether something is due, or leadership was lost. `EffectRunner` then has to look."""
+        """Whether something is due or discarded, or leadership was lost. `EffectRunner` then has to look."""
 
         self.leading = False
         self.leadership = 0
@@ -77,7 +79,11 @@ class Effects(Part):
         """
 
         self._outbox = group.state.system_machine.outbox
+        self._may_pass_state = declared_machine(group.state.machine) is None
+        """Whether an argument may be a part of the state, which later entries change."""
+
         self._due: list[Due] = []
+        self._discarded: list[str] = []
         self._queued_ids: deque[str] = deque()
         """The effects of the outbox that this leader has yet to hand out, oldest first."""
 
@@ -147,7 +153,8 @@ class Effects(Part):
                 if effect.durable and self._queued_ids:
                     self._queued_ids.append(effect_id)
                 else:
-                    self._hand_out(Due(effect_id, effect, is_late and not effect.durable))
+                    requested = with_own_arguments(effect) if self._may_pass_state else effect
+                    self._hand_out(Due(effect_id, requested, is_late and not effect.durable))
                 if effect.before_reply and not is_late:
                     awaited.setdefault(position, []).append(effect_id)
         return awaited
@@ -196,6 +203,37 @@ class Effects(Part):
     def unrecorded(self) -> int:
         """How many durable effects were executed and are still in the outbox."""
         return sum(effect_id in self._outbox.waiting for effect_id in self._done)
+
+    # ---- operators
+
+    def pending(self, cursor: str) -> Iterator[tuple[str, Effect]]:
+        """See `Outbox.after`."""
+        return self._outbox.after(cursor)
+
+    def discard(self, effect_ids: list[bytes], on_reply: Callable[[Reply], None]) -> None:
+        """Log the completion of these effects. `on_reply` gets the number that the entry has removed, or an error. It
+        is not called if this leadership ends first."""
+        assert self.leading
+
+        def on_applied(reply: Reply) -> None:
+            if isinstance(reply, list):
+                self._on_discarded([str(each) for each in reply])
+                reply = len(reply)
+            on_reply(reply)
+
+        self.results.add_discard(effect_ids, on_applied)
+
+    def _on_discarded(self, effect_ids: list[str]) -> None:
+        self._due = [due for due in self._due if not due.effect.durable or due.id in self._outbox]
+        self._discarded += effect_ids
+        self.has_input = True
+        for effect_id in effect_ids:
+            self.on_ended(effect_id, False)
+
+    def take_discarded(self) -> list[str]:
+        """The IDs of effects that must not be attempted any more."""
+        discarded, self._discarded = self._discarded, []
+        return discarded
 
     # ---- replies
 

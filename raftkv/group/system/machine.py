@@ -23,7 +23,7 @@ ACL.
     RAFT.USERS ...         new rules for users (`users.py`)
     RAFT.GROUPS ...        a change of the groups (`extension.py`)
     RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
-    RAFT.EFFECTS id ...    these durable effects were executed, and leave the outbox (`parts/effects.py`)
+    RAFT.EFFECTS id ...    these durable effects leave the outbox: executed, given up or discarded (`parts/effects.py`)
     RAFT.THEN id write ... the same for one effect, if the write that it has returned succeeds (`effect_results.py`)
     (an empty batch)       time has passed: expired sessions go
 
@@ -290,8 +290,8 @@ class SystemMachine(SystemState):
         return self.extension.apply(context, position, argv)
 
     def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:
-        self.outbox.remove([effect_id.decode() for effect_id in argv[1:]])
-        return OK
+        """Returns the IDs that it has removed. Only the leader reads them, after a discard."""
+        return [*self.outbox.remove([effect_id.decode() for effect_id in argv[1:]])]
 
     def _record_result(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         effect_id, write = argv[1].decode(), argv[2:]

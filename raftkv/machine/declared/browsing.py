@@ -1,4 +1,5 @@
 """Shows the state of a `Machine` to an operator (RAFT.STATE), with a limit on the work of each call.
+RAFT.OUTBOX LIST has the same pages.
 
 Values become JSON without any code of the user, such as a `__repr__`. A cursor is the encoded last key of a page, so
 the member remembers nothing, and a row that exists throughout appears exactly once.
@@ -9,7 +10,7 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
@@ -20,7 +21,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.machine.declared.decimals import encode
 from raftkv.machine.declared.machine import Machine, executor_of
 from raftkv.machine.declared.pydantic_models import is_model, model_fields
-from raftkv.machine.declared.standard_types import field_names
+from raftkv.machine.declared.standard_types import DEPTH_MAX, field_names
 from raftkv.machine.declared.state import Map
 
 UNITS_MAX: Final = 5000
@@ -51,15 +52,24 @@ class StateBrowser:
         if name not in self._fields:
             raise Refused(Error(f"ERR no such field; the fields are {', '.join(self._fields)}"))
         content = getattr(self._machine, name)
-        rows: list[Reply] = []
-        units, last_key = 0, None
-        for key, value in _items_after(content, cursor) if isinstance(content, Map) else [(None, content)]:
-            if len(rows) == count or units >= UNITS_MAX:
-                return {b"rows": rows, b"cursor": encode(last_key).hex()}
-            row = _Row()
-            rows.append(row.as_json(key, value))
-            units, last_key = units + row.units, key
-        return {b"rows": rows, b"cursor": None}
+        items = _items_after(content, cursor) if isinstance(content, Map) else [(None, content)]
+        return page_of(
+            ({"key": key, "value": value} for key, value in items), count, lambda row: encode(row["key"]).hex()
+        )
+
+
+def page_of(rows: Iterable[dict[str, Any]], count: int, cursor_after: Callable[[dict[str, Any]], str]) -> Reply:
+    """Return up to `count` rows as JSON, and the cursor for the others. Only the end of a row is ever truncated."""
+    shown: list[Reply] = []
+    units = 0
+    last: dict[str, Any] = {}
+    for fields in rows:
+        if len(shown) == count or units >= UNITS_MAX:
+            return {b"rows": shown, b"cursor": cursor_after(last)}
+        row = _Row()
+        shown.append(row.as_json(fields))
+        units, last = units + row.units, fields
+    return {b"rows": shown, b"cursor": None}
 
 
 def _estimated_bytes(content: Map[Any, Any]) -> int:
@@ -83,10 +93,11 @@ def _items_after(content: Map[Any, Any], cursor: bytes) -> Iterator[tuple[Any, A
 class _Row:
     def __init__(self) -> None:
         self.units = 0
+        self._depth = 0
         self._is_truncated = False
 
-    def as_json(self, key: Any, value: Any) -> bytes:
-        row = {"key": self._shown(key), "value": self._shown(value)}
+    def as_json(self, fields: dict[str, Any]) -> bytes:
+        row = {name: self._shown(value) for name, value in fields.items()}
         return msgspec.json.encode(row | {"truncated": True} if self._is_truncated else row)
 
     def _shown(self, value: Any) -> Any:
@@ -95,6 +106,8 @@ class _Row:
             return value.name or value.value
         if isinstance(value, str | bytes):
             return self._text(value)
+        if isinstance(value, msgspec.msgpack.Ext):
+            return self._shown([value.code, bytes(value.data)])
         cls = type(value)
         names = getattr(cls, "_fields", ()) if isinstance(value, tuple) else field_names(cls) or model_fields(cls)
         if names or is_model(cls):
@@ -110,10 +123,13 @@ class _Row:
 
     def _items(self, items: Iterable[Any]) -> Iterator[Any]:
         for each in items:
-            if self.units >= UNITS_MAX:
-                self._is_truncated = True
+            if self.units >= UNITS_MAX or self._depth > DEPTH_MAX:
+                self.units, self._is_truncated = max(self.units, UNITS_MAX), True
                 return
-            yield self._shown(each)
+            self._depth += 1
+            shown = self._shown(each)
+            self._depth -= 1
+            yield shown
 
     def _text(self, value: str | bytes) -> str:
         kept = value[: max(1, UNITS_MAX - self.units) * _CHARACTERS_PER_UNIT]

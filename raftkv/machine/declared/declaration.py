@@ -25,7 +25,7 @@ from raftkv.machine.declared.decorators import (
     declared_migrations,
     marked_methods,
 )
-from raftkv.machine.declared.effects import DeclaredEffect
+from raftkv.machine.declared.effects import DeclaredEffect, warn_of_unsendable_none
 from raftkv.machine.declared.fields import declared_fields
 from raftkv.machine.declared.records import has_models, record_type
 from raftkv.machine.declared.signatures import DeclarationError, Signature
@@ -76,6 +76,7 @@ class Declaration:
         self.effects: dict[str, DeclaredEffect] = {}
         self._methods = marked_methods(cls)
         self._read_methods()
+        self._check_effects()
 
         arguments = [kind for handler in self.handlers.values() for kind in handler.signature.annotations]
         self.has_models = any(map(has_models, [*maps, *arguments]))
@@ -127,6 +128,18 @@ class Declaration:
         self.commands |= table
         self.handlers |= dict.fromkeys(table, handler)
         return spec.name
+
+    def _check_effects(self) -> None:
+        writes = {
+            name: method
+            for name, (mark, method) in self._methods.items()
+            if isinstance(mark, CommandMark) and mark.kind is Kind.WRITE and mark.wait_until is None
+        }
+        for name, effect in self.effects.items():
+            effect.check_options(writes, f"{self._cls.__name__}.{name}")
+        if any(effect.mark.durable for effect in self.effects.values()):
+            for name, method in writes.items():
+                warn_of_unsendable_none(method, f"{self._cls.__name__}.{name}")
 
     def install(self) -> None:
         """Give the class its commands, and replace the methods that have to pass through the executor."""

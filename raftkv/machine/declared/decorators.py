@@ -46,6 +46,9 @@ class EffectMark(msgspec.Struct, frozen=True):
 
     durable: bool
     before_reply: bool
+    timeout_ms: int | None = None
+    max_attempts: int | None = None
+    on_failure: str | None = None
 
 
 class TimerMark(msgspec.Struct, frozen=True):
@@ -124,10 +127,35 @@ def dirty(
 
 
 @overload
-def effect(function: Callable[..., object], /, *, durable: bool = ..., before_reply: bool = ...) -> EffectRequest: ...
+def effect(
+    function: Callable[..., object],
+    /,
+    *,
+    durable: bool = ...,
+    before_reply: bool = ...,
+    timeout_ms: int | None = ...,
+    max_attempts: int | None = ...,
+    on_failure: str | None = ...,
+) -> EffectRequest: ...
 @overload
-def effect(*, durable: bool = ..., before_reply: bool = ...) -> Callable[[Callable[..., object]], EffectRequest]: ...
-def effect(function: Function | None = None, /, *, durable: bool = False, before_reply: bool = False) -> Any:
+def effect(
+    *,
+    durable: bool = ...,
+    before_reply: bool = ...,
+    timeout_ms: int | None = ...,
+    max_attempts: int | None = ...,
+    on_failure: str | None = ...,
+) -> Callable[[Callable[..., object]], EffectRequest]: ...
+def effect(
+    function: Function | None = None,
+    /,
+    *,
+    durable: bool = False,
+    before_reply: bool = False,
+    timeout_ms: int | None = None,
+    max_attempts: int | None = None,
+    on_failure: str | None = None,
+) -> Any:
     """Declare a side effect, such as sending an email.
 
     If a write handler calls the method, it only requests the effect. The leader runs the method after the entry is
@@ -137,8 +165,12 @@ def effect(function: Function | None = None, /, *, durable: bool = False, before
 
     durable: the effect runs at least once, even if the leader dies. Otherwise it runs at most once.
     before_reply: the client's reply waits until the effect finishes.
+    timeout_ms: cancels an attempt of an async method after this time, instead of `effects.timeout_ms`.
+    max_attempts: a durable effect is given up after this many exceptions or timeouts at one leader. None: never.
+    on_failure: the name of a `@write` method that runs when the effect is given up. It takes any of the effect's
+        parameters by name, and may take `error: str`, the class name of the last exception.
     """
-    return marking(function, EffectMark(durable, before_reply))
+    return marking(function, EffectMark(durable, before_reply, timeout_ms, max_attempts, on_failure))
 
 
 def migrate(*, version: int) -> Callable[[Function], Function]:

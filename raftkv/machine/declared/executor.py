@@ -286,17 +286,20 @@ class MachineExecutor:
         return self.declaration.effects.get(self.stored_form.attributes.get(effect.name, effect.name))
 
     def run_effect(self, machine: Any, effect: Effect, effect_id: str) -> Any:
-        form = self.stored_form
-        if effect.durable and effect.name in form.removed:
+        if effect.durable and effect.name in self.stored_form.removed:
             return None
         declared = self.declared_effect(effect)
         if declared is None:
             owner = type(machine).__name__
             raise LookupError(f"{owner} has no effect {effect.name!r}; an older version of the class may have had it")
-        arguments = effect.arguments
-        if effect.durable:
-            arguments = declared.parameters.as_annotated(form.loaded_arguments(effect.name, arguments))
+        arguments = self.arguments_of(effect, declared)
         return declared.method(machine, *arguments, **({"effect_id": effect_id} if declared.wants_id else {}))
+
+    def arguments_of(self, effect: Effect, declared: DeclaredEffect) -> tuple[Any, ...]:
+        """Return the arguments as the method gets them."""
+        if not effect.durable:
+            return effect.arguments
+        return declared.parameters.as_annotated(self.stored_form.loaded_arguments(effect.name, effect.arguments))
 
     # ---- blocking commands (`blocking.py`)
 

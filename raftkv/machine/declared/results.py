@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import dataclass
+from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, unknown_command, wrong_arity
@@ -12,6 +14,23 @@ from raftkv.machine.declared.machine import Machine, declared_machine
 from raftkv.machine.declared.signatures import SIGNATURE
 from raftkv.machine.declared.typed_calls import P, TypedCall
 from raftkv.machine.interface import Effect, StateMachine
+
+RETURN_THE_RESULT: Final = "The effect has called raftkv.then, but nothing was recorded. Return the value of one call"
+
+
+class ResultNotRecorded(Exception):
+    """The write that an effect has returned was refused, or has raised an exception."""
+
+
+class ThenWatch:
+    """Tells whether the present task, or code that it has offloaded, calls `then` from now on."""
+
+    def __init__(self) -> None:
+        self.was_called = False
+        _watch.set(self)
+
+
+_watch: Final = ContextVar[ThenWatch | None]("raftkv.then", default=None)
 
 
 @dataclass(frozen=True)
@@ -35,6 +54,8 @@ def then(command: Callable[P, object], /, *arguments: P.args, **options: P.kwarg
     argv = TypedCall(command.__func__, arguments, options).argv
     if refusal := result_refusal(command.__self__, argv):
         raise TypeError(refusal.text.removeprefix("ERR "))
+    if (watch := _watch.get()) is not None:
+        watch.was_called = True
     return Then(argv)
 
 

@@ -77,7 +77,7 @@ class Signature:
                 raise DeclarationError(
                     f"{where}: {parameter.name!r} has no type: annotate it, such as {parameter.name}: str"
                 )
-            kind = _without_none(kinds[parameter.name])
+            kind = without_none(kinds[parameter.name])
             try:
                 signature.argument_types[parameter.name] = argument_type(kind)
             except (NameError, TypeError) as error:
@@ -226,7 +226,7 @@ def is_flag(option: inspect.Parameter, kind: Any) -> bool:
     return kind is bool and option.default is False
 
 
-def _without_none(kind: Any) -> Any:
+def without_none(kind: Any) -> Any:
     """Return T for ``T | None``."""
     if is_union(kind):
         others = [part for part in typing.get_args(kind) if part is not type(None)]
