@@ -1,9 +1,11 @@
 """The order service ends every order, and keeps its stock and the provider's balance right."""
 
+import shutil
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from random import Random
 
 import pytest
@@ -13,8 +15,10 @@ from examples.orders.shop import Shop
 from raftkv.errors import CommandError
 from raftkv.testing import Harness
 from raftkv.testing.conformance import check
+from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.support.archives import raftkv
+from tests.support.releases import LAST_RELEASE, use_release
 
 STOCK = 100_000
 
@@ -72,6 +76,21 @@ def place(cluster, number):
     wait_until("the order is placed", attempt)
 
 
+def check_orders(cluster, count, account):
+    leader = cluster.wait_leader()
+    wait_until("all effects are done", lambda: leader.status()["outbox"] == 0)
+    with leader.client() as client:
+        client.send_all(("ORDER.STATUS", number) for number in range(1, count + 1))
+        statuses = {number: client.receive().decode() for number in range(1, count + 1)}
+        stock = client("STOCK.AVAILABLE", "tea")
+    raftkv("member", "verify", "--at", f":{leader.port}")
+    print(Counter(statuses.values()))
+    paid = [number for number, status in statuses.items() if status == "paid"]
+    assert set(statuses.values()) - {"expired"} == {"paid", "declined", "refunded"}
+    assert stock == STOCK - sum(1 + number % 3 for number in paid)
+    assert account.cents == sum(paid)
+
+
 @pytest.mark.processes
 @pytest.mark.long
 @pytest.mark.parametrize(("rounds", "per_fault"), [(1, 60), pytest.param(5, 250, marks=pytest.mark.deep)])
@@ -105,15 +124,30 @@ def test_orders_under_kills_partitions_stops_and_outages(tmp_path, rounds, per_f
                 each.result()
             repair()
             cluster.wait_linked()
-        leader = cluster.wait_leader()
-        wait_until("all effects are done", lambda: leader.status()["outbox"] == 0)
-        with leader.client() as client:
-            client.send_all(("ORDER.STATUS", number) for number in range(1, count + 1))
-            statuses = {number: client.receive().decode() for number in range(1, count + 1)}
-            stock = client("STOCK.AVAILABLE", "tea")
-        raftkv("member", "verify", "--at", f":{leader.port}")
-    print(Counter(statuses.values()))
-    paid = [number for number, status in statuses.items() if status == "paid"]
-    assert set(statuses.values()) - {"expired"} == {"paid", "declined", "refunded"}
-    assert stock == STOCK - sum(1 + number % 3 for number in paid)
-    assert account.cents == sum(paid)
+        check_orders(cluster, count, account)
+
+
+@pytest.mark.processes
+@pytest.mark.long
+@pytest.mark.deep
+def test_orders_under_a_leader_of_the_last_release_and_of_this_one(tmp_path):
+    """Both run the example of that release, because it cannot import a newer one."""
+    [port], account, release = free_ports(1), Account(), check_out(LAST_RELEASE)
+    shutil.copy(release / "examples/orders/shop.py", tmp_path)
+    cluster = Cluster(tmp_path, 3, "--machine", "shop:Shop", "--machine-options", f"provider=127.0.0.1:{port}")
+    for member in cluster:
+        member.env["PYTHONPATH"] = str(tmp_path)
+        use_release(member, release)
+    old, new, _ = cluster
+    with serving(port, account), cluster, ThreadPoolExecutor(30) as clients:
+        with cluster.wait_leader().client() as client:
+            client("STOCK.ADD", "tea", STOCK)
+        new.kill()
+        use_release(new, None)
+        new.start()
+        cluster.wait_linked()
+        for turn, leader in enumerate([old, new, old, new]):
+            raftkv("transfer", leader.id, "--at", f":{leader.port}")
+            list(clients.map(partial(place, cluster), range(250 * turn + 1, 250 * turn + 251)))
+            raftkv("member", "verify", "--at", f":{leader.port}")
+        check_orders(cluster, 1000, account)
