@@ -16,6 +16,7 @@ PROBLEM_OF = {
     "archive_failed": "archive_failing",
     "archive_has_gap": "archive_gap",
     "data_differs": "history_differs",
+    "effect_failed": "effect_stuck",
     "log_not_repaired": "log_damaged",
     "scrub_found_damage": "disk_damaged",
     "state_differs": "diverged",
@@ -24,8 +25,8 @@ PROBLEM_OF = {
 }
 """Log event -> its problem, if that has another name."""
 
-MOMENTARY = {"client_failed", "http_failed", "machine_raised", "member_failed", "read_interrupted"}
-"""One request or incarnation has failed, and the next one may succeed."""
+MOMENTARY = {"client_failed", "effect_given_up", "http_failed", "machine_raised", "member_failed", "read_interrupted"}
+"""One request, effect or incarnation has failed, and the next one may succeed."""
 
 
 def test_each_logged_error_is_a_problem_or_momentary():
