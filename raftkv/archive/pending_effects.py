@@ -6,7 +6,6 @@ an error. For swapped parameters or another unit, the user gets a list of what e
 
 from __future__ import annotations
 
-import inspect
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -46,7 +45,7 @@ class PendingEffects:
 
 def _parameter_labels(effect: DeclaredEffect) -> dict[int, str]:
     """Return position -> the name and annotation of the parameter that takes it."""
-    _, *parameters = inspect.signature(effect.method).parameters.values()
+    _, *parameters = effect.signature.parameters.values()
     labels = {}
     for position, each in enumerate(parameters):
         if each.kind in (each.POSITIONAL_ONLY, each.POSITIONAL_OR_KEYWORD):
@@ -67,11 +66,10 @@ def _stored_types(calls: list[Effect], labels: Mapping[int, str]) -> str:
 
 
 def _wrong_numbers(effect: DeclaredEffect, calls: list[Effect]) -> Iterator[str]:
-    signature = inspect.signature(effect.method)
     keywords = {"effect_id": ""} if effect.wants_id else {}
     for length, count in sorted(Counter(len(call.arguments) for call in calls).items()):
         try:
-            signature.bind("self", *range(length), **keywords)
+            effect.signature.bind("self", *range(length), **keywords)
         except TypeError as error:
             yield (
                 f"{counted(count, 'pending call', grouped=True)} of {effect.name} with {counted(length, 'argument')}"

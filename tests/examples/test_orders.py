@@ -1,11 +1,12 @@
 """The order service ends every order, and keeps its stock and the provider's balance right."""
 
-import shutil
+import subprocess
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -18,7 +19,7 @@ from raftkv.testing.conformance import check
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.support.archives import raftkv
-from tests.support.releases import LAST_RELEASE, use_release
+from tests.support.releases import LAST_RELEASE, RELEASES, use_release
 
 STOCK = 100_000
 
@@ -133,7 +134,8 @@ def test_orders_under_kills_partitions_stops_and_outages(tmp_path, rounds, per_f
 def test_orders_under_a_leader_of_the_last_release_and_of_this_one(tmp_path):
     """Both run the example of that release, because it cannot import a newer one."""
     [port], account, release = free_ports(1), Account(), check_out(LAST_RELEASE)
-    shutil.copy(release / "examples/orders/shop.py", tmp_path)
+    show = ["git", "-C", Path(__file__).parent, "show", f"{RELEASES[LAST_RELEASE].commit}:examples/orders/shop.py"]
+    (tmp_path / "shop.py").write_bytes(subprocess.check_output(show))
     cluster = Cluster(tmp_path, 3, "--machine", "shop:Shop", "--machine-options", f"provider=127.0.0.1:{port}")
     for member in cluster:
         member.env["PYTHONPATH"] = str(tmp_path)

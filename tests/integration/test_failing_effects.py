@@ -139,19 +139,22 @@ def test_many_effects_for_a_closed_port_are_given_up_without_an_election(tmp_pat
 def test_failing_calls_cause_no_election_beside_busy_processes(tmp_path):
     with Cluster(tmp_path, 3, *COURIER) as cluster, ExitStack() as stack:
         leader, url = cluster.wait_leader(), Receiver().url
-        term, end_s = leader.status()["term"], time.monotonic() + 180
+        follower, term, end_s = follower_of(cluster), leader.status()["term"], time.monotonic() + 180
         for _ in range(5):
-            stack.callback(stack.enter_context(subprocess.Popen([sys.executable, "-c", "while True: pass"])).kill)
+            # Linux may share the CPU between sessions, and each member has its own.
+            busy = subprocess.Popen([sys.executable, "-c", "while True: pass"], start_new_session=True)
+            stack.callback(stack.enter_context(busy).kill)
 
         def fill_outbox():
             if leader.status()["outbox"] < 20_000:
                 call(leader, "SEND", url, call(leader, "COUNT"), 200)
 
         with timing_reads(leader, "COUNT"), repeating(0.05, fill_outbox):
-            wait_until("the time is over", lambda: time.monotonic() > end_s, 200)
+            wait_until("the time is over", lambda: time.monotonic() > end_s or follower.status()["term"] > term, 200)
         status = leader.status()
         print(f"{status['effects_failed']} attempts have failed")
-        assert (status["term"], status["effects_given_up"] > 0) == (term, True)
+        assert follower.status()["term"] == term
+        assert status["effects_failed"] > 1000
 
 
 @pytest.mark.long

@@ -19,10 +19,7 @@ from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_ari
 from raftkv.machine.declared.blocking import ConditionWaiting
 from raftkv.machine.declared.decimals import encode, in_default_context
 from raftkv.machine.declared.declaration import SYSTEM_WRITE, Declaration, MethodHandler
-from raftkv.machine.declared.decorators import (
-    TimerMark,
-    marked_methods,
-)
+from raftkv.machine.declared.decorators import TimerMark, marked_methods
 from raftkv.machine.declared.dependencies import Dependencies
 from raftkv.machine.declared.effects import DeclaredEffect
 from raftkv.machine.declared.mutable_values import detached

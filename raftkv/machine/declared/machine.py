@@ -44,9 +44,7 @@ from raftkv.commands.command import Command
 from raftkv.commands.replies import Reply
 from raftkv.machine.declared import snapshots
 from raftkv.machine.declared.declaration import Declaration
-from raftkv.machine.declared.decorators import (
-    marked_methods,
-)
+from raftkv.machine.declared.decorators import marked_methods
 from raftkv.machine.declared.executor import DecimalExecutor, MachineExecutor
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
