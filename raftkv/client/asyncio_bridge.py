@@ -18,7 +18,7 @@ from typing import Any, TypeVar, cast
 
 import trio
 
-from raftkv.client.trio_thread import TrioThread
+from raftkv.client.trio_thread import ThreadCall, TrioThread
 from raftkv.errors import NotDone
 
 T = TypeVar("T")
@@ -45,11 +45,60 @@ def bridged(method: Method) -> Method:
         if thread is None or thread is threading.current_thread():
             return await method(self, *arguments, **options)
         loop = asyncio.get_running_loop()  # without asyncio, this raises before anything is executed
-        future, cancel = thread.submit(partial(method, self, *arguments, **options))
-        await _wait(loop, future, cancel)
-        return future.result()
+        thread_call = thread.prepare(partial(method, self, *arguments, **options))
+        batch = _unsubmitted.get((loop, thread)) or _Batch(loop, thread)
+        await _wait_for_event(batch.add(thread_call), partial(thread.cancel_call, thread_call))
+        return thread_call.future.result()
 
     return cast(Method, call)
+
+
+class _Batch:
+    """The calls that begin in one round of an asyncio loop. They cross to the thread together, and those that end
+    together return together. Waking the other thread for each would let it run at once, and send each on its own."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, thread: TrioThread[Any]) -> None:
+        self._loop = loop
+        self._thread = thread
+        self._calls: list[ThreadCall[Any]] = []
+        self._pending = 0
+        self._ended: list[asyncio.Event] = []
+        _unsubmitted[loop, thread] = self
+        loop.call_soon(self._submit)
+
+    def add(self, call: ThreadCall[Any]) -> asyncio.Event:
+        """Return an event that is set when the call has ended."""
+        done = asyncio.Event()
+        call.future.add_done_callback(lambda _: self._on_ended(done))
+        self._calls.append(call)
+        self._pending += 1
+        return done
+
+    def _submit(self) -> None:
+        del _unsubmitted[self._loop, self._thread]
+        calls, self._calls = self._calls, []  # each call refers to this batch
+        self._thread.submit(calls)
+
+    def _on_ended(self, done: asyncio.Event) -> None:
+        self._ended.append(done)
+        self._pending -= 1
+        if not self._pending:
+            self._wake_callers()
+        elif len(self._ended) == 1:
+            self._thread.after_round(self._wake_callers)
+
+    def _wake_callers(self) -> None:
+        ended, self._ended = self._ended, []
+
+        def set_all() -> None:
+            for done in ended:
+                done.set()
+
+        if ended:
+            _call_in(self._loop, set_all)
+
+
+_unsubmitted: dict[tuple[asyncio.AbstractEventLoop, TrioThread[Any]], _Batch] = {}
 
 
 class _Running(AbstractAsyncContextManager[T]):
@@ -97,9 +146,13 @@ def _expire(body: asyncio.Timeout) -> None:
 
 
 async def _wait(loop: asyncio.AbstractEventLoop, future: Future[Any], cancel: Callable[[], None]) -> None:
-    """Wait until `future` is done. A cancellation calls `cancel`, and is raised afterwards."""
     done = asyncio.Event()
     _when_done(loop, future, done.set)
+    await _wait_for_event(done, cancel)
+
+
+async def _wait_for_event(done: asyncio.Event, cancel: Callable[[], None]) -> None:
+    """A cancellation calls `cancel`, and is raised once `done` is set."""
     cancellation = None
     while not done.is_set():
         try:
@@ -112,8 +165,9 @@ async def _wait(loop: asyncio.AbstractEventLoop, future: Future[Any], cancel: Ca
 
 
 def _when_done(loop: asyncio.AbstractEventLoop, future: Future[Any], callback: Callable[[], None]) -> None:
-    def schedule(_: object) -> None:
-        with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(callback)
+    future.add_done_callback(lambda _: _call_in(loop, callback))
 
-    future.add_done_callback(schedule)
+
+def _call_in(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
+    with suppress(RuntimeError):  # the loop is closed
+        loop.call_soon_threadsafe(callback)

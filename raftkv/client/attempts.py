@@ -64,6 +64,16 @@ class PendingCommand:
         session, number = self._numbered
         return ("RAFT.ONCE", session.id, number, *self.args)
 
+    @property
+    def is_repeatable(self) -> bool:
+        """Whether it is sent again if it gets no answer."""
+        return self.only_reads or self._numbered is not None
+
+    @property
+    def was_served(self) -> bool:
+        """Whether it has a reply, or an error of its own."""
+        return self.is_settled and not isinstance(self.outcome, (NotDone, OutcomeUnknown))
+
     def set_flags(self, flags: Container[bytes]) -> None:
         """Take the command's flags from the members' command table. A command with neither flag is not repeated, and
         not numbered. Raises ValueError for a command that would disturb other tasks."""

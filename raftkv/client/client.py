@@ -1,6 +1,7 @@
 """The client library: it finds the leader, and repeats what may safely be repeated.
 
-`attempts.py` decides what is repeated. `connection.py` and `protocol.py` carry commands to one member.
+`attempts.py` decides what is repeated. `pool.py` connects to the leader, and `leader_monitor.py` notices when it has
+been replaced. `connection.py` and `protocol.py` carry commands to one member.
 """
 
 from __future__ import annotations
@@ -16,26 +17,19 @@ import trio
 
 from raftkv.client.asyncio_bridge import bridged, on_any_loop
 from raftkv.client.attempts import PendingCommand
-from raftkv.client.connection import Connection, background_tasks, open_connection
+from raftkv.client.connection import Connection, background_tasks
 from raftkv.client.dedicated import DedicatedConnection
-from raftkv.client.protocol import Command, Lost, Moved, NotSent, complete_address, hello
+from raftkv.client.leader_monitor import LeaderMonitor
+from raftkv.client.pool import LEADER_REPLACED, ClientOptions, ConnectionPool, closed_error
+from raftkv.client.protocol import Command, Lost, Moved, NotSent
 from raftkv.client.session import NUMBERS_MAX, OnceSession
-from raftkv.client.status import read_status
 from raftkv.client.tls import make_context
 from raftkv.client.trio_thread import current_trio_thread
-from raftkv.errors import CommandError, NoLeaderFound, NotDone, OutcomeUnknown, ProtocolError, RaftkvError
+from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, TypedCall
-from raftkv.net.dialling import time_limit
 from raftkv.wire.arguments import Argument
 
 THREAD_NAME = "raftkv-client"
-
-CONNECT_S_MAX = 2.0
-"""For connecting and logging in, without the look-up of the name. Then the next member is tried."""
-
-LOOK_FOR_LEADER_S = 1.0
-CHECK_LEADER_S = 10.0
-"""How often to ask where the leader is: while connected to another member, and while connected to the leader."""
 
 CLOSE_S_MAX = 1.0
 PAUSE_MS_MIN, PAUSE_MS_MAX = 10, 500
@@ -49,22 +43,7 @@ UNKNOWN_COMMAND = frozenset({b"write"})
 """The flags of a command that the members did not have when we asked. Newer members may have it: take no risk."""
 
 
-@dataclass(frozen=True)
-class ClientOptions:
-    """See `connect`."""
-
-    password: str | None
-    user: str
-    tls: ssl.SSLContext | None
-    db: int
-    pool_size: int
-    requests_max: int
-    retry_for_ms: int
-    silence_ms_max: int
-    exactly_once: bool
-
-
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Call:
     """The state of one `call` or `call_many` across its attempts.
 
@@ -98,6 +77,9 @@ class Client:
     **Retries.** The client retries unanswered reads, and commands that were definitely not executed. It retries an
     unanswered write only with `exactly_once`, which adds a sequence number so that the retry gets the original reply.
 
+    **Failover.** If the leader hangs or is partitioned, new calls and those that can be retried move to its successor
+    soon after the election. Any other call that was sent waits for its reply, until `silence_ms_max` has passed.
+
     **Stale reads.** GET is linearizable. For a faster but possibly stale read, use ``call("DIRTYGET", key)``. Add
     ``"MAXLAG", 500`` to bound the staleness to 500 ms.
 
@@ -109,34 +91,23 @@ class Client:
     """
 
     def __init__(self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions) -> None:
-        self._addresses = [complete_address(address) for address in addresses]
         self._thread = current_trio_thread()
         self._nursery = nursery
         self._options = options
-        self._is_closed = False
-        self._pool: list[Connection] = []
-        self._dedicated: list[DedicatedConnection] = []
-        self._idle_dedicated: list[DedicatedConnection] = []
-        self._connecting = trio.Lock()
-        self._leader = ""
-        self._next_look_s = 0.0
-        """When to ask again where the leader is."""
-
-        self._flags: dict[bytes, frozenset[bytes]] = {}
-        """The members' command table: name -> flags."""
-
+        self._pool = ConnectionPool(addresses, nursery, options)
+        self._monitor = LeaderMonitor(self._pool, nursery)
         self._session: OnceSession | None = None
         self._opening_session = trio.Lock()
 
     @property
     def addresses(self) -> tuple[str, ...]:
         """The client addresses of all members discovered so far."""
-        return tuple(self._addresses)
+        return tuple(self._pool.addresses)
 
     @property
     def leader(self) -> str:
         """The client address of the last known leader, or an empty string."""
-        return self._leader
+        return self._pool.leader
 
     async def call(self, *args: Argument) -> Any:
         """Execute one command, and return its reply: ``await client.call("SET", "greeting", "hello")``.
@@ -188,13 +159,14 @@ class Client:
         """Repeat attempts until all outcomes are settled."""
         pause_ms = PAUSE_MS_MIN
         call = _Call()
+        self._monitor.on_call_begun(call)
         try:
             await self._attempt(call, commands)
             while waiting := [command for command in commands if not command.is_settled]:
                 now_s = trio.current_time()
                 if call.give_up_s is None:  # the attempt may have been long, so the time counts from its end
                     call.give_up_s = now_s + self._options.retry_for_ms / 1000
-                if self._is_closed or now_s >= call.give_up_s:
+                if self._pool.is_closed or now_s >= call.give_up_s:
                     for command in waiting:
                         command.give_up()
                     return
@@ -202,25 +174,27 @@ class Client:
                 pause_ms = min(2 * pause_ms, PAUSE_MS_MAX)
                 await self._attempt(call, [command for command in waiting if command.has_timed_out] or waiting)
         finally:
+            self._monitor.on_call_ended(call, was_served=all(command.was_served for command in commands))
             for command in commands:
                 command.give_number_back()
             if call.dedicated is not None:
-                self._idle_dedicated.append(call.dedicated)
+                self._pool.idle_dedicated.append(call.dedicated)
 
     async def _attempt(self, call: _Call, commands: list[PendingCommand]) -> None:
         """Send the commands once, and tell each one how that ended."""
         try:
-            connection = await self._connection()
+            connection = await self._pool.connection()
             await self._prepare(call, commands)
             if call.dedicated is None:
-                replies = await connection.ask([command.request for command in commands])
+                requests = [command.request for command in commands]
+                replies = await connection.ask(requests, is_repeatable=_are_repeatable(commands))
             else:
-                replies = await self._ask_blocking(call, connection.address, commands)
+                replies = await self._ask_blocking(call, connection, commands)
         except Lost as lost:
             replies = lost.replies
             for command in commands[len(replies) :]:
                 command.on_no_answer(lost)
-            self._forget_leader()
+            self._pool.on_failure(connection)
         except NotDone as error:
             for command in commands:
                 command.on_not_sent(error)
@@ -232,10 +206,12 @@ class Client:
         for command, reply in zip(commands, replies, strict=False):
             command.on_reply(reply)
             if isinstance(reply, Moved):
-                self._forget_leader()
+                self._pool.on_failure(connection)
 
-    async def _ask_blocking(self, call: _Call, address: str, commands: list[PendingCommand]) -> list[Any]:
+    async def _ask_blocking(self, call: _Call, connection: Connection, commands: list[PendingCommand]) -> list[Any]:
         assert call.dedicated is not None
+        if connection.is_abandoned:  # while the call was opening its session
+            raise NotSent(connection.address, LEADER_REPLACED)
         requests = [command.request for command in commands]
         may_block = not commands[0].has_timed_out
         began_s = trio.current_time()
@@ -245,12 +221,14 @@ class Client:
                 call.give_up_s = None
 
         try:
-            replies = await call.dedicated.ask(address, requests, may_block=may_block)
+            replies = await call.dedicated.ask(
+                connection.address, requests, may_block=may_block, is_repeatable=_are_repeatable(commands)
+            )
         except Lost:
             restart_retries()
             raise
         except NotSent:
-            self._forget_leader()
+            self._pool.on_failure(connection)
             raise
         if not any(isinstance(reply, NotDone) for reply in replies):
             restart_retries()
@@ -259,9 +237,9 @@ class Client:
     async def _prepare(self, call: _Call, commands: list[PendingCommand]) -> None:
         """Find out which commands write or block. With `exactly_once`, give numbers to the writes."""
         for command in commands:
-            command.set_flags(self._flags.get(command.name, UNKNOWN_COMMAND))
+            command.set_flags(self._pool.flags.get(command.name, UNKNOWN_COMMAND))
             if command.may_block and call.dedicated is None:
-                call.dedicated = self._take_dedicated()
+                call.dedicated = self._pool.take_dedicated()
         unnumbered = [command for command in commands if command.needs_number] if self._options.exactly_once else []
         if unnumbered:
             session = await self._open_session(call.dedicated)
@@ -269,139 +247,23 @@ class Client:
             for command, number in zip(unnumbered, numbers, strict=True):
                 command.set_number(session, number)
 
-    # ---- connections
-
-    async def _connection(self) -> Connection:
-        """A connection, to the leader if possible. Raises NotDone if no member can be reached, and CommandError if they
-        refuse this client."""
-        async with self._connecting:
-            if self._is_closed:
-                raise closed_error()
-            self._pool = [connection for connection in self._pool if not connection.is_closed]
-            if len(self._pool) < self._options.pool_size:
-                await self._add_connection()
-            if trio.current_time() >= self._next_look_s:
-                await self._look_for_leader(self._pool[0])
-            return min(self._pool, key=lambda connection: connection.load)
-
-    def _take_dedicated(self) -> DedicatedConnection:
-        if self._idle_dedicated:
-            return self._idle_dedicated.pop()
-        self._dedicated.append(DedicatedConnection(self._open, self._options.tls, self._options.silence_ms_max))
-        return self._dedicated[-1]
-
-    async def _add_connection(self) -> None:
-        candidates = [self._leader] if self._leader else []
-        if not self._pool:
-            candidates += random.sample(self._addresses, len(self._addresses))
-        failures: list[RaftkvError] = []
-        for address in dict.fromkeys(candidates):
-            try:
-                self._pool.append(await self._open(address))
-            except (NotDone, CommandError) as error:
-                failures.append(error)
-                if address == self._leader:
-                    self._forget_leader()
-            else:
-                return
-        if not self._pool:
-            refusals = [failure for failure in failures if isinstance(failure, CommandError)]
-            raise refusals[0] if refusals else NoLeaderFound(f"no member could be reached: {failures[-1]}")
-
-    async def _open(self, address: str) -> Connection:
-        """Connect and log in. Raises NotDone, CommandError."""
-        with suppress(trio.TooSlowError), time_limit(CONNECT_S_MAX, "no login"):
-            connection = await open_connection(
-                address,
-                tls=self._options.tls,
-                silence_ms_max=self._options.silence_ms_max,
-                calls_max=self._options.requests_max,
-            )
-            if self._is_closed:
-                connection.close("the client is closed")
-                raise closed_error()
-            self._nursery.start_soon(connection.run)
-            try:
-                await self._log_in(connection)
-                if self._is_closed:
-                    raise closed_error()
-            except BaseException:
-                connection.close("logging in failed")
-                raise
-            return connection
-        raise NotSent(address, f"did not let us in for {CONNECT_S_MAX:g} s")
-
-    async def _log_in(self, connection: Connection) -> None:
-        login: list[Command] = [hello(self._options.password, self._options.user)]
-        if self._options.db:
-            login.append(("SELECT", self._options.db))
-        if not self._flags:
-            login.append(("COMMAND",))
-        lost: Lost | None = None
-        try:
-            replies = await connection.ask(login)
-        except Lost as error:
-            lost, replies = error, error.replies
-        for reply in replies:
-            if isinstance(reply, CommandError):
-                raise CommandError(f"{reply} (said {connection.address})")
-            if isinstance(reply, RaftkvError):
-                raise NotDone(f"{connection.address}: {reply}")
-        if lost is not None:
-            raise NotSent(connection.address, lost.reason)
-        if not self._flags:
-            self._flags = {spec[0]: frozenset(spec[2]) for spec in replies[-1]}
-
-    def _forget_leader(self) -> None:
-        self._leader, self._next_look_s = "", 0.0
-
-    async def _look_for_leader(self, connection: Connection) -> None:
-        """Ask a member where the leader is, and go there."""
-        began_s = trio.current_time()
-        self._next_look_s = began_s + LOOK_FOR_LEADER_S
-        try:
-            [reply] = await connection.ask([("RAFT.STATUS",)])
-            status = read_status(reply)
-        except (NotSent, Lost, ProtocolError):
-            return  # the member does not say, perhaps because it is just starting
-        leader = status.leader_address or ""
-        known = [*status.client_addresses, leader]
-        self._addresses += [address for address in dict.fromkeys(known) if address and address not in self._addresses]
-        if leader:
-            await self._go_to(leader, connection)
-        # A leader that this machine cannot reach costs a time-out. So look again after ten times as long.
-        now_s = trio.current_time()
-        pause_s = CHECK_LEADER_S if leader and leader == self._leader else LOOK_FOR_LEADER_S
-        self._next_look_s = now_s + max(pause_s, 10 * (now_s - began_s))
-
-    async def _go_to(self, leader: str, connection: Connection) -> None:
-        """Use only connections to `leader` from now on. Calls in flight on the other ones still get their replies."""
-        if connection.address != leader:
-            try:
-                there = await self._open(leader)
-            except (NotDone, CommandError):
-                return  # the members that can be reached carry our commands to the leader
-            others, self._pool = self._pool, [there]
-            for other in others:
-                other.retire()
-        self._leader = leader
-
     # ---- exactly once
 
     async def _open_session(self, dedicated: DedicatedConnection | None) -> OnceSession:
         if dedicated is not None:
             dedicated.session = await self._same_or_new(dedicated.session)
             return dedicated.session
-        async with self._opening_session:
-            self._session = await self._same_or_new(self._session)
-            return self._session
+        if self._session is None or self._session.has_ended:
+            async with self._opening_session:
+                self._session = await self._same_or_new(self._session)
+        return self._session
 
     async def _same_or_new(self, session: OnceSession | None) -> OnceSession:
         if session is None or session.has_ended:
-            session = await OnceSession.open(await self._connection())
-            if self._is_closed:
+            session = await OnceSession.open(await self._pool.connection())
+            if self._pool.is_closed:
                 raise closed_error()
-            self._nursery.start_soon(session.keep_open, self._connection)
+            self._nursery.start_soon(session.keep_open, self._pool.connection)
         return session
 
     async def close(self) -> None:
@@ -412,22 +274,18 @@ class Client:
     @bridged
     async def _close(self) -> None:
         # The sessions of blocked calls are left to expire. Closing one would make its call open another.
-        sessions = [self._session, *(dedicated.session for dedicated in self._idle_dedicated)]
+        sessions = [self._session, *(dedicated.session for dedicated in self._pool.idle_dedicated)]
         if open_sessions := [session for session in sessions if session is not None and not session.has_ended]:
             with trio.move_on_after(CLOSE_S_MAX) as scope:
                 scope.shield = True  # here, and not in a scope within: that one would ignore this time limit
                 with suppress(RaftkvError):  # the members end the session when it expires
                     for session in open_sessions:
-                        await session.close(await self._connection())
-        self._is_closed = True
-        for connection in self._pool:
-            connection.close("the client is closed")
-        for dedicated in self._dedicated:
-            dedicated.close("the client is closed")
+                        await session.close(await self._pool.connection())
+        self._pool.close()
 
 
-def closed_error() -> NotDone:
-    return NotDone("the client is closed")
+def _are_repeatable(commands: list[PendingCommand]) -> bool:
+    return all(command.is_repeatable for command in commands)
 
 
 @asynccontextmanager

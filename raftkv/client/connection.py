@@ -56,18 +56,22 @@ class Connection:
         return bool(self._protocol.closed)
 
     @property
+    def is_abandoned(self) -> bool:
+        return bool(self._protocol.abandoned)
+
+    @property
     def load(self) -> int:
         """How many calls wait for replies."""
         return self._protocol.load
 
-    async def ask(self, commands: Sequence[Command]) -> list[Any]:
+    async def ask(self, commands: Sequence[Command], *, is_repeatable: bool = True) -> list[Any]:
         """Send commands together. Returns their replies; an error reply is an exception in its place.
 
-        Raises NotSent, Lost.
+        `is_repeatable`: `abandon` may end the wait. Raises NotSent, Lost.
         """
         async with self._room:
             done = trio.Event()
-            pipeline = self._protocol.send(commands, done.set)
+            pipeline = self._protocol.send(commands, done.set, is_repeatable=is_repeatable)
             if self.load == 1:
                 self._restart_patience()
             self._has_output.set()
@@ -143,8 +147,14 @@ class Connection:
     def retire(self) -> None:
         """Close the connection as soon as all calls in flight have their replies."""
         self._is_retired = True
-        if not self.load:
+        if not self._protocol.is_awaited:
             self.close("is not used any more")
+
+    def abandon(self, reason: str) -> None:
+        """Fail all calls that can be repeated elsewhere, and close as soon as the others have their replies."""
+        self._protocol.abandon(reason)
+        self._room.total_tokens = math.inf  # the callers that wait for room get NotSent
+        self.retire()
 
     def close(self, reason: str) -> None:
         """End the connection. Everybody who waits gets NotSent or Lost. Further calls change nothing."""

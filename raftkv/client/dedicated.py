@@ -28,7 +28,9 @@ class DedicatedConnection:
         self._silence_ms_max = silence_ms_max
         self._connection: Connection | None = None
 
-    async def ask(self, address: str, commands: Sequence[Command], *, may_block: bool) -> list[Any]:
+    async def ask(
+        self, address: str, commands: Sequence[Command], *, may_block: bool, is_repeatable: bool
+    ) -> list[Any]:
         """Like `Connection.ask`, but the member may take any time as long as it is alive."""
         connection = await self._connect(address)
         try:
@@ -36,11 +38,16 @@ class DedicatedConnection:
                 nursery.start_soon(self._watch, connection)
                 if not may_block:
                     await connection.call_all([("RAFT.NOWAIT",)])
-                return await connection.ask(commands)
+                return await connection.ask(commands, is_repeatable=is_repeatable)
         finally:
             # After a cancellation, closing tells the member that the command must not be executed any more.
             if connection.load or not may_block:
                 self.close("its call has ended")
+
+    def abandon(self, address: str, reason: str) -> None:
+        """Call `Connection.abandon` if the connection goes to `address`."""
+        if self._connection is not None and self._connection.address == address:
+            self._connection.abandon(reason)
 
     def close(self, reason: str) -> None:
         if self._connection is not None:

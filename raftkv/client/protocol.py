@@ -116,29 +116,35 @@ def user_of_variables() -> str:
 class Pipeline:
     """Commands that are sent together, and their replies."""
 
-    __slots__ = ("_on_done", "_wanted", "data", "failure", "replies")
+    __slots__ = ("_on_done", "_wanted", "data", "failure", "is_repeatable", "replies")
 
-    def __init__(self, commands: Sequence[Command], on_done: Callable[[], object]) -> None:
+    def __init__(self, commands: Sequence[Command], on_done: Callable[[], object], is_repeatable: bool) -> None:
         self.data = b"".join(hiredis.pack_command(tuple(args)) for args in commands)  # type: ignore[arg-type]
         """The bytes that are still to be sent. Empty when the connection has taken them."""
 
         self.replies: list[Any] = []
         self.failure: Unreachable | None = None
+        self.is_repeatable = is_repeatable
         self._wanted = len(commands)
         self._on_done = on_done
 
     @property
     def is_done(self) -> bool:
-        return self.failure is not None or len(self.replies) == self._wanted
+        return self.failure is not None or self.is_answered
+
+    @property
+    def is_answered(self) -> bool:
+        return len(self.replies) == self._wanted
 
     def add(self, reply: Any) -> None:
         self.replies.append(reply)
-        if self.is_done:
+        if self.is_answered and self.failure is None:
             self._on_done()
 
     def fail(self, address: str, reason: str) -> None:
-        self.failure = NotSent(address, reason) if self.data else Lost(address, reason, self.replies)
-        self._on_done()
+        if self.failure is None:
+            self.failure = NotSent(address, reason) if self.data else Lost(address, reason, self.replies.copy())
+            self._on_done()
 
     def result(self) -> list[Any]:
         """The replies. An error reply is an exception in its place. Raises NotSent, Lost."""
@@ -156,6 +162,9 @@ class ClientProtocol:
         self.closed = ""
         """Why the connection ended. Empty while it is open."""
 
+        self.abandoned = ""
+        """Why it takes no more commands, although it may still be open."""
+
         self._waiting: deque[Pipeline] = deque()
         self._unsent: list[Pipeline] = []
         self._reader = hiredis.Reader(
@@ -170,12 +179,19 @@ class ClientProtocol:
         """How many pipelines wait for replies."""
         return len(self._waiting)
 
-    def send(self, commands: Sequence[Command], on_done: Callable[[], object] = lambda: None) -> Pipeline:
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a pipeline that has not failed waits for replies."""
+        return any(pipeline.failure is None for pipeline in self._waiting)
+
+    def send(
+        self, commands: Sequence[Command], on_done: Callable[[], object] = lambda: None, *, is_repeatable: bool = True
+    ) -> Pipeline:
         """Queue commands for `take_output`. `on_done` is called when all replies are there, or the connection has
         ended. Raises NotSent."""
-        if self.closed:
-            raise NotSent(self.address, self.closed)
-        pipeline = Pipeline(commands, on_done)
+        if reason := self.abandoned or self.closed:
+            raise NotSent(self.address, reason)
+        pipeline = Pipeline(commands, on_done, is_repeatable)
         self._waiting.append(pipeline)
         self._unsent.append(pipeline)
         return pipeline
@@ -206,8 +222,17 @@ class ClientProtocol:
             return
         pipeline = self._waiting[0]
         pipeline.add(reply)
-        if pipeline.is_done:
+        if pipeline.is_answered:
             self._waiting.popleft()
+
+    def abandon(self, reason: str) -> None:
+        """Send nothing more, and fail the pipelines that are unsent or repeatable. They keep their places in the queue,
+        so that the others still get the right replies."""
+        self.abandoned = reason
+        self._unsent.clear()
+        for pipeline in self._waiting:
+            if pipeline.data or pipeline.is_repeatable:
+                pipeline.fail(self.address, reason)
 
     def close(self, reason: str) -> None:
         """End the connection. Everybody who waits gets NotSent or Lost. Further calls change nothing."""

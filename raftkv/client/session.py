@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Self
 
@@ -18,14 +19,24 @@ NUMBERS_MAX = 64
 never forget the reply to a command that may still be repeated."""
 
 
+class _Waiter:
+    """A caller that waits for `count` numbers."""
+
+    def __init__(self, count: int) -> None:
+        self.count = count
+        self.numbers = range(0)
+        self.served = trio.Event()
+
+
 class OnceSession:
     def __init__(self, session_id: int) -> None:
         self.id = session_id
         self.has_ended = False
         self._last_number = 0
-        self._in_use: set[int] = set()
-        self._next_in_line = trio.Lock()
-        self._given_back = trio.Event()
+        self._in_use: dict[int, None] = {}
+        """The lowest number is first."""
+
+        self._waiters: OrderedDict[_Waiter, None] = OrderedDict()
 
     @classmethod
     async def open(cls, connection: Connection) -> Self:
@@ -41,19 +52,36 @@ class OnceSession:
 
         A caller gets all its numbers at once. Two callers that each held a part would wait for ever.
         """
-        async with self._next_in_line:
-            while self._in_use and self._last_number + count - min(self._in_use) >= NUMBERS_MAX:
-                self._given_back = trio.Event()
-                await self._given_back.wait()
-            numbers = range(self._last_number + 1, self._last_number + count + 1)
-            self._last_number += count
-            self._in_use.update(numbers)
-            return numbers
+        if not self._waiters and self._has_room(count):
+            return self._take(count)
+        waiter = _Waiter(count)
+        self._waiters[waiter] = None
+        try:
+            await waiter.served.wait()
+        except BaseException:
+            self._waiters.pop(waiter, None)
+            self.give_back(*waiter.numbers)
+            raise
+        return waiter.numbers
 
-    def give_back(self, number: int) -> None:
-        """The command with this number will not be repeated any more."""
-        self._in_use.discard(number)
-        self._given_back.set()
+    def give_back(self, *numbers: int) -> None:
+        """The commands with these numbers will not be repeated any more."""
+        for number in numbers:
+            del self._in_use[number]
+        # All waiters that have room are woken together, so that their commands share a packet.
+        while self._waiters and self._has_room(next(iter(self._waiters)).count):
+            waiter, _ = self._waiters.popitem(last=False)
+            waiter.numbers = self._take(waiter.count)
+            waiter.served.set()
+
+    def _has_room(self, count: int) -> bool:
+        return not self._in_use or self._last_number + count - next(iter(self._in_use)) < NUMBERS_MAX
+
+    def _take(self, count: int) -> range:
+        numbers = range(self._last_number + 1, self._last_number + count + 1)
+        self._last_number += count
+        self._in_use.update(dict.fromkeys(numbers))
+        return numbers
 
     async def keep_open(self, connection: Callable[[], Awaitable[Connection]]) -> None:
         """Renew the session three times within its lifetime, until it has ended."""

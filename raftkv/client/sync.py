@@ -9,7 +9,8 @@ from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import Any, overload
 
-from raftkv.client.client import THREAD_NAME, Client, closed_error, connect
+from raftkv.client.client import THREAD_NAME, Client, connect
+from raftkv.client.pool import closed_error
 from raftkv.client.protocol import Command
 from raftkv.client.trio_thread import TrioThread, blocking_on
 from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from typing import Any, Final, Generic, TypeVar
@@ -26,6 +26,25 @@ Result = TypeVar("Result")
 
 LAST_CALLS_S_MAX: Final = 1.0
 """How long pending calls may take to fail with their own errors once the resource is closed."""
+
+
+class ThreadCall(Generic[Result]):
+    """A call that another thread makes in a `TrioThread`."""
+
+    def __init__(self, function: Callable[[], Awaitable[Result]]) -> None:
+        self.future: Future[Result] = Future()
+        self.scope = trio.CancelScope()
+        self._function = function
+
+    async def run(self) -> None:
+        try:
+            with self.scope:
+                self.future.set_result(await self._function())
+        except Exception as error:
+            self.future.set_exception(error)
+        finally:
+            if not self.future.done():
+                self.future.set_exception(OutcomeUnknown("closed during the call; a write may have been carried out"))
 
 
 class TrioThread(threading.Thread, Generic[T]):
@@ -76,41 +95,61 @@ class TrioThread(threading.Thread, Generic[T]):
         if self.can_run:
             self._cancelled.cancel()
 
-    def submit(self, function: Callable[[], Awaitable[Result]]) -> tuple[Future[Result], Callable[[], None]]:
-        """Start a call. Return its future, and the function that cancels it."""
+    def prepare(self, function: Callable[[], Awaitable[Result]]) -> ThreadCall[Result]:
+        """Return a call for `submit`. Raises NotDone if the thread cannot run."""
         if self.is_inherited:
             raise NotDone("this object was opened before a fork, and belongs to the parent: open a new client here")
         if not self.can_run:
             raise self._closed()
-        future: Future[Result] = Future()
-        scope = trio.CancelScope()
+        return ThreadCall(function)
 
-        def begin() -> None:
-            if self._calls is None:
-                future.set_exception(self._closed())
-            else:
-                self._calls.start_soon(_settle, future, function, scope)
-
+    def submit(self, calls: Sequence[ThreadCall[Any]]) -> None:
+        """Start calls, all in the same round of trio's scheduler."""
         try:
-            self._token.run_sync_soon(begin)
+            self._token.run_sync_soon(self._begin, calls)
         except trio.RunFinishedError:
-            raise self._closed() from None
-        return future, lambda: self._soon(scope.cancel)
+            self._refuse(calls)
+
+    def cancel_call(self, call: ThreadCall[Any]) -> None:
+        self._soon(call.scope.cancel)
 
     def call(self, function: Callable[[], Awaitable[Result]]) -> Result:
         """Block until a call has ended. Ctrl-C cancels it."""
-        future, cancel = self.submit(function)
+        call = self.prepare(function)
         try:
-            return future.result()
+            self.submit([call])
+            return call.future.result()
         finally:
-            if not future.done():
-                cancel()
+            if not call.future.done():
+                self.cancel_call(call)
+
+    def _refuse(self, calls: Sequence[ThreadCall[Any]]) -> None:
+        for call in calls:
+            call.future.set_exception(self._closed())
 
     def _soon(self, function: Callable[[], None]) -> None:
         with suppress(trio.RunFinishedError):
             self._token.run_sync_soon(function)
 
     # ---- in this thread
+
+    def _begin(self, calls: Sequence[ThreadCall[Any]]) -> None:
+        if self._calls is None:
+            self._refuse(calls)
+        else:
+            for call in calls:
+                self._calls.start_soon(call.run)
+
+    def after_round(self, function: Callable[[], None]) -> None:
+        """Call `function` when the tasks that are ready have run, or at once if the resource is closed."""
+
+        async def call() -> None:
+            function()
+
+        if self._calls is None:
+            function()
+        else:
+            self._calls.start_soon(call)
 
     def run(self) -> None:
         try:
@@ -157,17 +196,6 @@ def _refuse_monkey_patching() -> None:
             "raftkv's client and embedded members do not work with the monkey patching of gevent or eventlet."
             " Use redis-py in this process"
         )
-
-
-async def _settle(future: Future[Result], function: Callable[[], Awaitable[Result]], scope: trio.CancelScope) -> None:
-    try:
-        with scope:
-            future.set_result(await function())
-    except Exception as error:
-        future.set_exception(error)
-    finally:
-        if not future.done():
-            future.set_exception(OutcomeUnknown("closed during the call; a write may have been carried out"))
 
 
 def current_trio_thread() -> TrioThread[Any] | None:

@@ -50,6 +50,18 @@ class FakeMember:
         self.listening = trio.CancelScope()
         self.password = b""
         self.wrong_passwords = 0
+        self.packets = 0
+        self.status: dict[bytes, Reply] = {}
+        """The fields of RAFT.STATUS in which it differs from its cluster."""
+
+        self.thawed = trio.Event()
+        self.thawed.set()
+        self.target = self
+        """The member that gets new connections. With another one, this is a proxy."""
+
+    def freeze(self) -> None:
+        """Answer nothing until `thawed` is set."""
+        self.thawed = trio.Event()
 
     async def listen(self) -> None:
         with self.listening:
@@ -64,13 +76,16 @@ class FakeMember:
                 if self.refusal is not None:
                     await stream.send_all(encode(self.refusal, False))
                 else:
-                    await self._serve(stream)
+                    await self.target._serve(stream)
         finally:
             self.open_connections -= 1
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         reader = hiredis.Reader()
         while data := await self._received(stream):
+            self.packets += 1
+            if not self.thawed.is_set():
+                await self.thawed.wait()
             reader.feed(data)
             while (argv := reader.gets()) is not False:
                 if argv[0] == b"HELLO":
@@ -114,6 +129,11 @@ class FakeCluster:
     def __init__(self) -> None:
         self.members: list[FakeMember] = []
         self.leader: FakeMember | None = None
+        self.term = 1
+
+    def elect(self, member: FakeMember) -> None:
+        self.leader = member
+        self.term += 1
 
     @property
     def addresses(self) -> list[str]:
@@ -124,7 +144,9 @@ class FakeCluster:
         peers: list[Reply] = [
             {b"id": n, b"client_address": m.address.encode()} for n, m in enumerate(self.members, 1) if m is not member
         ]
-        return {b"peers": peers, b"leader_address": leader}
+        ids = {each: number for number, each in enumerate(self.members, 1)}
+        raft = {b"id": ids[member], b"term": self.term, b"leader": ids.get(self.leader)}
+        return {b"peers": peers, b"leader_address": leader} | raft | member.status
 
     async def start(self, nursery: trio.Nursery, count: int = 1) -> None:
         for _ in range(count):

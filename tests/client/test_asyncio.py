@@ -8,7 +8,7 @@ import pytest
 import trio
 
 import raftkv
-from raftkv.client import client as client_module
+from raftkv.client import pool as pool_module
 from raftkv.client.connection import background_tasks
 from raftkv.client.trio_thread import TrioThread, blocking_on
 from raftkv.commands.failures import NO_LEADER
@@ -40,6 +40,18 @@ async def test_tasks_share_a_connection(member):
         assert client.leader == member.address
     assert replies == [b"%d" % number for number in range(100)]
     assert member.connections == 1
+
+
+@under_asyncio
+async def test_concurrent_calls_share_a_packet_and_end_on_their_own(member):
+    member.answer = lambda argv: SILENCE if argv[0] == b"BLPOP" else 1
+    async with raftkv.connect([member.address]) as client:
+        await client.call("INCR", "a")
+        member.packets = 0
+        blocked = asyncio.create_task(client.call("BLPOP", "q", 0))
+        await asyncio.gather(*(client.call("INCR", "a") for _ in range(50)))
+        assert member.packets <= 4  # two are of the blocking call
+        assert blocked.cancel()
 
 
 @under_asyncio
@@ -108,7 +120,7 @@ async def test_repeated_cancellation_leaves_no_thread(member, steps):
 
 async def test_a_call_that_is_connecting_while_the_client_closes_is_not_done(member, monkeypatch):
     connected, closed = trio.Event(), trio.Event()
-    open_connection = client_module.open_connection
+    open_connection = pool_module.open_connection
 
     async def open_slowly(*arguments, **options):
         connection = await open_connection(*arguments, **options)
@@ -120,7 +132,7 @@ async def test_a_call_that_is_connecting_while_the_client_closes_is_not_done(mem
         with pytest.raises(NotDone):
             await client.call("INCR", "a")
 
-    monkeypatch.setattr(client_module, "open_connection", open_slowly)
+    monkeypatch.setattr(pool_module, "open_connection", open_slowly)
     async with trio.open_nursery() as nursery:
         async with raftkv.connect([member.address]) as client:
             nursery.start_soon(call, client)

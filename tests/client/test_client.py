@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 import raftkv
-from raftkv.client import client as client_module
+from raftkv.client import pool as pool_module
 from raftkv.client import session as session_module
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, NO_SESSION, OUTBOX_FULL, OUTCOME_UNKNOWN, OVERLOADED
 from raftkv.commands.replies import Error
@@ -19,27 +19,6 @@ from raftkv.machine.interface import DEFERRED
 from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until, wait_until
-
-
-@pytest.fixture
-async def one(nursery: trio.Nursery) -> FakeCluster:
-    cluster = FakeCluster()
-    await cluster.start(nursery)
-    return cluster
-
-
-@pytest.fixture
-async def three(nursery: trio.Nursery) -> FakeCluster:
-    cluster = FakeCluster()
-    await cluster.start(nursery, 3)
-    return cluster
-
-
-@pytest.fixture
-def idle_clock() -> trio.testing.MockClock:
-    """Time passes only while all tasks and sockets are idle, so a busy machine causes no timeout."""
-    return trio.testing.MockClock(autojump_threshold=0.02)
-
 
 # ---- values and the command's own errors
 
@@ -281,6 +260,40 @@ async def test_everybody_gets_their_own_reply_also_when_some_are_cancelled(one: 
             assert got == {number: b"%d" % number for number in range(30) if number % 3}
 
 
+@pytest.mark.parametrize("exactly_once", [False, True])
+async def test_concurrent_calls_share_a_packet(one: FakeCluster, exactly_once: bool) -> None:
+    [member] = one.members
+    member.answer = lambda argv: 1
+    async with raftkv.connect(one.addresses, exactly_once=exactly_once) as client:
+        await client.call("INCR", "a")
+        member.packets = 0
+        async with trio.open_nursery() as nursery:
+            for _ in range(50):
+                nursery.start_soon(client.call, "INCR", "a")
+        assert member.packets <= 3
+
+
+@pytest.mark.parametrize("has_numbers", [False, True])
+async def test_a_cancelled_wait_for_numbers_holds_up_nobody(has_numbers: bool) -> None:
+    session, scope = session_module.OnceSession(1), trio.CancelScope()
+
+    async def take_all() -> None:
+        with scope:
+            await session.take_numbers(session_module.NUMBERS_MAX)
+
+    first = await session.take_numbers(1)
+    with trio.fail_after(TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(take_all)
+            await trio.testing.wait_all_tasks_blocked()
+            nursery.start_soon(session.take_numbers, 1)
+            await trio.testing.wait_all_tasks_blocked()
+            assert len(nursery.child_tasks) == 2  # the second does not overtake the first
+            scope.cancel()
+            if has_numbers:
+                session.give_back(*first)
+
+
 async def test_a_pool_has_no_more_connections_than_said(one: FakeCluster) -> None:
     async with raftkv.connect(one.addresses, pool_size=3, requests_max=2) as client, trio.open_nursery() as nursery:
         for _ in range(50):
@@ -394,7 +407,7 @@ async def test_another_member_is_asked_when_the_leader_hangs(
     idle_clock, three: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A machine without power closes no connection. To find that out may take longer than `retry_for_ms`."""
-    monkeypatch.setattr(client_module, "CONNECT_S_MAX", 0.2)
+    monkeypatch.setattr(pool_module, "CONNECT_S_MAX", 0.2)
     leader, other, _ = three.members
     async with raftkv.connect([leader.address], silence_ms_max=100, retry_for_ms=50) as client:
         await client.call("GET", "a")
@@ -410,8 +423,8 @@ async def test_a_leader_that_cannot_be_reached_does_not_slow_each_call(
 ) -> None:
     """As from outside of a container network, where the leader's address leads nowhere. An attempt takes 0.2 s, so the
     next one is due only after 2 s."""
-    monkeypatch.setattr(client_module, "CONNECT_S_MAX", 0.2)
-    monkeypatch.setattr(client_module, "LOOK_FOR_LEADER_S", 0)
+    monkeypatch.setattr(pool_module, "CONNECT_S_MAX", 0.2)
+    monkeypatch.setattr(pool_module, "LOOK_FOR_LEADER_S", 0)
     leader, other, _ = three.members
     leader.login_delay_s = 1000
     async with raftkv.connect([other.address]) as client:
@@ -424,7 +437,7 @@ async def test_a_leader_that_cannot_be_reached_does_not_slow_each_call(
 async def test_a_new_leader_is_found_while_the_old_one_still_forwards(
     three: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(client_module, "CHECK_LEADER_S", 0.0)
+    monkeypatch.setattr(pool_module, "CHECK_LEADER_S", 0.0)
     async with raftkv.connect(three.addresses) as client:
         await client.call("GET", "a")
         three.leader = three.members[1]
