@@ -78,18 +78,21 @@ def test_a_write_whose_entry_a_new_leader_has_replaced(make_cluster, is_revoked)
 
 def test_the_other_clients_of_a_batch_are_served(make_cluster, is_revoked):
     cluster = make_cluster(voters=3, raft_proposals_inflight_max="2")
-    clients, admin = [cluster.connect(), logged_in(cluster, RULES), cluster.connect()], cluster.connect()
+    clients, admin = [logged_in(cluster, RULES) for _ in range(3)], cluster.connect()
+    for client in clients:
+        client.ask("GET a")  # its next command can join a batch
     with withheld(cluster, lambda _, message: isinstance(message, AppendReply)):
         admin.send(acl_change(is_revoked))
     cluster.cut_off = {1}
-    for number, client in enumerate(clients):
-        client.post([b"SADD", b"b", b"%d" % number])
+    for client, key in zip(clients, (b"a", b"b", b"a"), strict=True):
+        client.post([b"INCR", key])
     cluster.run()
     replace_leader(cluster)
     connect_again(cluster, 1)
     assert admin.wait() == OK
-    assert [client.wait() for client in clients] == [1, REFUSED if is_revoked else 1, 1]
-    assert admin.ask("SMISMEMBER b 0 1 2") == [1, int(not is_revoked), 1]
+    first, second, third = (client.wait() for client in clients)
+    assert {first, third} == {1, 2}
+    assert (second, admin.ask("GET b")) == ((REFUSED, None) if is_revoked else (1, b"1"))
 
 
 def test_a_script_that_a_deposed_leader_has_run_as_a_read(make_cluster, is_revoked):
