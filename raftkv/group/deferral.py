@@ -45,6 +45,7 @@ def estimating(submit: Submit, state: ReplicatedState) -> Submit:
         request.size_bytes, more = split_weight((estimate - request.cost) * BYTES_PER_COST, request.size_bytes)
         request.cost += more
         submit(request)
+        request.since_ms = state.time.read_clock()  # `submit` has set a time from before the long command
 
     return submit_again
 

@@ -209,7 +209,7 @@ class Routing(Part):
 
     def start(self, step: Request) -> None:
         """Submit a step of a plan. Its client has waited for earlier ones, so its permissions may have changed."""
-        step.since_ms = step.since_ms or self._node.now_ms
+        step.since_ms = step.since_ms or self.group.state.time.read_clock()  # the last step may have taken long
         if step.since_ms >= self._timed_out_ms and self.retries.is_allowed(step):
             self._route_soon(step)
         else:

@@ -8,6 +8,7 @@ from raftkv.commands.failures import EARLIER_FAILED, SHED_AS_OLD
 from raftkv.commands.replies import OK
 from raftkv.frontend.health_watch import own_report
 from raftkv.group.abandoned import AFTER_PAUSE_MS, OLD_MS
+from raftkv.redis.engine import database
 from raftkv.runtime.driver import PAUSE_MS_MIN
 from tests.support.overload import send_and_leave
 
@@ -60,6 +61,43 @@ def test_a_healthy_cluster_executes_what_a_client_sends_before_it_closes(shards,
         shards.advance(AFTER_PAUSE_MS + 10)
     client = leave_at_once(shards.connect(at=2), "SET a 1", "SET b 1", "MSET a 2 b 2")
     assert [client.wait() for _ in range(3)] == [OK] * 3
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["SET b 1"],
+        ["SET a 1", "SET b 1"],
+        ["MSET a 1 b 1"],
+        ["CLIENT ID", "SET b 1"],
+        ["MULTI", "SET b 1", "EXEC"],
+        ["EVAL redis.call('set',KEYS[1],1) 1 b"],
+        ["GET b"] * 6 + ["SET b 1"],
+    ],
+    ids=", ".join,
+)
+@pytest.mark.slow
+@pytest.mark.parametrize("topology", ["cluster", "shards"])
+def test_writes_do_not_age_during_their_own_clients_long_command(request, monkeypatch, topology, lines):
+    cluster = request.getfixturevalue(topology)
+    state = cluster.replicas[2].state
+    apply, began_ms = state.apply, cluster.now_ms
+
+    def apply_slowly(entry, batch, *args, **options):
+        if "slow" in str(batch.commands):
+            cluster.now_ms += OLD_MS + 1
+        return apply(entry, batch, *args, **options)
+
+    monkeypatch.setattr(database, "ENTRY_COST_MAX", 1000)
+    monkeypatch.setattr(state, "apply", apply_slowly)
+    monkeypatch.setattr(state.time, "read_clock", lambda: cluster.now_ms)
+    client = cluster.connect(at=2)
+    client.post([b"EVAL", b"for i = 1, 2000 do end return redis.call('incr', KEYS[1])", b"1", b"{b}slow"])
+    leave_at_once(client, *lines)
+    assert client.wait() == 1
+    assert SHED_AS_OLD not in [client.wait() for _ in lines]
+    assert cluster.connect().ask("GET b") == b"1"
+    assert cluster.now_ms > began_ms + OLD_MS
 
 
 def test_a_slow_start_counts_as_a_pause(cluster):
