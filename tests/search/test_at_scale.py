@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 import pytest
 
@@ -160,8 +161,10 @@ def longest_writes_s(directory, *, is_indexed):
 
 @pytest.mark.timed
 def test_moving_indexed_keys_does_not_delay_other_writes(tmp_path):
-    plain = longest_writes_s(tmp_path / "plain", is_indexed=False)
-    indexed = longest_writes_s(tmp_path / "indexed", is_indexed=True)
-    print(f"longest writes in seconds: {dict(plain)} without an index, {dict(indexed)} with one")
+    plain, indexed = [], []
+    for run in range(3):
+        plain.append(longest_writes_s(tmp_path / f"plain-{run}", is_indexed=False))
+        indexed.append(longest_writes_s(tmp_path / f"indexed-{run}", is_indexed=True))
+    print(f"longest writes in seconds: {plain} without an index, {indexed} with one")
     for shard in ("source", "target"):
-        assert 0 < indexed[shard] <= plain[shard] + 0.1
+        assert 0 < median(each[shard] for each in indexed) <= median(each[shard] for each in plain) + 0.1
