@@ -4,7 +4,7 @@
 # environment and all files that a run creates are in your cache directory instead. The environment is made anew when
 # pyproject.toml, constraints.txt or the version of Python has changed.
 #
-# This file and .ci/make-env must work with the versions that macOS has: make 3.81 and bash 3.2.
+# This file, .ci/make-env and .ci/run-each must work with the versions that macOS has: make 3.81 and bash 3.2.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
@@ -58,9 +58,7 @@ PYTEST += $(if $(DURATIONS),--durations=$(DURATIONS))
 COVERAGE = "$(VENV)/bin/python" -m coverage
 COVERED_PYTEST = $(subst -m pytest,-m coverage run -m pytest,$(PYTEST))
 
-# Runs each of the quoted modules that follow it, with its arguments. One that fails does not hide the others.
-RUN_EACH = bash -c 'for each; do echo "python -m $$each"; "$$0" -m $$each || failed+=("$$each"); done; \
-	[ -z "$$failed" ] || { printf "failed: python -m %s\n" "$${failed[@]}" >&2; exit 1; }' "$(VENV)/bin/python"
+RUN_EACH = .ci/run-each 1 "$(VENV)/bin/python"
 
 # Tests with real members often wait, so they get more workers than there are cores.
 CORES ?= $(shell cores=$$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN); echo $$((cores < 6 ? cores : 6)))
@@ -135,12 +133,15 @@ test-pure: programs env ## run all tables of cases, the parsers and the fast pat
 test-hypothesis: programs env ## run the tests that use Hypothesis with other examples: make test-hypothesis SEED=7
 	@$(PYTEST) $(PARALLEL) $(CORES) -m "hypothesis and not timed" --hypothesis-seed "$(SEED)" $(ARGS)
 
+# DEEP_PART chooses one of these. Each is a job of .github/workflows/nightly.yml.
+DEEP_PARTS = test-{long,timed}" DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
+	applications "applications ARGS=--"{groups,spread,prefix,backlog} test-hypothesis fuzz sanitize
+
 # The zeros keep the seeds of two days apart. A part that fails must not hide the others.
 test-deep: SEED = $(shell date -u +%Y%m%d)00000
 test-deep: ## run the deep tests, the applications, fuzz and sanitize; try today's seeds in the simulator and against three servers
 	@seed=$(SEED) failed=; echo "to repeat this run: make test-deep SEED=$$seed"; \
-	for part in test-{long,timed}" DEPTH=deep" sim-long "differential AGAINST="{redis-server,redis8,valkey} \
-		applications "applications ARGS=--"{groups,spread,prefix,backlog} test-hypothesis fuzz sanitize; do \
+	for part in $(if $(DEEP_PART),"$(DEEP_PART)",$(DEEP_PARTS)); do \
 		$(MAKE) --no-print-directory $$part SEED=$$seed || failed+=$$'\n'"failed: make $$part SEED=$$seed"; \
 	done; [ -z "$$failed" ] || { echo "$$failed" >&2; exit 1; }
 
@@ -148,20 +149,21 @@ faults: programs env ## run workloads during kills, resharding or an upgrade: ma
 	@"$(VENV)/bin/python" -m tests.faults --seed "$(SEED)" $(or $(ARGS),--help)
 
 fuzz: programs env ## run many more random cases of Lua, JSON, search, ACLs, blocking commands, notifications and caches
-	@$(RUN_EACH) "tests.lua.programs 2000" "tests.lua.library_programs 200" tests.redis_machine.long_scripts \
+	@.ci/run-each $(CORES) "$(VENV)/bin/python" \
+		"tests.lua.programs 2000 $(SEED)" "tests.lua.library_programs 200 $(SEED)" tests.redis_machine.long_scripts \
 		"tests.acl.compare_users 2000 $(SEED)" "tests.frontend.test_no_way_around_users 20000 $(SEED)" \
 		"tests.redis_machine.test_keys_of_commands 1000000 $(SEED)" "tests.redis_machine.changed_cases 2000 $(SEED)" \
 		"tests.redis_machine.long_waiting --first-seed $(SEED)"{," --streams"}{," --cluster 2"} \
-		"tests.redis_machine.test_notifications 1000" "tests.redis_machine.test_change_stream 1000" \
+		"tests.redis_machine.test_notifications 1000 $(SEED)" "tests.redis_machine.test_change_stream 1000 $(SEED)" \
 		"tests.frontend.test_random_blocking 100 $(SEED)" \
-		"tests.frontend.test_caches 1000" "tests.documents.model 50000 $(SEED)" \
+		"tests.frontend.test_caches 1000 $(SEED)" "tests.documents.model 50000 $(SEED)" \
 		"tests.search.commands.test_fuzz 50000 $(SEED)" "tests.search.test_query_language 100000 $(SEED)" \
 		"tests.search.test_index_against_scan 500 $(SEED)" "tests.frontend.test_random_sessions 300 $(SEED)" \
 		"tests.frontend.test_random_watches 300 $(SEED)"
 
 test-monitoring: programs env ## check the dashboard in Chromium, and the Grafana queries in Prometheus
 	@type chromium prometheus >/dev/null || { echo "error: install chromium and prometheus" >&2; exit 1; }
-	@$(RUN_EACH) tests.dashboard_problems tests.dashboard_groups tests.board_queries
+	@$(RUN_EACH) tests.dashboard_problems tests.dashboard_groups tests.dashboard_machine tests.board_queries
 
 test-full-disks: env ## as root: fill real file systems under three members
 	@type mkfs.ext4 mkfs.btrfs >/dev/null || { echo "error: install e2fsprogs and btrfs-progs" >&2; exit 1; }

@@ -109,7 +109,7 @@ def applicable(lines: list[str]) -> list[Requirement]:
     return [each for each in map(Requirement, lines) if each.marker is None or each.marker.evaluate()]
 
 
-@pytest.mark.parametrize("name", ["Makefile", ".ci/make-env"])
+@pytest.mark.parametrize("name", ["Makefile", ".ci/make-env", ".ci/run-each"])
 @pytest.mark.parametrize("kind", NOT_ON_MACOS)
 def test_run_uses_nothing_that_macos_lacks(name: str, kind: str) -> None:
     assert not re.search(NOT_ON_MACOS[kind], (ROOT / name).read_text("utf-8"), re.MULTILINE)

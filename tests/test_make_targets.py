@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from pathlib import Path
+
+import pytest
 
 from raftkv.testing.simulator.scenario import BACKLOG_SEEDS, WORKLOAD_SEEDS, draw_scenario
 
@@ -44,6 +48,15 @@ def modules_run_by_make() -> set[str]:
 
 def test_every_check_has_a_make_target() -> None:
     assert programs() - modules_run_by_make() == set(NO_CHECKS), "add the program to a target, or to NO_CHECKS"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("jobs", ["1", "2"])
+def test_a_program_that_fails_hides_no_other(jobs: str) -> None:
+    command = [str(ROOT / ".ci/run-each"), jobs, sys.executable, "no_such_module 7", "calendar 1999 1"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "failed: python -m no_such_module 7")
+    assert "January 1999" in done.stdout
 
 
 def test_sim_long_has_sharded_clusters_by_default() -> None:

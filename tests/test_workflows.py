@@ -38,6 +38,12 @@ def test_ci_runs_the_targets_of_the_local_script():
     assert set(CI_TARGETS) == {word for step in steps for word in step.split()}
 
 
+def test_each_part_of_the_deep_tier_is_a_nightly_job():
+    [words] = re.findall(r"(?ms)^DEEP_PARTS = (.*?)\n\n", (ROOT / "Makefile").read_text("utf-8"))
+    parts = subprocess.check_output(["bash", "-c", f"printf '%s\\n' {words}"], text=True)
+    assert JOBS["deep"]["strategy"]["matrix"]["part"] == parts.splitlines()
+
+
 def test_a_job_that_can_publish_needs_the_owners_variable_and_passing_tests():
     assert all(workflow["permissions"] == {"contents": "read"} for workflow in WORKFLOWS.values())
     privileged = [job for job in JOBS.values() if "permissions" in job or "secrets." in str(job)]

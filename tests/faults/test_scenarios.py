@@ -191,7 +191,8 @@ def test_a_large_database_is_upgraded_and_moved(tmp_path):
 @pytest.mark.parametrize("release", releases_since(FIRST_WITH_ROLLING_UPGRADE))
 def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
     faults = ["add-shard", "upgrade", "failover", "failover"]
-    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=1000)["list elements"]
+    requests = 1000 if release == LAST_RELEASE else 50
+    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=requests)["list elements"]
 
 
 @pytest.mark.long

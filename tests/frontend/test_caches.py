@@ -5,7 +5,7 @@ between the members are slow, and each link has its own speed. So the leader sen
 has not reached yet, or has already passed. From time to time all messages arrive. Then every cached reply must be
 equal to the reply of the cluster.
 
-`python -m tests.frontend.test_caches 1000` tries more seeds.
+`python -m tests.frontend.test_caches COUNT FIRST_SEED` tries more seeds.
 """
 
 from __future__ import annotations
@@ -239,6 +239,7 @@ def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 if __name__ == "__main__":
-    for number in range(int(sys.argv[1])):
+    how_many, first = map(int, sys.argv[1:])
+    for number in range(first, first + how_many):
         if wrong := stale_values(number):
             sys.exit(f"seed {number}: (read, cached, right) {wrong}")

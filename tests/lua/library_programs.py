@@ -1,7 +1,7 @@
 """Random Lua programs of 50 to 300 lines, each of which uses all libraries, coroutines and `loadstring`.
 
-    python -m tests.lua.library_programs 200      compares the programs 0 to 199 with redis-server
-    python -m tests.lua.library_programs 7 8      compares the program 7 only, and prints it
+    python -m tests.lua.library_programs 200 0    compares the programs 0 to 199 with redis-server
+    python -m tests.lua.library_programs 1 7      compares the program 7 only, and prints it
 
 They leave out what docs/reference/redis-compatibility.md lists as different, such as the order of fields.
 """

@@ -1,7 +1,7 @@
 """Random Lua programs, and their results on our engine and on redis-server.
 
-    python -m tests.lua.programs 2000         compares the programs 0 to 1999
-    python -m tests.lua.programs 7 8          compares the program 7 only, and prints it
+    python -m tests.lua.programs 2000 0       compares the programs 0 to 1999
+    python -m tests.lua.programs 1 7          compares the program 7 only, and prints it
 
 These programs try the language. Those of `library_programs.py` use all libraries, too.
 
@@ -420,7 +420,8 @@ def differences(
 
 
 def main(arguments: list[str], generate: Callable[[int], bytes] = generate) -> None:
-    seeds = range(*map(int, arguments))
+    count, first = map(int, arguments)
+    seeds = range(first, first + count)
     with start_redis_server() as port, RespConnection(port, protocol=2) as connection:
         found = 0
         for seed, ours, theirs in differences(lambda text: connection.call(b"EVAL", text, b"0"), seeds, generate):

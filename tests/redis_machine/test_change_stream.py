@@ -1,7 +1,7 @@
 """The stream of changes inside the machine. `tests/frontend/test_change_stream.py` has the view of clients, and
 `test_members_agree.py` compares members that record random commands.
 
-`python -m tests.redis_machine.test_change_stream 1000` compares more sequences with notifications.
+`python -m tests.redis_machine.test_change_stream COUNT SEED` compares more sequences with notifications.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ def restored(slices: list[bytes]) -> RedisMachine:
     return machine
 
 
-def compare_with_notifications(most: int) -> int:
+def compare_with_notifications(most: int, seed_number: int = 1) -> int:
     """One machine records random commands, and another one publishes them. Return the number of events."""
     count = 0
 
-    @seed(1)
+    @seed(seed_number)
     @settings(
         max_examples=most,
         deadline=None,
@@ -174,4 +174,4 @@ def test_a_change_whose_event_has_no_name_is_not_lost(client: MachineClient, mon
 
 
 if __name__ == "__main__":
-    print(f"the same {compare_with_notifications(int(sys.argv[1]))} events")
+    print(f"the same {compare_with_notifications(int(sys.argv[1]), int(sys.argv[2]))} events")

@@ -1,6 +1,6 @@
 """Notifications about keys: random commands must cause the same events as on a real redis-server, in the same order.
 
-`python -m tests.redis_machine.test_notifications 1000` tries more sequences.
+`python -m tests.redis_machine.test_notifications COUNT SEED` tries more sequences.
 """
 
 from __future__ import annotations
@@ -205,5 +205,5 @@ def test_config_get_shows_the_setting_as_redis_does(redis_port: int, text: str) 
 if __name__ == "__main__":
     with start_redis_server("--databases", str(DATABASES)) as found_port:
         for name in FAMILIES:
-            compare(found_port, name, 7, int(sys.argv[1]))
+            compare(found_port, name, int(sys.argv[2]), int(sys.argv[1]))
             print(f"{name}: the same")
