@@ -376,6 +376,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"effects_run": 0,
         b"effects_failed": 0,
         b"effects_dropped": 0,
+        b"effects_given_up": 0,
         b"unusable_data": 0,
         b"events": [],
     }
