@@ -18,9 +18,9 @@ R = TypeVar("R")
 SPARE_THREADS: Final = 1000
 """Beyond one for each effect that may run. An abandoned call keeps its thread until it returns."""
 
-STARTS_PER_ROUND: Final = 4
+STARTS_PER_ROUND: Final = 1
 """How many threads start in one round of trio's scheduler. Dozens of threads that compute at once keep the interpreter
-lock from the event loop, until the followers elect another leader."""
+lock from the event loop, until the followers elect another leader. On a crowded host, four are too many."""
 
 _threads: Final = ThreadLimit(SPARE_THREADS)
 _starts: Final = ThreadLimit(STARTS_PER_ROUND)
