@@ -102,5 +102,5 @@ def _may_be_none(parameter: inspect.Parameter) -> bool:
 def _typed_parameters(method: Callable[..., Any]) -> list[inspect.Parameter]:
     """Return those after `self`, with evaluated annotations. Raises NameError."""
     kinds = typing.get_type_hints(method)
-    _, *parameters = inspect.signature(method).parameters.values()
+    parameters = list(inspect.signature(method).parameters.values())[1:]
     return [each.replace(annotation=kinds.get(each.name, each.empty)) for each in parameters]
