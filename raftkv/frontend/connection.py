@@ -96,10 +96,11 @@ class ClientConnection(LingeringConnection):
         Hot."""
         if events != DATA or not self.can_take_fast_path or self.busy:
             self.can_take_fast_path = self.can_take_fast_path and events == ROOM
-            # A reply that comes too late causes a reset.
-            if events & ENDING and (self.busy or self._scheduled or events & BROKEN) and self.waiting is None:
+            if events & ENDING and (self.busy or self._scheduled) and self.waiting is None:
                 self.is_unanswered = True
                 self.frontend.accept_queue.on_left(waited_ms=self.event_loop.pass_ms - self.last_active_ms)
+            elif events & BROKEN:  # perhaps its reply came too late. But some clients reset idle connections, too
+                self.is_unanswered = True
             self.last_active_ms = self.event_loop.pass_ms
             super().on_event(events)
             if self.ending and (self.waiting is not None or self in self.frontend.pause.clients):

@@ -42,7 +42,7 @@ REST_MS_MIN: Final = 5
 """After more work than this without a pause, the thread rests."""
 
 BACKED_UP_MS: Final = 200
-"""Handshakes are backed up if the thread has not caught up with them for this long (`parts/accept_queue.py`)."""
+"""Handshakes are backed up only if the thread has not caught up with them for this long (`parts/accept_queue.py`)."""
 
 
 @dataclass(slots=True, eq=False)
@@ -115,9 +115,9 @@ class TlsHandshakes:
 
         self._busy_since_ms: int | None = None
 
-    def are_backed_up(self) -> bool:
+    def are_backed_up(self, limit_ms: int) -> bool:
         since_ms = self._busy_since_ms
-        return since_ms is not None and clock.now_ms() - since_ms >= BACKED_UP_MS
+        return since_ms is not None and clock.now_ms() - since_ms >= max(limit_ms, BACKED_UP_MS)
 
     def begin(self, newcomer: Newcomer) -> None:
         if self._new.qsize() >= self._waiting_max:

@@ -18,6 +18,7 @@ from raftkv.client.tls import make_context
 from raftkv.commands.replies import OK, Simple
 from raftkv.frontend import tls_handshakes
 from raftkv.frontend.access import DENIED, NO_TLS, ONLY_TLS
+from raftkv.frontend.parts.accept_queue import DEPARTURES_MIN
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Cluster
@@ -323,10 +324,12 @@ def test_a_client_that_has_closed_gets_no_handshake(make, ca, clients, monkeypat
 
 def test_new_connections_wait_if_clients_give_up_behind_other_handshakes(make, ca, connect, monkeypatch):
     cluster, is_over = make(), threading.Event()
+    for _ in range(DEPARTURES_MIN - 1):
+        cluster.frontend.accept_queue.on_left(tls_handshakes.BACKED_UP_MS)
     handshakes = cluster.client_port._handshakes
     monkeypatch.setattr(handshakes, "_end_late", lambda _now_ms: handshakes._ended and is_over.wait(TIMEOUT_S))
     with half_closed_after_hello(cluster, ca):
-        wait_until("handshakes are backed up", lambda: handshakes._ended and handshakes.are_backed_up())
+        wait_until("handshakes are backed up", lambda: handshakes._ended and handshakes.are_backed_up(0))
         cluster.run()
         connect(cluster)
         is_over.set()

@@ -3,7 +3,8 @@
 Clients that time out reconnect and retry. If all were served at once, each request would wait until its client is about
 to give up, and the retries would sustain the overload. The queue acts like a bounded connection pool instead.
 
-It is used only after a client has given up while requests or TLS handshakes were backed up. It then admits:
+It is used only after many clients have given up while requests or TLS handshakes were backed up. A batch job has a
+backlog, too, so one counts only if it is long in relation to those clients' timeouts. The queue then admits:
 
 - newest first, because these have most of their timeout left. The rate drops to zero when requests are backed up, and
   otherwise doubles with each interval, as in TCP's slow start: the load of a new connection shows only later;
@@ -16,10 +17,11 @@ The kernel's listen queue can do none of this, and a proxy keeps it full of clie
 from __future__ import annotations
 
 import socket
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from statistics import median_low
 from typing import Final, NamedTuple, Protocol
 
 from raftkv.commands.failures import NOT_ADMITTED
@@ -33,10 +35,18 @@ from raftkv.wire.resp_encode import encode
 
 INTERVAL_MS: Final = 100
 RATE_MIN: Final = 4
-RATE_MAX: Final = 4096
-"""Connections per interval, while requests are not backed up."""
+RATE_MAX: Final = 128
+"""Connections per interval, while requests are not backed up. The maximum limits how many get in before a backlog
+shows."""
 
-HIGH_LAG_MS: Final = 100
+DEPARTURES_MIN: Final = 32
+DEPARTURES_WITHIN_MS: Final = 1000
+"""So many clients must give up within this time to turn the queue on, or to keep it on."""
+
+BACKLOG_SHARE: Final = 0.5
+BACKLOG_MS_MIN: Final = 100
+"""Requests are backed up if they wait for this share of those clients' median wait, and at least for this time."""
+
 _PEEK_BYTES: Final = 64 * 1024
 _REFUSAL: Final = encode(NOT_ADMITTED, False)
 
@@ -51,38 +61,46 @@ class _Queued(NamedTuple):
     on_event: Callable[[int], None]
 
 
+class _Departure(NamedTuple):
+    at_ms: int
+    waited_ms: int
+
+
 class _LoopLag:
     """Measures how long connections wait for the event loop. Parsing and encoding can overload a member, too."""
 
     def __init__(self, member: Member) -> None:
         self._member = member
         self._since_ms: int | None = None
-        self._high_until_ms = 0
+        self._last_lag_ms = 0
+        self._valid_until_ms = 0
 
-    def is_high(self) -> bool:
+    def reaches(self, limit_ms: int) -> bool:
         """Also begins the next measurement."""
         now_ms = self._member.now_ms()
         if self._since_ms is None:
             self._since_ms = now_ms
             self._member.event_loop.call_in_turn(self)
-        return now_ms - self._since_ms >= HIGH_LAG_MS or now_ms < self._high_until_ms
+        return now_ms - self._since_ms >= limit_ms or (self._last_lag_ms >= limit_ms and now_ms < self._valid_until_ms)
 
     def go_on(self) -> None:
         assert self._since_ms is not None
         now_ms = self._member.now_ms()
-        lag_ms, self._since_ms = now_ms - self._since_ms, None
-        self._high_until_ms = now_ms + 2 * lag_ms if lag_ms >= HIGH_LAG_MS else 0  # until the next result
+        self._last_lag_ms, self._since_ms = now_ms - self._since_ms, None
+        self._valid_until_ms = now_ms + 2 * self._last_lag_ms  # until the next result
 
 
 class AcceptQueue(FrontendPart[AdmittedClient]):
     def __init__(self, member: Member, stats: Stats) -> None:
         super().__init__(member)
         self.waiting: OrderedDict[socket.socket, _Queued] = OrderedDict()
-        self.handshakes_are_backed_up: Callable[[], bool]
+        self.handshakes_are_backed_up: Callable[[int], bool]
         """Set by `ClientPort`."""
 
         self._stats = stats
         self._loop_lag = _LoopLag(member)
+        self._departures: deque[_Departure] = deque(maxlen=DEPARTURES_MIN)
+        self._backlog_limit_ms = BACKLOG_MS_MIN
         self._overloaded_until_ms = 0
         self._interval_end_ms = 0
         self._next_rate = 0
@@ -91,12 +109,17 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
 
     @property
     def _is_backed_up(self) -> bool:
-        return self._loop_lag.is_high() or self.handshakes_are_backed_up() or self.member.replica.shedding.is_backed_up
+        limit_ms = self._backlog_limit_ms
+        return (
+            self._loop_lag.reaches(limit_ms)
+            or self.handshakes_are_backed_up(limit_ms)
+            or self.member.replica.shedding.is_backed_up(limit_ms)
+        )
 
     @property
     def is_loop_overloaded(self) -> bool:
         """Whether clients give up, and commands wait for long before they reach the replica."""
-        return self.member.now_ms() < self._overloaded_until_ms and self._loop_lag.is_high()
+        return self.member.now_ms() < self._overloaded_until_ms and self._loop_lag.reaches(BACKLOG_MS_MIN)
 
     def admits_at_once(self) -> bool:
         """Whether a new connection may skip the queue. It then counts as admitted."""
@@ -113,9 +136,18 @@ class AcceptQueue(FrontendPart[AdmittedClient]):
 
     def on_left(self, waited_ms: int) -> None:
         """A client has left without its reply. If it has hardly waited, it did not want one."""
-        until_ms = self.member.now_ms() + 1000 * OVERLOAD_S
-        is_news = until_ms >= self._overloaded_until_ms + INTERVAL_MS  # thousands may leave in a second
-        if is_news and waited_ms >= SHED_AFTER_MS and self._is_backed_up:
+        if waited_ms < SHED_AFTER_MS:
+            return
+        now_ms, departures = self.member.now_ms(), self._departures
+        departures.append(_Departure(now_ms, waited_ms))
+        if len(departures) < DEPARTURES_MIN or now_ms - departures[0].at_ms > DEPARTURES_WITHIN_MS:
+            return
+        until_ms = now_ms + 1000 * OVERLOAD_S
+        if until_ms < self._overloaded_until_ms + INTERVAL_MS:  # thousands may leave in a second
+            return
+        timeout_ms = median_low(each.waited_ms for each in departures)
+        self._backlog_limit_ms = max(BACKLOG_MS_MIN, int(BACKLOG_SHARE * timeout_ms))
+        if self._is_backed_up:
             self._overloaded_until_ms = until_ms
             self.wake()
 

@@ -29,8 +29,6 @@ from raftkv.wire.peer import ForwardsAbandoned
 
 NS_PER_MS: Final = 1_000_000
 
-BACKED_UP_MS: Final = 100
-
 
 class Shedding(Part):
     def __init__(
@@ -46,10 +44,9 @@ class Shedding(Part):
 
         self.on_settings()
 
-    @property
-    def is_backed_up(self) -> bool:
-        """Whether a request has waited behind `BACKED_UP_MS` of other commands, here or at the leader."""
-        return any(self._waited_ms(request) >= BACKED_UP_MS for request in self._oldest_requests())
+    def is_backed_up(self, limit_ms: int) -> bool:
+        """Whether a request has waited behind `limit_ms` of other commands, here or at the leader."""
+        return any(self._waited_ms(request) >= limit_ms for request in self._oldest_requests())
 
     def _oldest_requests(self) -> Iterator[Request]:
         pending = self.group.pending
