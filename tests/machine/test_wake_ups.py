@@ -164,6 +164,21 @@ def test_a_write_evaluates_only_the_conditions_that_it_can_affect():
             assert sorted(EVALUATED) == sorted(expected), line
 
 
+def test_one_entry_serves_many_numbered_commands_after_one_look_at_each():
+    with new_cluster() as cluster:
+        writer, count = cluster.connect(), 50
+        session = writer.ask("RAFT.SESSION OPEN")
+        clients = [cluster.connect() for _ in range(count)]
+        EVALUATED.clear()
+        applied = cluster.replicas[1].applied
+        for n, client in enumerate(clients, 1):
+            client.post(f"RAFT.ONCE {session} {n} AWAIT absent {n} 0".encode().split())
+        cluster.advance(10)
+        assert not any(client.is_silent for client in clients)
+        assert cluster.replicas[1].applied == applied + 1
+        assert len(EVALUATED) == 2 * count  # by the leader, and in the entry
+
+
 def test_notes_end_with_their_queue_and_with_the_leadership():
     with new_cluster(3) as cluster:
         first, _ = (blocked(cluster, f"AWAIT present {n} 0") for n in (1, 2))

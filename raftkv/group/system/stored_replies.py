@@ -38,6 +38,9 @@ NO_REPLY: Final = Error("ERR the machine answered with what is no reply; what th
 
 _SIMPLE, _ERROR, _NULL_ARRAY, _SET, _VERBATIM, _PUSH, _TEXT, _LARGE, _PAIRS, _DOUBLE, _BIG, _KEYED = range(1, 13)
 _BY_PROTOCOL: Final = 13
+_UNMEASURED: Final = frozenset({int, Simple, str, type(None)})
+"""Common replies to which `is_longer` adds nothing."""
+
 _INT_MIN, _INT_MAX = -(1 << 63), (1 << 64) - 1
 
 
@@ -54,6 +57,8 @@ def unpack(packed: bytes) -> Reply:
 def is_longer(reply: Reply, bytes_max: int) -> bool:
     """Whether the packed reply would certainly have more than `bytes_max` bytes. This only looks at lengths: packing a
     reply of 512 MB would take as much memory again."""
+    if type(reply) in _UNMEASURED:
+        return bytes_max < 0
     parts: list[Any] = [reply]
     while parts and bytes_max >= 0:
         part = parts.pop()
@@ -67,8 +72,10 @@ def is_longer(reply: Reply, bytes_max: int) -> bool:
 
 
 def _plain(reply: Reply) -> Any:
-    if reply is None or isinstance(reply, bytes | float | bool):
+    if reply is None or isinstance(reply, (bytes, float, bool)):
         return reply
+    if writer := _WRITERS.get(type(reply)):
+        return writer(reply)
     if isinstance(reply, Excerpt):
         return reply[:]
     if isinstance(reply, int):
@@ -82,10 +89,7 @@ def _plain(reply: Reply) -> Any:
     if isinstance(reply, dict | MapReply):
         pairs = reply.items() if isinstance(reply, dict) else reply.items
         return {key: _plain(value) for key, value in pairs}
-    writer = _WRITERS.get(type(reply))
-    if writer is None:
-        raise TypeError(f"{type(reply).__name__} is not a reply value")
-    return writer(reply)
+    raise TypeError(f"{type(reply).__name__} is not a reply value")
 
 
 def _bytes(text: str) -> bytes:

@@ -55,6 +55,7 @@ class MachineExecutor:
         self.runs_on_time = True
         """False while the conformance check applies the later parts of one entry."""
 
+        self._waiting_part: ConditionWaiting | None = None
         self._in_system_write = False
         self._in_blocking_command = False
         self._position = 0
@@ -301,21 +302,28 @@ class MachineExecutor:
     # ---- blocking commands (`blocking.py`)
 
     def waiting_part(self, machine: Any) -> ConditionWaiting:
-        if self.wake_ups is None:
-            self.wake_ups = Dependencies(machine, self.declaration.fields)
+        if self._waiting_part is None:
+            self._waiting_part = self._new_waiting_part(machine)
+        return self._waiting_part
+
+    def _new_waiting_part(self, machine: Any) -> ConditionWaiting:
+        self.wake_ups = Dependencies(machine, self.declaration.fields)
         proxy = self.wake_ups.proxy
 
-        def is_ready(argv: list[bytes]) -> bool:
-            condition = self.declaration.handlers[argv[0].lower()].condition
+        @functools.cache
+        def through_proxy(command: bytes) -> MethodHandler:
+            condition = self.declaration.handlers[command].condition
             assert condition is not None
-            _put(machine, "context", ReadContext(machine.time_ms))
-            through_proxy = MethodHandler(
+            return MethodHandler(
                 condition.signature,
                 lambda _, /, *arguments, **options: condition.call(proxy, *arguments, **options),
                 False,
                 False,
             )
-            return self.execute(machine, through_proxy, argv) is not False
+
+        def is_ready(argv: list[bytes]) -> bool:
+            _put(machine, "context", ReadContext(machine.time_ms))
+            return self.execute(machine, through_proxy(argv[0].lower()), argv) is not False
 
         return ConditionWaiting(self.declaration.conditions, is_ready, self.wake_ups)
 

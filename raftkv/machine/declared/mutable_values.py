@@ -100,6 +100,8 @@ def check_same(given: Any, decoded: Any) -> None:
 def detached(value: Any, copies_models: bool, depth: int = 0) -> Any:
     """Return a copy that shares nothing with a row. Objects that cannot be in a row stay as they are."""
     kind = type(value)
+    if kind in SCALAR_TYPES:
+        return value
     names = field_names(kind) or (model_fields(kind) if copies_models else ())
     if not names and kind not in (list, dict) and not isinstance(value, tuple):
         return value

@@ -184,6 +184,9 @@ class WaitingQueue(Part):
         for key in self._queues:
             self._keyless.on_queue_removed(key)
         self._queues = {}
+        self._queue_index: dict[tuple[int, bytes, bytes], _Queue] = {}
+        """(database, key, kind) -> queue. SESSIONS_KEY has as many queues as there are numbered commands."""
+
         if self._script_writes is not None:
             self._script_writes.awaited = self._queues
         self._follow_ups: deque[_FollowUp] = deque()
@@ -296,14 +299,13 @@ class WaitingQueue(Part):
             self._to_look_at.update(dict.fromkeys(client.queues))
 
     def _queue_of(self, database: int, key: bytes, kind: bytes) -> _Queue:
-        queues = self._queues.setdefault(key, [])
-        for queue in queues:
-            if queue.database == database and queue.kind == kind:
-                return queue
-        queues.append(_Queue(database, key, kind))
-        if key != SESSIONS_KEY:
-            self._keyless.on_queue_added(key)
-        return queues[-1]
+        queue = self._queue_index.get((database, key, kind))
+        if queue is None:
+            queue = self._queue_index[database, key, kind] = _Queue(database, key, kind)
+            self._queues.setdefault(key, []).append(queue)
+            if key != SESSIONS_KEY:
+                self._keyless.on_queue_added(key)
+        return queue
 
     def _forget(self, client: _Client) -> None:
         if self.clients.get(client.waiter.ticket) is not client:
@@ -322,6 +324,7 @@ class WaitingQueue(Part):
         self._due_ms.pop(queue, None)
         queues = self._queues[queue.key]
         queues.remove(queue)
+        del self._queue_index[queue.database, queue.key, queue.kind]
         if not queues:
             del self._queues[queue.key]
             self._keyless.on_queue_removed(queue.key)
@@ -468,6 +471,8 @@ class WaitingQueue(Part):
         if not queue.clients or queue.clients[0].is_carried:
             return 1
         first = queue.clients[0]
+        if self._is_keyless and len(queue.clients) == 1 and first in chosen:
+            return 0  # a numbered command is in two queues, and a new queue is also among `_others`
         if self._can_serve(first.waiter) or self._is_due(first):
             before = len(chosen)
             self._take(queue, SERVED_AFTERWARDS_MAX, chosen)
