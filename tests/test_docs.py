@@ -11,6 +11,7 @@ from benchmarks import commands_table, memory_table, search_table, shard_table
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
+from benchmarks.service import tables as service_tables
 from docs import references
 from raftkv.wire.peer import PeerMessage
 from tests.support.releases import RELEASES
@@ -100,6 +101,7 @@ def test_tables_and_charts_match_the_published_benchmark() -> None:
     blocks |= memory_table.blocks(Result.read(ROOT / memory_table.PUBLISHED))
     blocks |= commands_table.blocks(Result.read(ROOT / commands_table.PUBLISHED))
     blocks |= shard_table.blocks(Result.read(ROOT / shard_table.PUBLISHED))
+    blocks |= service_tables.blocks(Result.read(ROOT / service_tables.PUBLISHED))
     assert set(benchmark.BLOCK.findall(text)) == set(blocks)
     assert benchmark.with_blocks(text, blocks) == text
     for path, chart in benchmark.charts(result).items():
