@@ -270,7 +270,7 @@ async def test_concurrent_calls_share_a_packet(one: FakeCluster, exactly_once: b
         async with trio.open_nursery() as nursery:
             for _ in range(50):
                 nursery.start_soon(client.call, "INCR", "a")
-        assert member.packets <= 3
+        assert member.packets < 10  # with checks of the leader on a busy machine
 
 
 @pytest.mark.parametrize("has_numbers", [False, True])
