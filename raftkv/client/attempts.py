@@ -18,6 +18,9 @@ CONNECTION_COMMANDS = frozenset(
 )
 """They change a connection for all commands that follow. The client's tasks share its connections."""
 
+UNFLAGGED_READS = frozenset({b"echo", b"info", b"ping", b"time"})
+"""Redis flags only commands that read keys as readonly."""
+
 MAY_BE_REFUSAL = re.compile(r"^(NOAUTH|NOPERM|OOM|MISCONF) |(not|Nothing was) carried out")
 """Finds the errors that a member may send without looking at the session. They leave earlier attempts in doubt."""
 
@@ -78,6 +81,8 @@ class PendingCommand:
         """Take the command's flags from the members' command table. A command with neither flag is not repeated, and
         not numbered. Raises ValueError for a command that would disturb other tasks."""
         self.only_reads, self.writes = b"readonly" in flags, b"write" in flags
+        if self.name in UNFLAGGED_READS and not self.writes:
+            self.only_reads = True
         if b"module" in flags and b"no_multi" in flags:  # RAFT.ONCE does not take an extension's procedure
             self.writes = False
         changes_connection = self.name in CONNECTION_COMMANDS or (

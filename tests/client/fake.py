@@ -19,6 +19,7 @@ SILENCE = object()
 
 Answer = Callable[[list[bytes]], Any]
 COMMANDS: Reply = [
+    [b"ping", -1, [Simple("fast")]],
     [b"get", 2, [Simple("readonly"), Simple("fast")]],
     [b"set", -3, [Simple("write")]],
     [b"incr", 2, [Simple("write")]],

@@ -182,6 +182,12 @@ async def test_a_script_that_returns_its_own_error_was_executed(one: FakeCluster
             await client.call("EVAL", "...", 0)
 
 
+async def test_an_unanswered_ping_is_repeated_like_a_read(one: FakeCluster) -> None:
+    one.members[0].answer = in_turn(CLOSE, b"PONG")
+    async with raftkv.connect(one.addresses) as client:
+        assert await client.call("PING") == b"PONG"
+
+
 async def test_reads_go_without_a_session(one: FakeCluster) -> None:
     async with raftkv.connect(one.addresses, exactly_once=True) as client:
         await client.call("GET", "a")
