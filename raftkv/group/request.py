@@ -208,6 +208,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
     may_redirect: False if a follower serves it even with `client.routing = "redirect"`.
     has_client: False if nobody will send a further request because this one is answered.
+    held_ms: the longest hold that it has had as the next long request of its batch (`Timeouts.hold_long`).
     """
 
     kind: Kind
@@ -226,6 +227,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     may_redirect: bool = True
     has_client: bool = True
     since_work_ns: int | None = None
+    held_ms: int = 0
 
     @property
     def share(self) -> bytes:
@@ -452,6 +454,10 @@ class RequestBatch:
         if not self.clients or not self.expected.is_complete:
             return False
         return not self.holds_long or any(request.weight <= LONG_WEIGHT for request in self._requests)
+
+    @property
+    def next_long(self) -> Request | None:
+        return next((request for request in self._requests if request.weight > LONG_WEIGHT), None)
 
     def on_arrived(self, request: Request) -> None:
         """Add a request that has not waited here before. Hot."""

@@ -51,6 +51,7 @@ class Timeouts(Part):
 
         self._reads = reads
         self._follower_reads = follower_reads
+        self._batches = (group.pending.writes, group.pending.reads, follower_reads.waiting)
         self._ticked_ms = self._excused_until_ms = self._led_ms = now_ms
         self._uncounted_ms = self._busy_until_ms = self._held_ms = 0
         self._commit = self._committed_ms = 0
@@ -139,11 +140,22 @@ class Timeouts(Part):
         busy_ns, meter.longest_ns = meter.longest_ns, 0
         busy_ms = busy_ns // 1_000_000
         if busy_ns >= BUSY_NS_MIN and now_ms - busy_ms - self.short_ms < SHORT_LATELY_MS:
-            self._held_ms = min(busy_ms, HELD_MS_MAX)
-            self.held_until_ms = now_ms + self._held_ms
+            self._begin_hold(now_ms, min(busy_ms, HELD_MS_MAX))
         elif self.held_until_ms and self._is_voter_busy(now_ms):
             self.held_until_ms = now_ms + self._held_ms
-        elif now_ms >= self.held_until_ms:
+        if now_ms >= self.held_until_ms:
             self.held_until_ms = 0
-        for batch in (self.group.pending.writes, self.group.pending.reads, self._follower_reads.waiting):
+        for batch in self._batches:
             batch.holds_long = self.held_until_ms > 0
+
+    def _begin_hold(self, now_ms: int, hold_ms: int) -> None:
+        """Earlier holds of the next long requests count towards this one. Short requests can keep a member busy, too,
+        and would otherwise starve them."""
+        waiting = [request for batch in self._batches if (request := batch.next_long) is not None]
+        earlier_ms = max((request.held_ms for request in waiting), default=0)
+        if hold_ms <= earlier_ms:
+            return
+        self._held_ms = hold_ms
+        self.held_until_ms = max(self.held_until_ms, now_ms + hold_ms - earlier_ms)
+        for request in waiting:
+            request.held_ms = hold_ms

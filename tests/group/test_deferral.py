@@ -103,8 +103,7 @@ def test_if_the_rest_fails_the_client_still_gets_the_first_replies(lone: Alone) 
 def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind: Kind, has_others: bool) -> None:
     if has_others:
         lone.read(b"GET", b"n")
-    long = Catch()
-    lone.replica.submit(Request(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_WEIGHT + 1, long, INTERNAL))
+    long = submit_long(lone, kind)
     lone.now_ms += 90
     lone.replica.meter.longest_ns = 90_000_000
     lone.replica.on_clock(lone.now_ms)
@@ -113,6 +112,40 @@ def test_a_member_that_was_busy_leaves_time_to_short_requests(lone: Alone, kind:
     for _ in range(10):
         lone.advance(10)
     assert long.replies is not None
+
+
+def keep_busy(lone: Alone, busy_ms: int, kind: Kind) -> None:
+    """A short request arrives at the end of `busy_ms` of work."""
+    lone.now_ms += busy_ms
+    lone.replica.meter.longest_ns = busy_ms * 1_000_000
+    assert lone.send(kind, [b"GET", b"n"]).replies == [None]
+
+
+def submit_long(lone: Alone, kind: Kind) -> Catch:
+    long = Catch()
+    lone.replica.submit(Request(kind, [[b"GET", b"n"]], IN_DATABASE_0, LONG_WEIGHT + 1, long, INTERNAL))
+    return long
+
+
+@pytest.mark.parametrize("short_kind", [Kind.WRITE, Kind.READ])
+@pytest.mark.parametrize("long_kind", [Kind.WRITE, Kind.READ])
+def test_a_batch_job_does_not_starve_long_requests(lone: Alone, long_kind: Kind, short_kind: Kind) -> None:
+    for _ in range(3):
+        long = submit_long(lone, long_kind)
+        keep_busy(lone, 90, short_kind)
+        assert long.replies is None
+        keep_busy(lone, 90, short_kind)
+        assert long.replies == [None]
+
+
+def test_a_brief_hold_does_not_replace_the_one_after_a_long_command(lone: Alone) -> None:
+    long = submit_long(lone, Kind.WRITE)
+    for busy_ms in (60, 900, 60):
+        keep_busy(lone, busy_ms, Kind.WRITE)
+    lone.advance(700)
+    assert long.replies is None
+    lone.advance(100)
+    assert long.replies == [None]
 
 
 def test_an_entry_may_begin_with_deletions_that_no_client_has_sent(lone: Alone) -> None:
