@@ -27,6 +27,8 @@ CALLS = Counter()
 class Offline(Courier):
     """The URL says how the receiver behaves."""
 
+    name = "offline"
+
     async def _call(self, url, key):
         CALLS[url] += 1
         chance = Random(CALLS[url])
@@ -60,6 +62,22 @@ class Offline(Courier):
         raftkv.then(self.refuse, True)
 
 
+class Edited(Offline):
+    """Its effect has a new parameter, and a failure write that the old code lacks."""
+
+    name = "offline"
+    version = 2
+
+    @raftkv.effect(durable=True, max_attempts=3, on_failure="abandoned")
+    async def deliver(self, url: str, number: int, outcome: str = "abandoned") -> raftkv.Then:
+        await self._call(url, "")
+        return raftkv.then(self.delivered, number)
+
+    @raftkv.write(version=2)
+    def abandoned(self, number: int, outcome: str) -> None:
+        self.failed(number, outcome)
+
+
 class Scene:
     def __init__(self, cluster, nursery):
         self.cluster, self._nursery, self._scopes = cluster, nursery, {}
@@ -83,6 +101,11 @@ class Scene:
         self._scopes[member].cancel()
         self.cluster.restart(member)
         self._start_runner(member)
+
+    def upgrade(self, member):
+        """All later restarts get the edited code, too."""
+        self.cluster._flags["machine"] = f"{__name__}:Edited"
+        self.restart(member)
 
     @property
     def leader(self):
@@ -286,15 +309,18 @@ async def test_a_low_level_machine_keeps_its_arguments_and_is_listed(start, auto
     assert scene.discard([row]) == 1
 
 
-async def run_randomly(scene, seed):
+async def run_randomly(scene, seed, upgrades=False):
     """Members take single steps, so that discards, results and faults overlap."""
     chance, cluster, asked = Random(seed), scene.cluster, []
+    outdated = chance.sample([1, 2, 3], 3) if upgrades else []
     for number in range(0, 240, 2):
+        if outdated and number in (80, 120, 160):
+            scene.upgrade(outdated.pop())
         while scene.leader is None:
             await scene.advance(0.01, steps=5)
         leader = scene.leader
-        client = cluster.connect(at=leader)
-        client.post([b"refuse", b"%d" % (chance.random() < 0.2)], [b"send", b"flaky", b"%d" % number, b"2"])
+        writes = [b"refuse", b"%d" % (chance.random() < 0.2)], [b"send", b"flaky", b"%d" % number, b"2"]
+        cluster.connect(at=leader).post(*chance.choice([writes, ([b"MULTI"], *writes, [b"EXEC"])]))
         if pending := [*cluster.replicas[leader].effects.pending("")]:
             effect_id, effect = chance.choice(pending)
             asked.append((effect.arguments[1], cluster.connect(at=leader)))
@@ -330,6 +356,13 @@ QUICK_RETRIES = {"effects_retry_ms_min": "5", "effects_retry_ms_max": "20"}
 async def test_each_effect_ends_in_exactly_one_way(start, autojump_clock, seed):
     endings = await run_randomly(start(**QUICK_RETRIES), seed)
     assert endings.keys() >= {"result", "ConnectionError", "discard"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [100, *(pytest.param(each, marks=pytest.mark.deep) for each in range(101, 130))])
+async def test_each_effect_ends_in_exactly_one_way_during_a_code_upgrade(start, autojump_clock, seed):
+    endings = await run_randomly(start(**QUICK_RETRIES), seed, upgrades=True)
+    assert endings.keys() >= {"result", "abandoned", "discard"}
 
 
 PLANTED = {

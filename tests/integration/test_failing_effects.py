@@ -13,7 +13,7 @@ import pytest
 
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, wait_until
-from tests.support.archives import raftkv
+from tests.support.archives import flags, raftkv, restored, wait_written
 from tests.support.couriers import check_endings
 from tests.support.effects import call, repeating, wait_empty_outbox
 from tests.support.receiver import Receiver
@@ -211,3 +211,26 @@ def test_each_effect_ends_in_exactly_one_way(tmp_path, seed):
         print(leader.status()["term"], endings := check_endings(call(leader, "ENDED"), discards))
         assert endings.keys() >= {"result", "URLError", "discard"}
         raftkv("member", "verify", "--at", f":{leader.port}")
+
+
+@pytest.mark.long
+@pytest.mark.deep
+def test_each_effect_ends_in_exactly_one_way_after_a_restore(tmp_path):
+    chance, archive, dead = Random(1), tmp_path / "archive", Receiver()
+    serve = *COURIER, "--effects-retry-ms-min=2"
+    discards, discards_by_index = [], {}
+    with Receiver() as receiver:
+        with Cluster(tmp_path, 1, *serve, *flags(archive)) as cluster, cluster.wait_leader().client() as client:
+            wait_written(archive, cluster.wait_leader())
+            for number in range(0, 500, 10):
+                client("SEND", chance.choice([receiver, dead]).url, number, 10)
+                for row in map(json.loads, client("RAFT.OUTBOX", "LIST", 1)[1]):
+                    discards.append((row["arguments"][1], client("RAFT.OUTBOX", "DISCARD", row["id"])))
+                if (status := client.status())["outbox"]:
+                    discards_by_index[status["commit"]] = discards.copy()
+            wait_written(archive, cluster.wait_leader())
+        for index in sorted(chance.sample([*discards_by_index], 5)):
+            with restored(tmp_path / f"at-{index}", archive, "--until", index, *COURIER, serve=serve) as client:
+                wait_empty_outbox(client.status)
+                endings = check_endings(client("ENDED"), discards_by_index[index])
+    assert endings.keys() == {"result", "URLError", "discard"}
