@@ -3,6 +3,7 @@
 import json
 import logging
 from collections import Counter
+from contextlib import suppress
 from random import Random
 
 import msgspec
@@ -344,8 +345,16 @@ async def run_randomly(scene, seed, upgrades=False):
     await scene.advance(20, steps=200)
     assert not any((scene.rows(), scene.stats.durable, scene.stats.failing))
     assert len({(each.machine.state_hash(), each.system_machine.digest()) for each in cluster.replicas.values()}) == 1
-    replies = [(number, None if client.connection.closed else client.receive()) for number, client in asked]
-    return check_endings(scene.ask("ended"), [(number, each if each in (0, 1) else None) for number, each in replies])
+    return check_endings(scene.ask("ended"), [(number, discarded_count(client)) for number, client in asked])
+
+
+def discarded_count(client):
+    """None if the outcome is unknown. A reply counts even if its member has restarted since."""
+    with suppress(ConnectionResetError):
+        is_lost = client.connection.closed and client.is_silent
+        if not is_lost and (reply := client.receive()) in (0, 1):
+            return reply
+    return None
 
 
 QUICK_RETRIES = {"effects_retry_ms_min": "5", "effects_retry_ms_max": "20"}

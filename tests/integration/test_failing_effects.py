@@ -224,8 +224,8 @@ def test_each_effect_ends_in_exactly_one_way_after_a_restore(tmp_path):
             wait_written(archive, cluster.wait_leader())
             for number in range(0, 500, 10):
                 client("SEND", chance.choice([receiver, dead]).url, number, 10)
-                for row in map(json.loads, client("RAFT.OUTBOX", "LIST", 1)[1]):
-                    discards.append((row["arguments"][1], client("RAFT.OUTBOX", "DISCARD", row["id"])))
+                rows = map(json.loads, client("RAFT.OUTBOX", "LIST", 1)[1])
+                discards += [(row["arguments"][1], client("RAFT.OUTBOX", "DISCARD", row["id"])) for row in rows]
                 if (status := client.status())["outbox"]:
                     discards_by_index[status["commit"]] = discards.copy()
             wait_written(archive, cluster.wait_leader())
