@@ -9,6 +9,7 @@ import ssl
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
+from urllib.error import HTTPError
 
 import pytest
 import trio
@@ -23,6 +24,7 @@ from raftkv.errors import NotDone, YourFault
 from raftkv.runtime.certificates import make_contexts
 from raftkv.runtime.logs import library_log
 from raftkv.storage.files import Files
+from tests.support.receiver import Receiver
 
 pytestmark = pytest.mark.slow
 
@@ -317,3 +319,9 @@ async def test_a_pod_with_another_ca_offers_no_recovery(tmp_path, make_pod, monk
     pod.log = SimpleNamespace(error=lambda event, **_: events.append(event))
     await start._explain_no_leader(pod, False)
     assert events == ["handshake_failed"]
+
+
+def test_a_response_with_an_error_status_is_closed():
+    with Receiver() as without_get, pytest.raises(HTTPError) as raised:
+        api.open_directly(without_get.url)
+    assert raised.value.closed

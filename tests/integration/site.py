@@ -11,12 +11,12 @@ import shutil
 import signal
 import subprocess
 import sys
-import urllib.request
 from contextlib import suppress
 from fnmatch import fnmatch
 from pathlib import Path
 
 from tests.support import internal_errors
+from tests.support.http_get import http_get
 from tests.support.ports import free_ports
 from tests.support.proxy import unprivileged_configuration
 from tests.support.waiting import wait_until
@@ -242,8 +242,8 @@ class Site:
 
     def wait_ready(self, machine):
         def is_ready():
-            direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            with suppress(OSError), direct.open(f"http://{self.network}{machine}:9001/readyz", timeout=PATIENCE_S):
+            with suppress(OSError):
+                http_get(f"http://{self.network}{machine}:9001/readyz", PATIENCE_S)
                 return True
             return False
 

@@ -1,7 +1,6 @@
 """What `raftkv status` says about real members with a `Machine`, and about their outbox."""
 
 import re
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -9,6 +8,7 @@ from raftkv.cli.survey import survey
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
+from tests.support.http_get import http_get
 from tests.support.releases import LAST_RELEASE, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -34,9 +34,7 @@ def shown_keys(member):
 
 
 def get(port, path):
-    """Raises HTTPError unless the status is 200."""
-    with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}{path}", timeout=30) as answer:
-        return answer.read().decode()
+    return http_get(f"http://127.0.0.1:{port}{path}")
 
 
 def test_a_paused_member_reports_its_full_outbox_and_stays_ready(tmp_path):

@@ -6,12 +6,12 @@ import json
 import re
 import subprocess
 import urllib.parse
-import urllib.request
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from tests.support.http_get import http_get
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
@@ -32,8 +32,7 @@ def prometheus(directory: Path, http_ports: Iterable[int], *, is_hasty: bool = F
 
     def query(text: str) -> list[Any]:
         url = f"http://127.0.0.1:{port}/api/v1/query?{urllib.parse.urlencode({'query': text})}"
-        with urllib.request.urlopen(url, timeout=20) as answer:
-            return [each for each in json.load(answer)["data"]["result"] if each["value"][1] != "NaN"]
+        return [each for each in json.loads(http_get(url))["data"]["result"] if each["value"][1] != "NaN"]
 
     def has_scraped() -> bool:
         with suppress(OSError):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import urllib.request
 from pathlib import Path
 
+from tests.support.http_get import http_get
 from tests.support.ports import free_ports
 from tests.support.server_programs import minio_program
 from tests.support.waiting import wait_until
@@ -69,12 +69,6 @@ class S3Server:
 
     def _page(self, path):
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                f"{self.endpoint}/minio/{path}", timeout=10
-            ) as page:
-                return page.read().decode()
-        except urllib.error.HTTPError as error:
-            error.close()
+            return http_get(f"{self.endpoint}/minio/{path}", 10)
         except OSError:
-            pass
-        return None
+            return None

@@ -110,7 +110,6 @@ class Api:
             with open_directly(request, context) as answer:
                 return json.load(answer)
         except urllib.error.HTTPError as error:
-            error.close()
             is_gone = error.code in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
             kind = Gone if is_gone else _Conflict if error.code == HTTPStatus.CONFLICT else NotDone
             raise kind(f"the API server answers {error.code} {error.reason} for {path}") from None
@@ -125,4 +124,8 @@ def _groups_in(data: Data) -> list[int]:
 def open_directly(request: urllib.request.Request | str, context: ssl.SSLContext | None = None) -> Any:
     """Like `urlopen`. A proxy that is set for S3 must not be asked."""
     handlers = [urllib.request.HTTPSHandler(context=context)] if context else []
-    return urllib.request.build_opener(urllib.request.ProxyHandler({}), *handlers).open(request, timeout=TIMEOUT_S)
+    try:
+        return urllib.request.build_opener(urllib.request.ProxyHandler({}), *handlers).open(request, timeout=TIMEOUT_S)
+    except urllib.error.HTTPError as error:
+        error.close()  # it holds the connection
+        raise
