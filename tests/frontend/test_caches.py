@@ -39,6 +39,7 @@ READS = [
 STEPS = 600
 STEPS_PER_CHECK = 150
 SEEDS = 12
+DELIVERIES_MAX = 10_000
 
 
 class SlowCluster(Cluster):
@@ -71,8 +72,11 @@ class SlowCluster(Cluster):
     def run(self) -> None:
         """Run until everything has arrived."""
         super().run()
-        while hasattr(self, "links") and self.deliver_some(100):
+        for _ in range(DELIVERIES_MAX):
+            if not hasattr(self, "links") or not self.deliver_some(100):
+                return
             super().run()
+        raise AssertionError(f"the members exchange messages in a busy loop: {self.links}")
 
 
 class CachingClient:

@@ -9,9 +9,12 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.refusals import OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Error, Reply
+from raftkv.group.part_ticks import BUSY_INTERVAL_MS
+from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
-from raftkv.wire.peer import Forward, ForwardReply
+from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply
+from tests.group.alone import Catch
 from tests.support.cluster import Client, Cluster
 
 
@@ -84,3 +87,33 @@ def test_a_follower_says_when_its_clients_wait_for_entries(three: Cluster, clien
     three.cut_off.add(1)
     client.send([b"INCR", b"a"])
     assert [replica.answers_writes for replica in three.replicas.values()] == [True, True, False]
+
+
+@pytest.mark.parametrize(("kind", "command"), [(Kind.READ, [b"GET", b"a"]), (Kind.ADMIN, [b"RAFT.TRANSFER_LEADER"])])
+@pytest.mark.parametrize("new_leader", [None, 3])
+def test_a_deposed_leader_gets_commands_again_only_once_per_tick(make_cluster, kind, command, new_leader):
+    cluster, asked = make_cluster(voters=3, at=2), []
+    follower = cluster.replicas[2]
+
+    def refuse(sender, message):
+        if isinstance(message, Forward):
+            asked.append(message.commands)
+            assert len(asked) < 100
+            follower.on_message(1, ForwardRefused(message.request_id, new_leader))
+
+    cluster.replicas[1].on_message = refuse
+    follower.submit(Request(kind, [command], {}, 1, Catch(), INTERNAL, system=True))
+    cluster.run()
+    cluster.advance(3 * BUSY_INTERVAL_MS)
+    assert asked == [[command]] * 4
+
+
+def test_a_read_that_the_current_leader_refuses_is_sent_again_at_once(make_cluster):
+    cluster = make_cluster(voters=3, at=2)
+    leader, asked = cluster.replicas[1], cluster.noted(1, Forward)
+    cluster.replicas[2].submit(Request(Kind.READ, [[b"GET", b"a"]], {}, 1, Catch(), INTERNAL, system=True))
+    cluster.turn(2)
+    leader.retries.reconsider()
+    cluster.turn(1)
+    cluster.turn(2)
+    assert len(asked) == 2

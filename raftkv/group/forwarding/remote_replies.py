@@ -67,7 +67,8 @@ class RemoteResponder:
         self._send(ForwardRefused(self.forward.request_id, leader_id))
 
     def on_not_done(self, error: Failure) -> None:
-        self._send(ForwardRefused(self.forward.request_id, None, is_overloaded=error.reason is Reason.OVERLOADED))
+        is_overloaded = error.reason is Reason.OVERLOADED
+        self._send(ForwardRefused(self.forward.request_id, self._group.node.leader_id, is_overloaded=is_overloaded))
 
     def on_unknown(self, error: Failure) -> None:
         """A member of this group has a time limit of its own."""

@@ -44,7 +44,7 @@ class Router(Part):
         """The leader takes no commands from this member before it has applied the change of users in this entry."""
 
         self._deposed: int | None = None
-        """A member that has refused to tell the read index. It is asked again at the next tick, not in a busy loop."""
+        """A leader that seems deposed. It is asked again at the next tick, not in a busy loop."""
 
         self._has_effects = type(group.state.machine).run_effect is not StateMachine.run_effect
         """Whether replies may have to wait for effects, which only the leader executes."""
@@ -69,7 +69,7 @@ class Router(Part):
     def _on_refused(self, sender: int, message: ForwardRefused) -> None:
         self._users_needed = max(self._users_needed, message.users_index)
         refused = self.forwarder.on_refused(sender, message)
-        if refused and not refused[0].commands:  # a leader also refuses commands, for example for keys in transit
+        if refused and _seems_deposed(sender, message, refused[0]):
             self._deposed = sender
         self._retries.retry(refused)
 
@@ -141,6 +141,12 @@ class Router(Part):
                 self._follower_reads.take(request)
             else:
                 self.group.pending.reads.add(request)
+
+
+def _seems_deposed(sender: int, refusal: ForwardRefused, request: Request) -> bool:
+    """A current leader also refuses commands, for example for keys in transit, which must not delay other requests. It
+    then names itself, except in releases up to 0.10.0. Writes cause no loop, because a deposed leader ignores them."""
+    return not request.commands or (request.kind is not Kind.WRITE and refusal.leader_id != sender)
 
 
 def _redirect(requests: list[Request], leader_id: int) -> list[Request]:
