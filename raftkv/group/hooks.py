@@ -51,3 +51,6 @@ class OtherGroups(Protocol):
 
     def before_leader_sync(self, member: int) -> int:
         """Send a member of another group what it needs first. Return `LeaderSync.kept_after`."""
+
+    def before_snapshot(self) -> None:
+        """This member begins a snapshot of its present state."""

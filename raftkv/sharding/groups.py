@@ -341,6 +341,9 @@ class Groups(Part):
         self._announcements.introduce(member)
         return self._outcomes.send_kept(member)
 
+    def before_snapshot(self) -> None:
+        self._outcomes.send_empty_ranges()
+
     def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
         if self.table is not self._seen:
             self.follow_state()

@@ -14,6 +14,8 @@ none. So it gets a `GroupOutcome` for each entry that concerns it::
    What is still open then was certainly not executed (`forwarding/leader_sync.py`).
 3. The leader sync says after which entry no outcome is missing. The leader may have loaded a snapshot, or dropped some.
    If the member has not heard of this entry, the outcome of its open writes is unknown.
+4. A member hears of entries that do not concern it only once a second. So whoever begins a snapshot tells it which of
+   the latest entries have no outcome for it. A restart from that snapshot loses nothing in this range.
 """
 
 from __future__ import annotations
@@ -134,6 +136,13 @@ class Outcomes(Part):
         for *_, messages in kept.outcomes:
             self._send(member, messages)
         return max(self._kept_after, kept.after)
+
+    def send_empty_ranges(self) -> None:
+        for member in self.group.links.foreign:
+            kept = self._kept.get(member) or _Kept()
+            newest = kept.outcomes[-1][0] if kept.outcomes else 0
+            after = max(self._kept_after, kept.after, newest)
+            self.group.send(member, GroupOutcome(0, empty_range=(after, self.group.state.applied)))
 
     def on_tick(self, tick: Tick) -> None:
         if tick.now_ms < self._due_ms:

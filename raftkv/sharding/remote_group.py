@@ -94,6 +94,9 @@ class RemoteGroup:
         self._leaderless_ms = own.node.now_ms
         """When this member noticed that the leader is gone. After a pause of its own, that is long after `_led_ms`."""
 
+        self._empty_ranges: dict[int, tuple[int, int]] = {}
+        """Member -> its latest `GroupOutcome.empty_range`, which outlives its link."""
+
         self._told: dict[int, GroupState] = {}
         self._users_needed = 0
         self._sync_receiver = LeaderSyncReceiver(context, self, self)
@@ -159,14 +162,21 @@ class RemoteGroup:
             self.waiting.on_served([(ticket, unpack(packed)) for ticket, packed in outcome.served])
         if sender == self._syncer:
             self.applied = max(self.applied, outcome.index)
+        if outcome.empty_range is not None:
+            self._empty_ranges[sender] = outcome.empty_range
+
+    def _may_lack_outcomes(self, sender: int, kept_after: int) -> bool:
+        after, last = self._empty_ranges.get(sender, (0, 0))
+        return kept_after > self.applied and (after > self.applied or last < kept_after)
 
     def _on_leader_sync(self, sender: int, leader_sync: LeaderSync) -> None:
         if leader_sync.term < self.term:
             return
-        if leader_sync.kept_after > self.applied:
+        if self._may_lack_outcomes(sender, leader_sync.kept_after):
             self.gap_ms = self.context.node.now_ms
             self.forwarder.on_state_replaced()
             self.waiting.on_restored()
+        self._empty_ranges.clear()  # after `raftkv recover`, their indexes could be used again
         self._syncer, self.term, self.applied = sender, leader_sync.term, leader_sync.index
         self.state = self._told.get(sender, NOT_LEADING)
         self._users_needed, self._has_asked_changes = 0, False

@@ -549,11 +549,13 @@ class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
     replies: (number of a Forward, position of the first of these replies among all of it, the replies as in
         `ForwardReply`).
     served: (ticket of a waiting client, its reply as in `group/system/stored_replies.py`).
+    empty_range: (after, last). These entries have no outcome for the receiver.
     """
 
     index: Number
     replies: list[tuple[int, Number, list[bytes]]] = []
     served: list[tuple[int, bytes]] = []
+    empty_range: tuple[Number, Number] | None = None
 
 
 class ChangesWanted(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=44):

@@ -52,6 +52,15 @@ def test_a_former_leader_is_heard_late() -> None:
     assert ask(simulation, 5, 1, "GET new") == b"7"
 
 
+def elect_after_restart(simulation) -> None:
+    """Member 5 restarts from its snapshot, and replaces the leader of shard 2."""
+    simulation.members[4].crash()
+    simulation.members[5].crash()
+    simulation.members[5].start()
+    simulation.run_for(160)
+    simulation.members[5].trigger_election()
+
+
 def test_a_leader_that_began_with_a_snapshot_lacks_outcomes() -> None:
     simulation = grouped()
     simulation.network.delay(4, 2, 500_000)
@@ -59,13 +68,39 @@ def test_a_leader_that_began_with_a_snapshot_lacks_outcomes() -> None:
     simulation.run_for(50)
     simulation.members[5].request_snapshot()
     simulation.run_for(150)
-    simulation.members[4].crash()
-    simulation.members[5].crash()
-    simulation.members[5].start()
-    simulation.run_for(160)
-    simulation.members[5].trigger_election()
+    elect_after_restart(simulation)
     assert says(replies(simulation, write)[0], "UNKNOWN The leader was lost")
     assert ask(simulation, 5, 1, "GET n") == b"1"
+
+
+def test_the_range_of_an_older_snapshot_does_not_cover_a_newer_one() -> None:
+    simulation = grouped()
+    simulation.members[5].request_snapshot()
+    simulation.run_for(150)
+    for sender in (4, 5):
+        simulation.network.delay(sender, 2, 300_000)
+    write = send(simulation, 2, 1, "INCR n")
+    simulation.run_for(50)
+    simulation.members[5].request_snapshot()
+    simulation.run_for(150)
+    elect_after_restart(simulation)
+    assert says(replies(simulation, write)[0], "UNKNOWN The leader was lost")
+
+
+def test_a_snapshot_of_entries_for_others_makes_no_outcome_unknown() -> None:
+    simulation = grouped()
+    assert ask(simulation, 2, 1, "INCR n") == 1
+    assert ask(simulation, 4, 1, "INCR n") == 2
+    simulation.network.delay(4, 2, 500_000)
+    simulation.run_for(50)
+    simulation.members[5].request_snapshot()
+    simulation.run_for(150)
+    simulation.network.delay(2, 4, 500_000)
+    write = send(simulation, 2, 1, "INCR n")
+    simulation.run_for(50)
+    elect_after_restart(simulation)
+    assert replies(simulation, write) == [3]
+    assert ask(simulation, 5, 1, "GET n") == b"3"
 
 
 def test_an_outcome_is_kept_until_it_has_arrived() -> None:

@@ -79,6 +79,14 @@ def sends_no_kept_outcomes(patch) -> None:
     patch.setattr(Outcomes, "send_kept", lambda self, member: self._kept_after)
 
 
+def empty_range_includes_kept_outcomes(patch) -> None:
+    put_back(patch, Outcomes.send_empty_ranges, "kept.after, newest)", "kept.after)")
+
+
+def ignores_end_of_empty_range(patch) -> None:
+    put_back(patch, RemoteGroup._may_lack_outcomes, "last < kept_after", "not last")
+
+
 def ignores_kept_after(patch) -> None:
     wrap(patch, RemoteGroup, "_on_leader_sync", lambda f, self, at, sync: f(self, at, replace(sync, kept_after=0)))
 
@@ -235,6 +243,8 @@ DIRECTED = [
     (followers_keep_no_outcomes, directed.test_an_outcome_is_kept_until_it_has_arrived),
     (syncs_before_its_newest_entry_is_applied, directed.test_a_new_link_while_a_write_is_not_committed_yet),
     (has_no_barrier_after_give, directed.test_a_write_that_arrives_behind_give),
+    (empty_range_includes_kept_outcomes, directed.test_a_leader_that_began_with_a_snapshot_lacks_outcomes),
+    (ignores_end_of_empty_range, directed.test_the_range_of_an_older_snapshot_does_not_cover_a_newer_one),
     (ignores_kept_after, directed.test_a_leader_that_began_with_a_snapshot_lacks_outcomes),
     (drops_outcomes_before_they_are_received, directed.test_an_outcome_is_kept_until_it_has_arrived),
     (accepts_a_leader_sync_of_a_lower_term, directed.test_a_former_leader_is_heard_late),

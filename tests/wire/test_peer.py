@@ -56,7 +56,7 @@ MESSAGES: list[PeerMessage] = [
     peer.BackupOffer(7, 1_700_000_000_000, "full", False),
     peer.BackupPlan(2, 7, 1_700_000_000_000, "full", 9),
     peer.GroupState(True, {1: peer.DatabaseOwner(2, 3)}, 40),
-    peer.GroupOutcome(7, [(2**62, 0, [b"+OK\r\n", b""])], [(5, b"\xc0")]),
+    peer.GroupOutcome(7, [(2**62, 0, [b"+OK\r\n", b""])], [(5, b"\xc0")], (3, 6)),
     peer.ChangesWanted(True),
     peer.ChangedKeys([(b"k", 0), (None, 9)]),
     peer.SharedWanted(1, 2),

@@ -237,6 +237,8 @@ class Snapshots(Part):
             return
         self._serving = self._requested
         self._covered, self._covered_before = state.extent, self._covered
+        if self.group.other_groups is not None:
+            self.group.other_groups.before_snapshot()
         self.taker.begin(meta, slices)
 
     def _on_taken(self, info: SnapshotInfo) -> None:
