@@ -11,6 +11,7 @@ from typing import Final
 
 from raftkv.commands.failures import NO_LEADER, NO_QUORUM, OVERLOADED
 from raftkv.group.part import Part, ReplicaContext, Tick
+from raftkv.group.parts.users import RequiredUsers
 from raftkv.group.reads import FollowerReads, LeaderReads
 from raftkv.group.request import Request
 from raftkv.raft.membership import are_enough
@@ -40,7 +41,9 @@ FOLLOWER_GRACE_MS: Final = 250
 
 
 class Timeouts(Part):
-    def __init__(self, group: ReplicaContext, reads: LeaderReads, follower_reads: FollowerReads) -> None:
+    def __init__(
+        self, group: ReplicaContext, reads: LeaderReads, follower_reads: FollowerReads, required_users: RequiredUsers
+    ) -> None:
         super().__init__(group)
         now_ms = group.node.now_ms
         self.short_ms = now_ms - SHORT_LATELY_MS
@@ -51,6 +54,7 @@ class Timeouts(Part):
 
         self._reads = reads
         self._follower_reads = follower_reads
+        self._required_users = required_users
         self._batches = (group.pending.writes, group.pending.reads, follower_reads.waiting)
         self._ticked_ms = self._excused_until_ms = self._led_ms = now_ms
         self._uncounted_ms = self._busy_until_ms = self._held_ms = 0
@@ -113,8 +117,9 @@ class Timeouts(Part):
             self._led_ms = tick.now_ms
         elif self.group.other_groups is not None and self._led_ms < tick.leaderless_ms:
             since_ms = tick.now_ms + 1  # this shard is down, and its clients need their connections for the others
-        for request in self.group.pending.give_up_older_than(since_ms):
-            request.responder.on_not_done(self.group.named(OVERLOADED if self._leads_a_working_quorum() else error))
+        if not self._required_users.are_missing:  # otherwise `RequiredUsers.refuse_late` ends the wait
+            for request in self.group.pending.give_up_older_than(since_ms):
+                request.responder.on_not_done(self.group.named(OVERLOADED if self._leads_a_working_quorum() else error))
         for request in self._reads.give_up_older_than(since_ms):
             request.responder.on_not_done(self.group.named(error))
 

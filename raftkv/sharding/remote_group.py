@@ -22,7 +22,7 @@ from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import ReplicaContext, Tick
 from raftkv.group.parts.blocking.clients import WaitingClients
-from raftkv.group.parts.users import UserChanges
+from raftkv.group.parts.users import RequiredUsers, UserChanges
 from raftkv.group.request import PendingRequests, Submit
 from raftkv.group.retries import Retries
 from raftkv.group.system.stored_replies import unpack
@@ -98,7 +98,7 @@ class RemoteGroup:
         """Member -> its latest `GroupOutcome.empty_range`, which outlives its link."""
 
         self._told: dict[int, GroupState] = {}
-        self._users_needed = 0
+        self._required_users = RequiredUsers(users)
         self._sync_receiver = LeaderSyncReceiver(context, self, self)
         self._sync_receiver.settling.append(self._on_settled)
         self.forwarder = Forwarder(own.random, own.settings.message_bytes_max, context.named, is_foreign=True)
@@ -132,7 +132,7 @@ class RemoteGroup:
             case ForwardReply():
                 self.forwarder.on_reply(sender, message, self._submit_deferred)
             case ForwardRefused():
-                self._users_needed = max(self._users_needed, message.users_index)
+                self._required_users.require(message.users_index)
                 self._retries.retry(self.forwarder.on_refused(sender, message), self.context)
             case ForwardUnknown():
                 self.forwarder.on_unknown(sender, message)
@@ -179,7 +179,8 @@ class RemoteGroup:
         self._empty_ranges.clear()  # after `raftkv recover`, their indexes could be used again
         self._syncer, self.term, self.applied = sender, leader_sync.term, leader_sync.index
         self.state = self._told.get(sender, NOT_LEADING)
-        self._users_needed, self._has_asked_changes = 0, False
+        self._required_users.reset()
+        self._has_asked_changes = False
         self.subscription = ChangeSubscription()
         self._sync_receiver.on_leader_sync(sender, leader_sync)
         self._drop_caches()
@@ -209,12 +210,7 @@ class RemoteGroup:
         if leader_id is not None and self.wants_changes != self._has_asked_changes:  # before the reads that are cached
             self._has_asked_changes = self.wants_changes
             self._links.send(leader_id, ChangesWanted(self.wants_changes))
-        if (
-            leader_id is not None
-            and pending
-            and not self._users.have_changed
-            and self._users.index >= self._users_needed
-        ):
+        if leader_id is not None and pending and not self._users.have_changed and not self._required_users.are_missing:
             context, leader_sync = self.context, self._sync_receiver.leader_sync
             requests = context.admission.admit_for(leader_id, context.without_old_writes(pending.take_all()))
             now_ms, weight_max = context.node.now_ms, context.settings.entry_bytes_max
@@ -236,12 +232,11 @@ class RemoteGroup:
         since_ms = self.timed_out_ms(tick)
         self.waiting.on_tick(tick._replace(timed_out_ms=since_ms))
         context.requeue_allowed(self.forwarder.give_up_older_than(since_ms))
-        if leader_id is None or self._users.index < self._users_needed:
+        if leader_id is None:
             for request in context.pending.give_up_older_than(tick.leaderless_ms):
-                if leader_id is None:
-                    request.responder.on_not_done(context.named(NO_LEADER))
-                else:
-                    self._users.refuse(request, self._users_needed)
+                request.responder.on_not_done(context.named(NO_LEADER))
+        else:
+            self._required_users.refuse_late(context.pending, tick)
         if self.is_down:
             self._on_down(tick)
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.commands.failures import RIGHTS_CHANGED
 from raftkv.commands.replies import OK, Error
-from raftkv.raft.messages import AppendReply
+from raftkv.raft.messages import Append, AppendReply
 from raftkv.redis.engine import database
 from raftkv.wire.peer import Forward, ForwardReply, GroupOutcome
 from tests.frontend.test_acl import connect_again, logged_in
@@ -123,6 +123,22 @@ def test_a_forwarded_read_that_has_timed_out(forwarding, is_revoked):
     assert forwards
     assert admin.call(*acl_change(is_revoked)) == admin.ask("SET b secret") == OK
     assert client.wait() == (REFUSED if is_revoked else b"secret")
+
+
+def test_an_old_write_gets_time_to_wait_for_a_new_change(forwarding, is_revoked):
+    cluster, client = forwarding
+    with withheld(cluster, lambda _, message: isinstance(message, Forward) and message.commands) as forwards:
+        client.send(b"INCR b".split())
+    cluster.advance(300)
+    with withheld(cluster, lambda peer, message: peer == 3 and isinstance(message, Append)) as entries:
+        cluster.connect().send(acl_change(is_revoked))
+        cluster.advance(100)
+        cluster.deliver(*forwards[0])
+        cluster.advance(200)
+    for entry in entries:
+        cluster.deliver(*entry)
+    assert client.wait() == (REFUSED if is_revoked else 2)
+    assert not client.connection.closed
 
 
 def test_the_deferred_rest_of_a_pipeline(forwarding, is_revoked, monkeypatch):

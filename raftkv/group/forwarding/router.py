@@ -17,7 +17,7 @@ from raftkv.commands.failures import REMOVED
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
-from raftkv.group.parts.users import UserChanges
+from raftkv.group.parts.users import RequiredUsers
 from raftkv.group.reads import FollowerReads
 from raftkv.group.request import Request, Submit
 from raftkv.group.retries import Retries
@@ -33,16 +33,14 @@ class Router(Part):
         group: ReplicaContext,
         follower_reads: FollowerReads,
         sync_receiver: LeaderSyncReceiver,
-        users: UserChanges,
+        required_users: RequiredUsers,
         retries: Retries,
         submit: Submit,
     ) -> None:
         super().__init__(group)
         sync_receiver.settling.append(self._on_settled)
         self.forwarder = Forwarder(group.random, group.settings.message_bytes_max, group.named)
-        self._users_needed = 0
-        """The leader takes no commands from this member before it has applied the change of users in this entry."""
-
+        self._required_users = required_users
         self._deposed: int | None = None
         """A leader that seems deposed. It is asked again at the next tick, not in a busy loop."""
 
@@ -51,7 +49,6 @@ class Router(Part):
 
         self._follower_reads = follower_reads
         self._sync_receiver = sync_receiver
-        self._users = users
         self._retries = retries
         self._submit = submit
 
@@ -67,14 +64,14 @@ class Router(Part):
         self._retries.retry(self.forwarder.settle(synced.leader_id, synced.leader_sync, connected))
 
     def _on_refused(self, sender: int, message: ForwardRefused) -> None:
-        self._users_needed = max(self._users_needed, message.users_index)
+        self._required_users.require(message.users_index)
         refused = self.forwarder.on_refused(sender, message)
         if refused and _seems_deposed(sender, message, refused[0]):
             self._deposed = sender
         self._retries.retry(refused)
 
     def on_role(self, entered: Sequence[Role]) -> None:
-        self._users_needed = 0  # a faulty leader may have asked for an entry that never comes
+        self._required_users.reset()  # a faulty leader may have asked for an entry that never comes
 
     def on_tick(self, tick: Tick) -> None:
         self._deposed = None
@@ -83,9 +80,7 @@ class Router(Part):
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
             self.forwarder.tell_abandoned(self.group.links, leader_id, tick.now_ms)
         self.group.requeue_allowed(self.forwarder.give_up_older_than(tick.timed_out_ms))
-        if self._users.index < self._users_needed:
-            for request in self.group.pending.give_up_older_than(tick.leaderless_ms):
-                self._users.refuse(request, self._users_needed)
+        self._required_users.refuse_late(self.group.pending, tick)
         if not self.group.gets_entries:  # these reads may wait for an entry that does not come
             self.group.pending.requeue(self._follower_reads.give_up_older_than(tick.now_ms + 1))
 
@@ -120,7 +115,7 @@ class Router(Part):
         if group.entry_limit.weight:
             mine = group.entry_limit.split(mine)
         mine = group.admission.admit_for(leader_id, mine)
-        if self._users.index < self._users_needed:
+        if self._required_users.are_missing:
             pending.requeue([request for request in mine if request.commands])
             mine = [request for request in mine if not request.commands]
         leader_sync = self._sync_receiver.leader_sync

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from raftkv.commands.failures import NO_LEADER, USERS_OUTDATED
 from raftkv.group.events import SettingsChanged, UsersOutdated
-from raftkv.group.part import Applied, Handlers, Part, ReplicaContext
-from raftkv.group.request import Request
+from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
+from raftkv.group.request import PendingRequests, Request
 from raftkv.raft.state import Role
 from raftkv.wire.peer import UsersKnown
 
@@ -97,3 +97,29 @@ class UserChanges(Part):
         if self.index or shared_index:
             for peer in peers:
                 self.group.links.send(peer, UsersKnown(self.index, shared_index))
+
+
+class RequiredUsers:
+    """The change of users that this member must apply before a leader takes its commands."""
+
+    def __init__(self, users: UserChanges) -> None:
+        self._users = users
+        self._index = self._missing_since_ms = 0
+
+    @property
+    def are_missing(self) -> bool:
+        return self._users.index < self._index
+
+    def require(self, index: int) -> None:
+        if not self.are_missing:
+            self._missing_since_ms = self._users.group.node.now_ms
+        self._index = max(self._index, index)
+
+    def reset(self) -> None:
+        self._index = 0
+
+    def refuse_late(self, pending: PendingRequests, tick: Tick) -> None:
+        """The change must be overdue, too, because a request may have spent its time on retries."""
+        if self.are_missing and self._missing_since_ms < tick.leaderless_ms:
+            for request in pending.give_up_older_than(tick.leaderless_ms):
+                self._users.refuse(request, self._index)
