@@ -208,7 +208,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
     goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
     may_redirect: False if a follower serves it even with `client.routing = "redirect"`.
     has_client: False if nobody will send a further request because this one is answered.
-    held_ms: the longest hold that it has had as the next long request of its batch (`Timeouts.hold_long`).
+    held_ms: how long this long request was already told to wait for short ones (`Timeouts.hold_long`).
     """
 
     kind: Kind

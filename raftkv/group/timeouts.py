@@ -154,8 +154,8 @@ class Timeouts(Part):
             batch.holds_long = self.held_until_ms > 0
 
     def _begin_hold(self, now_ms: int, hold_ms: int) -> None:
-        """Earlier holds of the next long requests count towards this one. Short requests can keep a member busy, too,
-        and would otherwise starve them."""
+        """Delay long requests by `hold_ms`, minus the delay that the first in line has already had. Otherwise a batch
+        job of short requests would renew the delay forever, and starve them."""
         waiting = [request for batch in self._batches if (request := batch.next_long) is not None]
         earlier_ms = max((request.held_ms for request in waiting), default=0)
         if hold_ms <= earlier_ms:

@@ -14,8 +14,9 @@ none. So it gets a `GroupOutcome` for each entry that concerns it::
    What is still open then was certainly not executed (`forwarding/leader_sync.py`).
 3. The leader sync says after which entry no outcome is missing. The leader may have loaded a snapshot, or dropped some.
    If the member has not heard of this entry, the outcome of its open writes is unknown.
-4. A member hears of entries that do not concern it only once a second. So whoever begins a snapshot tells it which of
-   the latest entries have no outcome for it. A restart from that snapshot loses nothing in this range.
+4. An idle foreign member learns the applied index only once a second, so a snapshot is often ahead of it. A member
+   that begins a snapshot therefore sends it the range of recent entries without outcomes for it. If the sender
+   restarts from that snapshot and becomes leader, these entries do not count as missing.
 """
 
 from __future__ import annotations

@@ -549,7 +549,7 @@ class GroupOutcome(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4
     replies: (number of a Forward, position of the first of these replies among all of it, the replies as in
         `ForwardReply`).
     served: (ticket of a waiting client, its reply as in `group/system/stored_replies.py`).
-    empty_range: (after, last). These entries have no outcome for the receiver.
+    empty_range: (after, last). No entry with after < index <= last has an outcome for the receiver.
     """
 
     index: Number

@@ -91,9 +91,9 @@ def test_a_follower_says_when_its_clients_wait_for_entries(three: Cluster, clien
 
 @pytest.mark.parametrize(("kind", "command"), [(Kind.READ, [b"GET", b"a"]), (Kind.ADMIN, [b"RAFT.TRANSFER_LEADER"])])
 @pytest.mark.parametrize("new_leader", [None, 3])
-def test_a_deposed_leader_gets_commands_again_only_once_per_tick(make_cluster, kind, command, new_leader):
-    cluster, asked = make_cluster(voters=3, at=2), []
-    follower = cluster.replicas[2]
+def test_a_deposed_leader_gets_commands_again_only_once_per_tick(three, kind, command, new_leader):
+    asked = []
+    follower = three.replicas[2]
 
     def refuse(sender, message):
         if isinstance(message, Forward):
@@ -101,19 +101,18 @@ def test_a_deposed_leader_gets_commands_again_only_once_per_tick(make_cluster, k
             assert len(asked) < 100
             follower.on_message(1, ForwardRefused(message.request_id, new_leader))
 
-    cluster.replicas[1].on_message = refuse
+    three.replicas[1].on_message = refuse
     follower.submit(Request(kind, [command], {}, 1, Catch(), INTERNAL, system=True))
-    cluster.run()
-    cluster.advance(3 * BUSY_INTERVAL_MS)
+    three.run()
+    three.advance(3 * BUSY_INTERVAL_MS)
     assert asked == [[command]] * 4
 
 
-def test_a_read_that_the_current_leader_refuses_is_sent_again_at_once(make_cluster):
-    cluster = make_cluster(voters=3, at=2)
-    leader, asked = cluster.replicas[1], cluster.noted(1, Forward)
-    cluster.replicas[2].submit(Request(Kind.READ, [[b"GET", b"a"]], {}, 1, Catch(), INTERNAL, system=True))
-    cluster.turn(2)
+def test_a_read_that_the_current_leader_refuses_is_sent_again_at_once(three):
+    leader, asked = three.replicas[1], three.noted(1, Forward)
+    three.replicas[2].submit(Request(Kind.READ, [[b"GET", b"a"]], {}, 1, Catch(), INTERNAL, system=True))
+    three.turn(2)
     leader.retries.reconsider()
-    cluster.turn(1)
-    cluster.turn(2)
+    three.turn(1)
+    three.turn(2)
     assert len(asked) == 2

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
@@ -14,6 +13,7 @@ from raftkv.redis.scripting.host import sha_of
 from tests.integration.cluster import Cluster, Member, wait_until
 from tests.support.certificates import CertificateAuthority
 from tests.support.forked import run_raftkv
+from tests.support.http_get import http_get
 from tests.support.ports import free_ports
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]
@@ -53,8 +53,7 @@ def test_the_way_out_of_an_endless_script(tmp_path: Path) -> None:
         assert "No member answers" not in text
         [entry] = re.findall(r"`raftkv recover DIR --without-entry (\d+)`", text)
         for port in ports:
-            with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
-                metrics = answer.read().decode()
+            metrics = http_get(f"http://127.0.0.1:{port}/metrics", PATIENCE_S)
             assert f'raftkv_script_entry_index{{script="{SHA}"}} {entry}\n' in metrics
             assert "raftkv_quorum 2\n" in metrics
 

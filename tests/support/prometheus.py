@@ -32,7 +32,7 @@ def prometheus(directory: Path, http_ports: Iterable[int], *, is_hasty: bool = F
 
     def query(text: str) -> list[Any]:
         url = f"http://127.0.0.1:{port}/api/v1/query?{urllib.parse.urlencode({'query': text})}"
-        return [each for each in json.loads(http_get(url))["data"]["result"] if each["value"][1] != "NaN"]
+        return [each for each in json.loads(http_get(url, 20))["data"]["result"] if each["value"][1] != "NaN"]
 
     def has_scraped() -> bool:
         with suppress(OSError):

@@ -100,7 +100,7 @@ class UserChanges(Part):
 
 
 class RequiredUsers:
-    """The change of users that this member must apply before a leader takes its commands."""
+    """The ACL change that this member must apply before a leader takes its commands."""
 
     def __init__(self, users: UserChanges) -> None:
         self._users = users
@@ -119,7 +119,8 @@ class RequiredUsers:
         self._index = 0
 
     def refuse_late(self, pending: PendingRequests, tick: Tick) -> None:
-        """The change must be overdue, too, because a request may have spent its time on retries."""
+        """Refuse timed-out requests once the change has been missing for `no_leader_wait_ms`. A request's age is not
+        enough, because it may have spent that time on retries."""
         if self.are_missing and self._missing_since_ms < tick.leaderless_ms:
             for request in pending.give_up_older_than(tick.leaderless_ms):
                 self._users.refuse(request, self._index)
