@@ -9,7 +9,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
 from tests.support.http_get import http_get
-from tests.support.releases import LAST_RELEASE, use_release
+from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -63,10 +63,10 @@ def test_a_paused_member_reports_its_full_outbox_and_stays_ready(tmp_path):
 
 
 @pytest.mark.deep
-def test_an_upgraded_follower_reports_the_outbox_of_the_last_release(tmp_path):
+def test_an_upgraded_follower_reports_the_outbox_of_release_0_10_0(tmp_path):
     cluster = Cluster(tmp_path, 3, *JOBS, "--machine-options", f"outbox={tmp_path}/missing/file")
     for member in cluster:
-        use_release(member, check_out(LAST_RELEASE))
+        use_release(member, check_out("0.10.0"))
     with cluster:
         leader = cluster.wait_leader()
         with leader.client() as client:

@@ -30,6 +30,7 @@ RELEASES = {
     "0.8.0": Release("a7aabdea", 16, 3, 11),
     "0.9.0": Release("5546a5f1", 17, 4, 11),
     "0.10.0": Release("0ababbae", 17, 5, 11),
+    "0.11.0": Release("f3971127", 17, 6, 11),
 }
 """By version, oldest first. docs/reference/releases.md shows this table."""
 

@@ -14,7 +14,8 @@ FORMAT_0_8: Final = 3
 FORMAT_0_9: Final = 4
 FORMAT_0_10: Final = 5
 FORMAT_0_11: Final = 6
-NEWEST_FORMAT: Final = FORMAT_0_11
+FORMAT_0_12: Final = 7
+NEWEST_FORMAT: Final = FORMAT_0_12
 
 
 def needs_finalization(feature: str) -> str:

@@ -158,4 +158,4 @@ BITFIELD_NEW_SINCE: Final = 17
 """BITFIELD has the event `new` even if all its writes overflow."""
 
 NEWEST: Final = 17
-"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Release 0.10.0 also has 17."""
+"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 and 0.11.0 also have 17."""
