@@ -20,6 +20,7 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE
 from raftkv.migration.carrier import STATE_KEY
 from raftkv.migration.own_keys import left_by_import
+from raftkv.migration.rdb_file import EXPORT_MARK
 from raftkv.migration.registry import REGISTRY
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import type_numbers
@@ -95,7 +96,10 @@ def export(
     if writer.dated_fields and server == "older":
         warn(f"{counted(writer.dated_fields, 'field')} of hashes will never expire: the file cannot say when")
     elif server != "older":
-        warn(f"fields of hashes have times to live, so the file needs {_NEEDS[server]} or newer. For others, see --for")
+        warn(
+            f"fields of hashes have times to live, so the file needs {_NEEDS[server]} or newer. For others, see"
+            " raftkv export --for"
+        )
     return keys
 
 
@@ -146,7 +150,7 @@ class _RdbWriter:
         self._keys = self._keys_left_out = 0
         self._keys_told: int | None = None
         self._pending: dict[tuple[int, bytes], _PendingValue] = {}
-        for name, text in ((b"redis-ver", b"7.0.0"), (b"ctime", b"%d" % (meta.taken_ms // 1000))):
+        for name, text in ((b"redis-ver", b"7.0.0"), (b"ctime", b"%d" % (meta.taken_ms // 1000)), (EXPORT_MARK, b"1")):
             self._put(AUXILIARY, encoded_string(name), encoded_string(text))
 
     def take(self, record: Record) -> None:

@@ -21,7 +21,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple, Self, cast
+from contextlib import suppress
+from typing import Final, Literal, NamedTuple, Self, cast
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import YourFault
@@ -42,6 +43,9 @@ WITHOUT_COPY: Final = (
     " folder appendonlydir"
 )
 """What to do if raftkv cannot read a copy."""
+
+EXPORT_MARK: Final = b"raftkv-export"
+"""The auxiliary field of every file that raftkv writes. Redis ignores it, and does not write it again."""
 
 _CHECKSUM_SINCE: Final = 5
 _CHECKSUM_BYTES: Final = 8
@@ -176,6 +180,18 @@ class RdbFile:
     @property
     def size_bytes(self) -> int:
         return len(self.data)
+
+    @property
+    def written_by(self) -> Literal["raftkv", "valkey", "redis"]:
+        """The server that the leading auxiliary fields name. Before version 9, Valkey writes the header of Redis."""
+        names, reader = set(), FieldReader(self.data, at=_HEADER_BYTES)
+        with suppress(IndexError, Malformed):  # `verify` reports damage
+            while reader.byte() == _AUXILIARY:
+                names.add(reader.string())
+                reader.string()
+        if EXPORT_MARK in names:
+            return "raftkv"
+        return "valkey" if self._is_of_valkey or b"valkey-ver" in names else "redis"
 
     def verify(self, on_bytes: Callable[[int], object]) -> int:
         """Compare the checksum, and return where the RDB file ends. Raises YourFault. `on_bytes` is called with the

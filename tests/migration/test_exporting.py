@@ -13,12 +13,13 @@ from raftkv.errors import StorageCorrupt, YourFault
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.migration import exporting
 from raftkv.migration.exporting import export
+from raftkv.migration.rdb_file import RdbFile
 from raftkv.redis.engine import database
 from raftkv.redis.rdb.exporting import TargetServer
 from raftkv.redis.rdb.type_numbers import STREAM_2
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
-from tests.migration.files import store
+from tests.migration.files import rdb, store
 from tests.redis_machine.casework import START_MS, MachineClient
 from tests.support.carrier import MachineCarrier, load
 
@@ -157,3 +158,15 @@ def test_other_users_cannot_read_an_export(tmp_path: Path) -> None:
     left_over.chmod(0o666)
     export_file(file, "", Path(backup_of(MachineClient(), tmp_path / "backup")), "", False)
     assert file.stat().st_mode & 0o027 == 0
+
+
+def test_a_file_names_the_server_that_has_written_it(tmp_path: Path) -> None:
+    for content, server in (
+        (exported(backup_of(MachineClient(), tmp_path / "backup")), "raftkv"),
+        (rdb(10, b"\xfa\x09redis-ver\x057.0.0", b"\x00\x0draftkv-export\x011"), "redis"),
+        (rdb(11, b"\xfa\x0avalkey-ver\x058.1.0"), "valkey"),
+        (b"VALKEY080\xff", "valkey"),
+        (b"REDIS0010\xfa\x0draft", "redis"),
+    ):
+        with RdbFile(store(tmp_path, content)) as file:
+            assert file.written_by == server
