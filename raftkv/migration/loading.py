@@ -56,9 +56,14 @@ class Report(msgspec.Struct):
     slots: set[int] = msgspec.field(default_factory=set)
 
     @property
+    def losses(self) -> dict[str, int]:
+        """The part of `skipped` that the cluster lacks."""
+        return {reason: count for reason, count in self.skipped.items() if reason not in _NO_LOSS}
+
+    @property
     def is_complete(self) -> bool:
         """Whether the cluster now has everything that the file has and that has not expired."""
-        return not self.skipped.keys() - _NO_LOSS
+        return not self.losses
 
     def skip(self, reason: str, name: bytes, *, names_all: bool = False) -> None:
         self.skipped[reason] += 1
