@@ -74,6 +74,10 @@ class ListedGroup(msgspec.Struct, frozen=True):
     def client_addresses(self) -> list[str]:
         return [member.client_address for member in self.members if member.client_address]
 
+    @property
+    def is_connected(self) -> bool:
+        return any(member.connected for member in self.members)
+
     def has_member(self, member_id: int) -> bool:
         return any(member.id == member_id for member in self.members)
 

@@ -4,6 +4,7 @@
     rdb_file       read the keys of an RDB file
     values         a key of such a file as commands
     carrier        carry commands to a cluster: in order, and each exactly once
+    target         the connections to that cluster
     layout         which commands can be one transaction, with several groups
     own_keys       the keys of the cluster itself, which stay as they are
     loading        load a whole RDB file into a cluster

@@ -25,35 +25,24 @@ transaction (`_carry_alone`). They may be executed twice.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from itertools import groupby, islice, takewhile
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import trio
 
-from raftkv.client.connection import Connection, open_connection
-from raftkv.client.protocol import Command, complete_address, hello, reason_of, reply_error, user_of_variables
-from raftkv.client.retries import MemberRotation, ToolClock
+from raftkv.client.connection import Connection
+from raftkv.client.protocol import Command, reason_of, reply_error
 from raftkv.client.status import MemberStatus, read_status
-from raftkv.client.tls import context_from_variables
 from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.health.report import keyspace_fields, own_key_counts, read_info
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
-
-T = TypeVar("T")
+from raftkv.migration.target import Target, TargetConnection
 
 STATE_KEY: Final = b"raftkv:import"
 """In each of `Layout.homes`. It is deleted when the import is complete."""
-
-SILENCE_MS_MAX: Final = 30_000
-PAUSE_S: Final = 0.2
-PATIENCE_S: Final = 60.0
-"""How long to try without success. Enough for elections, and for members that restart."""
-
-FIRST_PATIENCE_S: Final = 3.0
-"""The same for the first connection: perhaps the address is wrong."""
 
 _DELETED_KEYS: Final = 500
 """A spread database is emptied by about so many keys of each group at a time."""
@@ -125,8 +114,8 @@ class Carrier:
         """The name of the cluster's stream of changes. Empty: it has none. None: unknown (`own_keys.py`)."""
 
         self.layout = Layout()
-        self._password, self._nursery = password, nursery
-        self._homes = {0: _Home(addresses, password, nursery)}
+        self._target = Target(addresses, password, nursery)
+        self._homes = {0: _Home(self._target, self._target.book.given)}
         self._importer = secrets.token_hex(8)
         self._batch = 0
         self._newest = State("", 0, Position())
@@ -138,7 +127,10 @@ class Carrier:
         status = await self._status()
         statuses = [status]
         if status.is_sharded:
-            statuses = [read_status(reply) for reply in await self._ask_groups(status, ("RAFT.STATUS",))]
+            try:
+                statuses = [read_status(reply) for reply in await self._ask_groups(status, ("RAFT.STATUS",))]
+            except NotDone as error:
+                raise NotDone(f"nothing was changed: {error}") from error
         streams = tuple(each.stream_db for each in statuses if each.stream_db is not None)
         state = await self._homes[0].begin()
         homes = (state.homes if state else ()) or (0,)
@@ -156,7 +148,7 @@ class Carrier:
         return state
 
     async def _connect(self, home: int) -> State | None:
-        self._homes[home] = _Home(self._homes[0].members.addresses, self._password, self._nursery, home)
+        self._homes[home] = _Home(self._target, self._homes[0].connection.members.addresses, home)
         return await self._homes[home].begin()
 
     async def ask(self, *commands: Command) -> list[Any]:
@@ -176,15 +168,9 @@ class Carrier:
         """Return the reply of each group that has keys."""
         if not status.is_sharded:
             return await self.ask(command)
-        replies = []
-        for group in (group for group in status.groups.values() if group.databases or group.slots):
-            addresses = group.client_addresses
-            if not addresses:
-                raise NotDone(f"no member of shard {group.number} is connected")
-            asked = _Home(addresses, self._password, self._nursery)
-            replies += await asked.ask(command)
-            asked.disconnect("is not used any more")
-        return replies
+        connection = self._homes[0].connection
+        groups = [group for group in status.groups.values() if group.databases or group.slots]
+        return [await connection.ask_shard(status, group, command) for group in groups]
 
     async def keyspace(self) -> str:
         """Return INFO keyspace of all groups. That may miss keys that move. Then they are counted in another way, and
@@ -350,17 +336,11 @@ async def ask_in(carrier: Carrier, database: int, questions: Sequence[Command]) 
 
 
 class _Home:
-    """A connection to the group of `addresses`, which forwards what is for others. It has selected `database`, and
-    watches STATE_KEY there."""
+    """A connection to the cluster that has selected `database`, and watches STATE_KEY there."""
 
-    def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery, database: int = 0) -> None:
-        self.members = MemberRotation(map(complete_address, addresses), PAUSE_S, ToolClock(now_s=trio.current_time))
+    def __init__(self, target: Target, addresses: Sequence[str], database: int = 0) -> None:
+        self.connection = TargetConnection(target, addresses, prepare=self._watch_state)
         self._database = database
-        self._password = password
-        self._tls = context_from_variables()
-        self._nursery = nursery
-        self._connection: Connection | None = None
-        self._has_connected = False
         self._found: bytes | None = None
         """What STATE_KEY contained when the connection began to watch it."""
 
@@ -377,7 +357,7 @@ class _Home:
 
     async def ask(self, *commands: Command) -> list[Any]:
         """See `Carrier.ask`."""
-        return await self._with_retries(lambda connection: connection.call_all(commands))
+        return await self.connection.ask(commands)
 
     async def commit(self, batch: Sequence[ImportCommand], state: bytes | None) -> list[Outcome] | _Refusal:
         """Execute a transaction that leaves `state` in STATE_KEY."""
@@ -396,65 +376,25 @@ class _Home:
                 if isinstance(reply, list):
                     self._found = self._left = state
                     if isinstance(watched, RaftkvError):
-                        self.disconnect("cannot watch a key")
+                        self.connection.disconnect("cannot watch a key")
                     return [reply[place] for place in places]
                 _check_right(replies[-3])
                 refusal = _refusal(reply, [replies[1 + place] for place in places])
-                self.disconnect("has refused a transaction")
-                connection = await self._connected(self.members.addresses[0])
+                self.connection.disconnect("has refused a transaction")
+                connection = await self.connection.connected()
             self._left = state
             return [UNANSWERED] * len(batch)
 
-        return await self._with_retries(attempt)
+        return await self.connection.with_retries(attempt)
 
-    # ---- the connection
-
-    async def _with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
-        """Raises NotDone if the attempts have failed for long."""
-        failure = None
-        async for address in self.members.attempts(PATIENCE_S if self._has_connected else FIRST_PATIENCE_S):
-            try:
-                return await attempt(await self._connected(address))
-            except (NotDone, OutcomeUnknown) as error:
-                failure = error
-                self.disconnect("is not used any more")
-        raise NotDone(f"the cluster takes no commands: {failure}") from failure
-
-    async def _connected(self, address: str) -> Connection:
-        """Return a connection that watches STATE_KEY, to the leader if possible."""
-        if self._connection is not None and not self._connection.is_closed:
-            return self._connection
-        connection = await self._open(address)
-        [reply] = await connection.ask([("RAFT.STATUS",)])
-        if isinstance(reply, dict):
-            status = read_status(reply)
-            if status.is_sharded and not status.groups:
-                connection.close("is of no use")
-                raise NotDone("this member has not heard of the other shards yet")
-            self.members.learn(status.client_addresses)
-            if status.leader_address and status.leader_address != address:
-                connection.close("another member leads")
-                connection = await self._open(status.leader_address)
+    async def _watch_state(self, connection: Connection) -> None:
         try:
             if self._database:
                 await connection.call_all([("SELECT", self._database)])
             _, self._found = await connection.call_all([("WATCH", STATE_KEY), ("GET", STATE_KEY)])
-        except BaseException as error:
-            connection.close("cannot watch a key")
+        except CommandError as error:
             _check_right(error)
             raise
-        self._connection, self._has_connected = connection, True
-        return connection
-
-    async def _open(self, address: str) -> Connection:
-        connection = await open_connection(address, tls=self._tls, silence_ms_max=SILENCE_MS_MAX, calls_max=10)
-        await connection.log_in(self._nursery, hello(self._password, user_of_variables()))
-        return connection
-
-    def disconnect(self, reason: str) -> None:
-        if self._connection is not None:
-            self._connection.close(reason)
-            self._connection = None
 
 
 class _Refusal(NamedTuple):

@@ -13,7 +13,7 @@ import trio
 
 from raftkv.client.connection import background_tasks
 from raftkv.errors import CommandError, NotDone, YourFault
-from raftkv.migration import carrier as carrier_module
+from raftkv.migration import target
 from raftkv.migration.carrier import STATE_KEY, UNANSWERED, Carrier, ImportCommand, Position
 from tests.cli.fake_member import encode
 
@@ -111,7 +111,7 @@ async def carrier_to(member: Member) -> AsyncIterator[Carrier]:
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier_module, "PAUSE_S", 0.001)
+    monkeypatch.setattr(target, "PAUSE_S", 0.001)
 
 
 def steps(*lines: str, database: int = 0) -> list[ImportCommand]:
@@ -173,7 +173,7 @@ async def test_a_database_that_the_cluster_lacks() -> None:
 
 
 async def test_nobody_listens(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier_module, "FIRST_PATIENCE_S", 0)
+    monkeypatch.setattr(target, "FIRST_PATIENCE_S", 0)
     async with background_tasks() as nursery:
         with pytest.raises(NotDone, match="takes no commands"):
             await Carrier(["127.0.0.1:1"], "", nursery).open()
