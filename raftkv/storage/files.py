@@ -14,6 +14,7 @@ import errno
 import fcntl
 import mmap
 import os
+import shlex
 import shutil
 import stat
 import threading
@@ -374,7 +375,24 @@ def storage_failed(path: str, offset: int, action: str, error: OSError) -> Stora
     to_do = "check the disk (space, quota, permissions, hardware, kernel log), then start this member again"
     if error.errno in disks.NOT_SUPPORTED:
         to_do = "this file system cannot do all that raftkv needs. Move the data to a local disk with ext4 or XFS"
+    elif isinstance(error, PermissionError):
+        to_do = permission_advice(path) or to_do
     return StorageFailed(
         f"{path} at byte {offset}: {action} failed: {error.strerror or error} (errno {error.errno}). "
         f"What to do: {to_do}. Everything that it has acknowledged is on disk."
     )
+
+
+def permission_advice(path: str) -> str:
+    """What to do after access to `path` was denied, if it or its nearest visible parent belongs to another user."""
+    path = os.path.abspath(path)
+    while not os.path.exists(path):
+        path = os.path.dirname(path)
+    with contextlib.suppress(OSError):
+        owner, user = os.stat(path).st_uid, os.geteuid()
+        if owner != user:
+            return (
+                f"{shlex.quote(path)} belongs to user {owner}, but raftkv runs as user {user}. Give user {user} the"
+                " data directory and its files (chown -R), or run raftkv as their owner"
+            )
+    return ""
