@@ -86,6 +86,7 @@ REQUIREMENTS = {
         apt_launcher=f'{RUBY_PATHS} exec ruby "$root/usr/bin/sidekiq"',
     ),
     "actionlint": Requirement("actionlint", "actionlint", "actionlint --version", conda="actionlint"),
+    "compose": Requirement("Docker Compose", "docker-compose", "docker-compose ls --help", conda="docker-compose"),
     "haproxy": Requirement(
         "HAProxy (your system's package haproxy)",
         "haproxy",

@@ -30,7 +30,7 @@ def pytest_configure(config):
 
 def is_standalone(item):
     marks = {mark.name for mark in item.iter_markers()}
-    return not marks & EXCLUDING_MARKS and not item.nodeid.startswith("tests/applications/")
+    return not marks & EXCLUDING_MARKS and not item.nodeid.startswith(("tests/applications/", "tests/containers/"))
 
 
 @pytest.hookimpl(wrapper=True)
