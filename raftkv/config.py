@@ -29,6 +29,7 @@ from raftkv.errors import ConfigError, Unavailable, YourFault
 from raftkv.settings import (
     AUTO_ID,
     BY_NAME,
+    DEFAULTS,
     FIRST_GROUP,
     FRAME_SLACK_BYTES,
     ID_MAX,
@@ -92,14 +93,21 @@ class _Given:
         return ConfigError(self.source, self.setting.name, raw, reason)
 
 
-def load(path: Path | str | None, env: Mapping[str, str], flags: Mapping[str, str]) -> Settings:
+def load(
+    path: Path | str | None,
+    env: Mapping[str, str],
+    flags: Mapping[str, str],
+    *,
+    defaults: Mapping[str, str] | None = None,
+) -> Settings:
     """Read all settings, and check them. Raises ConfigError.
 
     path: a TOML file, or None.
     env: variables. Those that do not begin with RAFTKV_ are ignored, so this can be `os.environ`.
     flags: texts by ``section-key``, ``section.key`` or an alias such as ``port``.
+    defaults: texts by ``section.key`` that replace the usual defaults.
     """
-    given: dict[str, _Given] = {}
+    given = {name: _given(name, BY_NAME, "default", text) for name, text in (defaults or {}).items()}
     for source in (_from_file(path), _from_variables(env), _from_flags(flags)):
         # If a source has both names of a setting, the new one counts.
         given.update((each.setting.name, each) for each in sorted(source, key=lambda each: not each.old_name))
@@ -125,7 +133,7 @@ def overridden(settings: Settings, texts: Mapping[str, str]) -> Settings:
         if name in BY_NAME:
             with contextlib.suppress(ConfigError):
                 values[name] = _Given(BY_NAME[name], "cluster", text).value()
-    return _assemble(values)
+    return _assemble(values, settings)
 
 
 def with_home(path: str) -> str:
@@ -162,18 +170,18 @@ def _layout() -> list[tuple[str, type, dict[str, str]]]:
     return [(each, kinds[each], {s.attribute: s.name for s in SETTINGS if s.section == each}) for each in _SECTIONS]
 
 
-def _assemble(values: Mapping[str, object]) -> Settings:
+def _assemble(values: Mapping[str, object], base: Settings) -> Settings:
     sections = {
         section: kind(**{attribute: values[name] for attribute, name in names.items()})
         for section, kind, names in _layout()
     }
-    return Settings(**sections)
+    return Settings(**sections, redis_conf=base.redis_conf)
 
 
 def _build(base: Settings | None, given: Mapping[str, _Given]) -> Settings:
     """A copy of `base` (None: the defaults) with the given values."""
     values = {each.name: each.default if base is None else each.get(base) for each in SETTINGS}
-    settings = _complete(_assemble(values | {name: each.value() for name, each in given.items()}))
+    settings = _complete(_assemble(values | {name: each.value() for name, each in given.items()}, base or DEFAULTS))
     if base is None:
         settings = _fit_old_defaults(settings, given)
     for names, reason in _broken(settings):
@@ -204,7 +212,7 @@ def _fit_old_defaults(settings: Settings, given: Container[str]) -> Settings:
 
 def _blame(names: tuple[str, ...], given: Mapping[str, _Given], settings: Settings) -> _Given:
     for name in names:
-        if name in given:
+        if name in given and given[name].source != "default":
             return given[name]
     setting = BY_NAME[names[0]]
     return _Given(setting, "default", setting.get(settings))
@@ -229,7 +237,7 @@ def _from_file(path: Path | str | None) -> Iterator[_Given]:
         raise Unavailable(source, "file", source, f"cannot be read: {error.strerror}") from error
     except ValueError as error:
         if _REDIS_CONF.match(text):
-            reason = "is a file of Redis. `raftkv settings` prints a file with the settings of raftkv"
+            reason = "is a file of Redis. `raftkv settings` prints one for raftkv, and `raftkv-server` reads this one"
             raise ConfigError(source, "file", source, reason) from error
         raise ConfigError(source, "file", source, f"is not TOML: {error}") from error
     for section, table in tables.items():

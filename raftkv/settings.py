@@ -1123,6 +1123,32 @@ class EffectSettings:
     )
 
 
+OPTIONAL_HOST: Final = "-"
+"""In Redis's `bind`, this precedes an address that the machine need not have."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RedisConf:
+    """What ``raftkv-server`` takes from Redis's directives beyond the settings. It is empty for other members.
+
+    unused: the values that CONFIG shows for names that are no settings, such as `save`. One may be a password.
+    replicated: the state machine's settings in a cluster that this member founds.
+    more_hosts: loopback addresses on which clients are served, besides `client.host`. See `OPTIONAL_HOST`.
+    has_password: `client.requirepass` was given, even if empty (`server/given_password.py`).
+    """
+
+    unused: Mapping[str, str] = field(default_factory=dict, repr=False)
+    replicated: Mapping[str, bytes] = field(default_factory=dict)
+    more_hosts: tuple[str, ...] = ()
+    has_password: bool = False
+
+    def differences(self, other: RedisConf) -> list[str]:
+        """Return the names of the directives that have another value in `other`."""
+        names = {name for name, _ in self.unused.items() ^ other.unused.items()}
+        names |= {name.replace("_", "-") for name, _ in self.replicated.items() ^ other.replicated.items()}
+        return sorted(names)
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Settings:
     """All settings. `config.load` returns them checked, and then `cluster.members` is never empty."""
@@ -1146,6 +1172,9 @@ class Settings:
     effects: EffectSettings = EffectSettings()
     replaced: Mapping[str, str] = field(default_factory=dict)
     """Old name that the user has written -> the setting that has taken its place (`old_names.py`). No section."""
+
+    redis_conf: RedisConf = field(default_factory=RedisConf)
+    """No section either."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -1215,7 +1244,7 @@ class Setting:
 
 def _describe() -> Iterator[Setting]:
     kinds = typing.get_type_hints(Settings)
-    del kinds["replaced"]
+    del kinds["replaced"], kinds["redis_conf"]
     for section, kind in kinds.items():
         hints = typing.get_type_hints(kind)
         for each in dataclasses.fields(kind):

@@ -16,34 +16,55 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 EXIT_INPUT, EXIT_FATAL, EXIT_UNAVAILABLE, EXIT_INTERRUPTED = 2, 3, 75, 130
 
 
 def main() -> None:
     """Run the command that the program's arguments name. Always raises SystemExit."""
-    if not __debug__:
-        # raftkv checks its invariants with assert. An unnoticed broken invariant can lose an acknowledged write.
-        _print_error("raftkv checks its invariants with assert: run Python without -O and without PYTHONOPTIMIZE")
-        sys.exit(EXIT_INPUT)
-    if sys.argv[1:2] == ["serve"] and hasattr(signal, "SIGHUP"):
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a reload during the imports must not end the member
+    require_assertions()
+    if sys.argv[1:2] == ["serve"]:
+        ignore_reloads()
     is_usual = signal.getsignal(signal.SIGINT) is signal.default_int_handler  # not in a background job of a script
     if is_usual:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     from raftkv.cli.commands import app
-    from raftkv.cli.options import explained
+
+    with reporting_errors():
+        if is_usual:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+        app(prog_name="raftkv")
+
+
+def require_assertions() -> None:
+    """raftkv checks its invariants with assert. An unnoticed broken invariant can lose an acknowledged write."""
+    if not __debug__:
+        _print_error("raftkv checks its invariants with assert: run Python without -O and without PYTHONOPTIMIZE")
+        sys.exit(EXIT_INPUT)
+
+
+def ignore_reloads() -> None:
+    """A SIGHUP during the imports must not end a member."""
+    if hasattr(signal, "SIGHUP"):
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+
+@contextmanager
+def reporting_errors() -> Iterator[None]:
+    """Turn the errors of the body into a message and an exit code."""
     from raftkv.errors import Fatal, RaftkvError, Unavailable
     from raftkv.portable import explaining_imports
 
-    if is_usual:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with explaining_imports():
-            app(prog_name="raftkv")
+            yield
     except KeyboardInterrupt:  # the command had not begun
         sys.exit(EXIT_INTERRUPTED)
     except RaftkvError as error:
+        from raftkv.cli.options import explained
+
         _print_error(explained(error))
         if isinstance(error, Unavailable):
             sys.exit(EXIT_UNAVAILABLE)

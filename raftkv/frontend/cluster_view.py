@@ -15,6 +15,7 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.settings import split_address
 
+REPORTED_VERSION: Final = "7.4.0"
 NO_CLUSTER: Final = Error("ERR This instance has cluster support disabled")
 
 
@@ -139,7 +140,7 @@ def mode(frontend: Frontend) -> str:
 
 def redis_version(frontend: Frontend) -> str:
     """The version by which libraries choose their commands. 8.0 would also promise vector sets, JSON and search."""
-    return frontend.settings.redis.version or ("7.4.0" if frontend.shared.is_upgraded else REDIS_VERSION)
+    return frontend.settings.redis.version or (REPORTED_VERSION if frontend.shared.is_upgraded else REDIS_VERSION)
 
 
 @lru_cache(maxsize=256)

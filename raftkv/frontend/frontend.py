@@ -130,8 +130,8 @@ class Frontend(Member):
         self.key_walker: ClientState | None = None
         """The client for which a walk over all keys is in progress (`cluster_keys.py`)."""
 
-        self.unused_settings: dict[str, str] = {}
-        """Redis's settings that are no settings of raftkv (`unused_names.py`), as clients have set them."""
+        self.unused_settings = dict(settings.redis_conf.unused)
+        """Redis's settings that are no settings of raftkv (`unused_names.py`), as directives or clients set them."""
 
         self.on_tls_client: Callable[[ClientState, bytes], None]
         """Called for a client that begins with a TLS handshake, and with its first bytes. Set by `ClientPort`."""

@@ -11,7 +11,7 @@ from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.proposer import Proposer
 from raftkv.group.system.machine import SET_SESSION_KEY
 from raftkv.group.system.sessions import SESSION_KEY_BYTES
-from raftkv.machine.internal_commands import settings_command
+from raftkv.machine.internal_commands import configure_command, settings_command
 from raftkv.raft.state import Role
 from raftkv.settings import FIRST_GROUP
 
@@ -26,6 +26,9 @@ class Housekeeping(Part):
         self._awaits_trial = False
         self.founding_settings: dict[str, str] = {}
         """The shared settings of a cluster whose first leader is this member."""
+
+        self.founding_machine_settings: dict[str, bytes] = {}
+        """The same for the settings of the state machine."""
 
         self._index = 0
         """The newest entry that this leader has proposed here."""
@@ -58,7 +61,8 @@ class Housekeeping(Part):
             commands = state.system_machine.housekeeping(group.settings.sessions, state.time.now_ms, done)
             if configuration:
                 commands = [configuration, *(commands or ())]
-            if is_new and self.founding_settings and group.settings.group == FIRST_GROUP:
+            is_founding = is_new and group.settings.group == FIRST_GROUP
+            if is_founding and self.founding_settings:
                 commands = [*(commands or ()), settings_command(self.founding_settings)]
             if not state.system_machine.sessions.key:
                 commands = [[SET_SESSION_KEY, group.random.randbytes(SESSION_KEY_BYTES)], *(commands or ())]
@@ -67,6 +71,8 @@ class Housekeeping(Part):
                 commands = [*(commands or ()), *results]
             if commands is not None:
                 self._index = self._proposer.propose_system(commands)
+                if is_founding and self.founding_machine_settings:  # the version holds only from the next entry on
+                    self._index = self._proposer.propose_system([configure_command(self.founding_machine_settings)])
                 if configuration and (is_new or state.system_machine.loaded_extensions.has_pending):
                     group.barrier_index = self._index  # clients wait for it, or their commands would be refused
         return self._awaits_trial and group.node.role is Role.LEADER

@@ -21,7 +21,7 @@ from raftkv.net.rate_limit import RateLimit
 from raftkv.portable import require_supported_system
 from raftkv.portable.polling import ARRIVED
 from raftkv.portable.sockets import set_keepalive, set_no_delay
-from raftkv.settings import Settings, join_address
+from raftkv.settings import OPTIONAL_HOST, Settings, join_address
 
 BACKLOG = 4096
 ACCEPTS_AT_ONCE_MAX = 1000
@@ -58,6 +58,8 @@ class Listeners:
                 section = getattr(settings, name)
                 is_wanted = name != "http" or section.port
                 opened.append(await listen(section.host, section.port, f"{name}.port") if is_wanted else [])
+            for host in settings.redis_conf.more_hosts:
+                opened[0] += await _listen_also(host, _number(opened[0]))
         except BaseException:
             for listeners in opened:
                 _close(listeners)
@@ -93,6 +95,17 @@ async def listen(host: str, port: int, key: str) -> list[trio.SocketListener]:
     except OSError as error:
         wrong = ConfigError if error.errno == errno.EACCES else Unavailable
         raise wrong("settings", key, f"{host}:{port}", f"cannot listen there: {error.strerror}") from error
+
+
+async def _listen_also(host: str, port: int) -> list[trio.SocketListener]:
+    """Listen for clients on one of `RedisConf.more_hosts`."""
+    try:
+        return await listen(host.removeprefix(OPTIONAL_HOST), port, "client.port")
+    except Unavailable as error:
+        cause = error.__cause__
+        if host.startswith(OPTIONAL_HOST) and isinstance(cause, OSError) and cause.errno != errno.EADDRINUSE:
+            return []
+        raise
 
 
 def _duplicate(listener: trio.SocketListener) -> trio.socket.SocketType:

@@ -106,6 +106,7 @@ class Member:
         """The part of the last measured excess that does not count, because it is about to be freed."""
 
         replica.housekeeping.founding_settings = founding_settings(settings)
+        replica.housekeeping.founding_machine_settings = dict(settings.redis_conf.replicated)
         self._warns_of_maxmemory = not obeys_maxmemory(replica.machine)
         self.scrub = Scrub(replica.snapshots.replace_all, log)
         self.archive_gap_ms: int | None = None

@@ -44,6 +44,12 @@ def hashed(password: bytes) -> str:
     return f"scrypt:{COST}:{salt.hex()}:{_scrypt(password, salt, COST).hex()}"
 
 
+def for_log(requirepass: str) -> str:
+    """Return a value of `client.requirepass` as the log may have it: empty, or a hash."""
+    is_plain = requirepass and not is_hash(requirepass)
+    return hashed(requirepass.encode("utf-8", "surrogateescape")) if is_plain else requirepass
+
+
 def is_hash(text: str) -> bool:
     return _HASH.fullmatch(text) is not None
 

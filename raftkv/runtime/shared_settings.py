@@ -25,12 +25,12 @@ import msgspec
 from raftkv import config
 from raftkv.acl.rules import DEFAULT_USER, default_user, limits_databases
 from raftkv.commands.command import Kind
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, printable
 from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.group.settings import group_settings
 from raftkv.group.snapshots.file_jobs import Job, ignore
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import settings_command, users_command
+from raftkv.machine.internal_commands import setting_arg, settings_command, users_command
 from raftkv.redis.engine.versions import REDIS_7_4_SINCE
 from raftkv.runtime.logs import set_level
 from raftkv.runtime.member import Member
@@ -96,6 +96,11 @@ class SharedSettings:
         ever changed users in this cluster."""
 
         self.may_found_users = True
+        self.is_restoring_password = self.own.redis_conf.has_password
+        """While this is true, the member accepts no clients (`server/given_password.py`)."""
+
+        self._compared = dict(self.own.redis_conf.replicated)
+        """The cluster's values of the state machine's settings that this member was given, as last seen."""
 
     def use_directory(self, data_dir: str, submit: Callable[[list[Job]], None]) -> None:
         """Store shared settings in `data_dir` from now on. `submit` runs work with files in a thread."""
@@ -115,6 +120,12 @@ class SharedSettings:
         """Whether all members have `REDIS_7_4_SINCE`. Until then, nothing may be shared that the others do not know.
         They would ignore such a setting, and allow such a user nothing."""
         return self._member.replica.system_machine.version >= REDIS_7_4_SINCE
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether this member has applied the settings that the cluster had when the member started."""
+        replica = self._member.replica
+        return not replica.state.is_new and replica.status().has_caught_up
 
     # ---- changes
 
@@ -167,7 +178,7 @@ class SharedSettings:
     def _tell_overrides(self, shared: Mapping[str, str]) -> None:
         """Warn if this member's own settings say something else than these of the cluster."""
         if PASSWORD in shared:
-            self._own_password_is_unchecked = is_hash(self._member.settings.client.requirepass)
+            self._own_password_is_unchecked = True
         for name, text in shared.items():
             setting = BY_NAME.get(name)
             if setting is None or setting.secret or setting.get(self.own) == setting.default:
@@ -182,7 +193,7 @@ class SharedSettings:
             setting=name,
             own_value=own,
             cluster_value=shared,
-            reason="CONFIG SET has decided on this value for all members, and only CONFIG SET changes it",
+            reason="the cluster has decided on this value for all members, and only CONFIG SET changes it",
         )
 
     def _put_in_force(self) -> None:
@@ -236,6 +247,7 @@ class SharedSettings:
         if now_ms - self._looked_ms >= LOOK_INTERVAL_MS:
             self._looked_ms = now_ms
             self._check_own_password()
+            self._check_machine_settings()
             is_new = self.users is None and self._member.replica.leads
             if is_new and self.users_of_file and self.may_found_users and self._are_users_known_to_all():
                 founded = partial(self._member.log.info, "users_founded", file=self._member.settings.client.users_file)
@@ -249,13 +261,24 @@ class SharedSettings:
         """Warn if this member's own file has another password than the cluster. If it is the same password, the member
         remembers it, so that no client has to wait for a slow check."""
         own, shared = self.own.client.requirepass, self._member.settings.client.requirepass
-        if not self._own_password_is_unchecked:
+        if not self._own_password_is_unchecked or self.is_restoring_password:
             return
         is_right = own == shared or not own or self.passwords.is_right(own.encode("utf-8", "surrogateescape"), shared)
         if is_right is not None:
             self._own_password_is_unchecked = False
             if not is_right:
                 self._tell_override(PASSWORD, "(hidden)", "(hidden)")
+
+    def _check_machine_settings(self) -> None:
+        """Warn if the cluster has other values than those with which this member would have founded it."""
+        if not self._compared or not self.has_caught_up:
+            return
+        in_force = self._member.replica.machine.settings()
+        for name, own in self.own.redis_conf.replicated.items():
+            shared = setting_arg(in_force[name])
+            if shared not in (own, self._compared[name]):
+                self._tell_override(name.replace("_", "-"), printable(own), printable(shared))
+            self._compared[name] = shared
 
     def _look_for_new_password(self) -> None:
         """Carry a new password from the data directory into the log. The file is removed only when the cluster has the
@@ -306,7 +329,11 @@ class SharedSettings:
 
         if name not in self._in_flight:
             self._in_flight.add(name)
-            size_bytes, responder = sum(map(len, chain(*commands))), ErrorResponder(on_end)
-            self._member.replica.router.submit(
-                Request(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, responder, INTERNAL, system=True)
-            )
+            self.propose(commands, on_end)
+
+    def propose(self, commands: list[list[bytes]], on_end: Callable[[Error | None], None]) -> None:
+        """Send commands that change settings or users into the log."""
+        size_bytes, responder = sum(map(len, chain(*commands))), ErrorResponder(on_end)
+        self._member.replica.router.submit(
+            Request(Kind.WRITE, commands, IN_DATABASE_0, size_bytes, responder, INTERNAL, system=True)
+        )

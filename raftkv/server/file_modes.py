@@ -12,7 +12,10 @@ from raftkv.storage import text_files
 from raftkv.storage.files import Files
 
 _OTHERS_READ, _OTHERS_WRITE = 0o004, 0o002
-_SETS_PASSWORD: Final = re.compile(rb"""^[^#\n]*requirepass["']?\s*=\s*(?!(""|'')\s*(#|$))\S""", re.MULTILINE)
+_SETS_PASSWORD: Final = re.compile(
+    rb"""^[^#\n]*requirepass["']?(\s*=\s*|[ \t]+(?!=))(?!(""|'')\s*(#|$))\S""", re.MULTILINE | re.IGNORECASE
+)
+"""In TOML, or in the syntax of redis.conf."""
 
 
 def exposed_files(settings: Settings) -> Iterator[str]:

@@ -75,6 +75,7 @@ from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
+from raftkv.server.given_password import restore_password
 from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
@@ -383,13 +384,8 @@ class Incarnation:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.event_loop.run, self._driver, clock.now_s)
             nursery.start_soon(self._link, peers, ports.peers())
-            nursery.start_soon(
-                accept_clients, ports.clients(), self.client_port.accept, self._accepting, self.event_loop, plan.log
-            )
+            nursery.start_soon(self._open_to_clients, ports, nursery)
             nursery.start_soon(self._effects.run)
-            if listeners := ports.http():
-                console = Console(self.frontend, self.client_port.accept_from_inside)
-                nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
             if isinstance(self._store, Wal):
                 nursery.start_soon(self.frontend.disk_watch.run, self._disk)
                 nursery.start_soon(
@@ -409,6 +405,16 @@ class Incarnation:
             nursery.start_soon(self._end_when_needed)
             await self.frontend.cluster_setup.run()
             nursery.cancel_scope.cancel()
+
+    async def _open_to_clients(self, ports: Listeners, nursery: trio.Nursery) -> None:
+        log = self._plan.log
+        if self.frontend.shared.is_restoring_password:
+            with health_checks(ports.http(), "this member is replaying its log", log):
+                await restore_password(self.frontend, self.calls.wake)
+        if listeners := ports.http():
+            console = Console(self.frontend, self.client_port.accept_from_inside)
+            nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
+        await accept_clients(ports.clients(), self.client_port.accept, self._accepting, self.event_loop, log)
 
     async def _check_replay(self, ports: Listeners) -> None:
         """Raises ReplayDiffers. This precedes all connections, so that the cluster activates no version of code that

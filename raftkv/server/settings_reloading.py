@@ -30,9 +30,10 @@ async def reload(
     different = [setting for setting in SETTINGS if setting.get(loaded) != setting.get(used)]
     changed = {each.name: each.text(each.get(loaded)) for each in different if each.set_for}
     change(changed)  # even if nothing has changed: certificates may have
+    fixed = [each.name for each in different if not each.set_for]
     log.info(
         "settings_reloaded",
         changed={name: config.HIDDEN if BY_NAME[name].secret else text for name, text in changed.items()},
-        needs_restart=[each.name for each in different if not each.set_for],
+        needs_restart=fixed + loaded.redis_conf.differences(used.redis_conf),
     )
     return config.overridden(used, changed)

@@ -34,7 +34,7 @@ from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, setting_arg, settings_command
 from raftkv.redis import change_stream
 from raftkv.redis.engine.versions import ALLOWANCE_SINCE, CHANGE_STREAM_SINCE, REDIS_8_REPLIES_SINCE
-from raftkv.runtime.passwords import hashed, is_hash
+from raftkv.runtime.passwords import for_log
 from raftkv.runtime.shared_settings import NOT_UPGRADED, PASSWORD
 from raftkv.settings import BY_NAME, FIRST_GROUP
 
@@ -86,7 +86,7 @@ def _present(frontend: Frontend, name: ConfigName) -> bytes:
     if name is BUFFER_LIMITS:
         normal, slave = (unused.get(f"{name.name} {kind}", "0 0 0") for kind in ("normal", "slave"))
         shown = f"normal {normal} slave {slave} pubsub {shown}"
-    return unused.get(name.unused, shown).encode("utf-8", "surrogateescape")
+    return unused.get(name.unused or name.name, shown).encode("utf-8", "surrogateescape")
 
 
 def _matching(frontend: Frontend, pattern: bytes) -> list[tuple[bytes, ConfigName]]:
@@ -176,7 +176,7 @@ def _chosen(frontend: Frontend, argv: list[bytes]) -> list[tuple[ConfigName, str
             return Error(f"ERR Unknown option or number of arguments for CONFIG SET - '{printable(asked)}'")
         if name.name in chosen:
             return _failed(name, "duplicate parameter")
-        if not name.is_changeable and (name.setting or name.show(frontend.settings) != _text(value)):
+        if not name.is_changeable and (name.setting or _present(frontend, name) != value):
             return _failed(name, name.refusal)
         chosen[name.name] = (name, _text(value))
     return list(chosen.values())
@@ -238,9 +238,8 @@ class ConfigChange(msgspec.Struct):
     def commands(self) -> list[list[bytes]]:
         """The commands for the log. The password itself must never get there."""
         shared = dict(self.shared)
-        password = shared.get(PASSWORD)
-        if password and not is_hash(password):
-            shared[PASSWORD] = hashed(password.encode("utf-8", "surrogateescape"))
+        if PASSWORD in shared:
+            shared[PASSWORD] = for_log(shared[PASSWORD])
         commands = [settings_command(shared)]
         return [*commands, configure_command(self.of_machine)] if self.of_machine else commands
 

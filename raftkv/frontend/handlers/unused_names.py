@@ -2,8 +2,7 @@
 
 Many applications set some of them when they start, and some do not start if that fails. So CONFIG SET accepts the
 values that Redis accepts, and CONFIG GET shows them. The values belong to one member, and last until it stops. Some
-of them are read by the commands that they concern: `acl-pubsub-default`, `acllog-max-len`, `availability-zone` and
-`latency-tracking-info-percentiles`. The names are those of Redis 8.8 and Valkey 9.1.
+of them are read by the commands that they concern (`WITH_EFFECT`). The names are those of Redis 8.8 and Valkey 9.1.
 
 A setting that promises something which raftkv does not do can only be set to the value that holds here. Somebody who
 makes a member the replica of a Redis (`replicaof`) should hear that this is not possible.
@@ -38,6 +37,7 @@ class Unused(NamedTuple):
 
 PERCENTILES: Final = "latency-tracking-info-percentiles"
 ZONE: Final = "availability-zone"
+WITH_EFFECT: Final = ("acl-pubsub-default", "acllog-max-len", PERCENTILES, ZONE)
 _INT: Final = 2**31 - 1
 _SWITCHES: Final = """
     activedefrag no, activerehashing yes, aof-disable-auto-gc no, aof-load-truncated yes,

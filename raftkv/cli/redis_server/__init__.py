@@ -1,0 +1,9 @@
+"""The program ``raftkv-server``: an ordinary member, started with the arguments and the file of redis-server.
+
+directives.py     reads the arguments and the file, in Redis's syntax
+refusals.py       the directives that would silently weaken or change the service
+bind.py           the addresses of `bind`
+configuration.py  translates the directives into settings
+announcing.py     what the program prints at its start
+main.py           runs the member
+"""

@@ -1,0 +1,69 @@
+"""The entry point of ``raftkv-server``. Its errors and exit codes are those of ``raftkv serve`` (`server/app.py`).
+
+Nothing is imported above `main` that takes long, so that a signal during the imports is handled.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from raftkv.cli.main import ignore_reloads, reporting_errors, require_assertions
+
+HELP = """\
+Usage: raftkv-server [redis.conf] [--name value ...] [-]
+
+Run a raftkv member with the arguments and the configuration file of redis-server.
+The names are those of CONFIG GET, including raftkv's own. Flags override the file,
+and - reads a file from standard input. SIGHUP reloads the file.
+
+Examples:
+  raftkv-server --port 6380 --dir /data --maxmemory 1gb
+  raftkv-server /etc/redis/redis.conf --daemonize no
+
+  -v, --version  Print the version.
+  -h, --help     Print this text. See also docs/reference/raftkv-server.md."""
+
+
+def main() -> None:
+    """Always raises SystemExit."""
+    require_assertions()
+    ignore_reloads()
+    with reporting_errors():
+        match sys.argv[1:]:
+            case ["--help" | "-h", *_]:
+                print(HELP, flush=True)
+            case ["--version" | "-v", *_]:
+                print(_version(), flush=True)
+            case arguments:
+                sys.exit(_serve(arguments))
+    sys.exit(0)
+
+
+def _version() -> str:
+    """Tools take the first dotted number, or the one after "v=", for the version of Redis."""
+    from raftkv.frontend.cluster_view import REPORTED_VERSION
+    from raftkv.frontend.handlers.info import raftkv_version
+    from raftkv.settings import BY_NAME
+
+    reported = os.environ.get(BY_NAME["redis.version"].variable) or REPORTED_VERSION
+    return f"raftkv-server v={reported} raftkv={raftkv_version()}"
+
+
+def _serve(arguments: list[str]) -> int:
+    from raftkv.cli.serve import end_at_signals
+    from raftkv.portable import require_supported_system
+
+    require_supported_system()
+    end_at_signals()
+
+    from raftkv.cli.redis_server.announcing import announce_readiness, log_differences
+    from raftkv.cli.redis_server.configuration import translate
+    from raftkv.cli.redis_server.directives import DirectiveReader
+    from raftkv.server import app
+
+    reader, env = DirectiveReader(arguments), dict(os.environ)
+    configuration = translate(reader.read(), env)
+    log_differences(configuration)
+    file = reader.file if os.path.isfile(reader.file) else ""  # a pipe cannot be read again
+    return app.run(configuration.settings, lambda: translate(reader.read(), env).settings, file, announce_readiness)

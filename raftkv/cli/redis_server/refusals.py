@@ -1,0 +1,54 @@
+"""The directives that `raftkv-server` refuses, because ignoring them would silently weaken or change the service."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from raftkv.frontend.handlers.unused_names import PROMISES
+
+
+class MissingFeature(NamedTuple):
+    """A feature of Redis that raftkv lacks. `accepted`: the values that do not ask for it."""
+
+    reason: str
+    accepted: tuple[str, ...] = ()
+
+
+_USERS: Final = MissingFeature(
+    "users are replicated, and are not read from a file at each start. Create them with ACL SETUSER, or give a new"
+    " cluster its first users with client-users-file",
+    ("",),
+)
+_REPLICA: Final = MissingFeature(
+    "a member cannot be the replica of a server. Add it to a cluster with cluster-join, or copy the data of a Redis"
+    " with `raftkv import`",
+    ("", "no one"),
+)
+UNSUPPORTED: Final[Mapping[str, MissingFeature]] = {
+    **{name: MissingFeature(f"{reason}. Remove this directive", (only,)) for name, (only, reason) in PROMISES.items()},
+    "aclfile": _USERS,
+    "cluster-enabled": MissingFeature(
+        "raftkv has no cluster bus. Remove this directive. For clients in cluster mode, set client-routing redirect"
+        " and client-advertise",
+        ("no",),
+    ),
+    "daemonize": MissingFeature("raftkv runs in the foreground. Add --daemonize no", ("no",)),
+    "loadmodule": MissingFeature("raftkv loads no Redis modules. Remove this directive: JSON and search are built in"),
+    "rdma-port": MissingFeature("raftkv serves only TCP. Remove this directive, and connect to the port", ("0",)),
+    "rename-command": MissingFeature(
+        "commands keep their names. Remove this directive, and forbid the command with ACL SETUSER default -COMMAND"
+    ),
+    "replicaof": _REPLICA,
+    "sentinel": MissingFeature("members elect their leader, and answer Sentinel clients. Remove the sentinels"),
+    "slaveof": _REPLICA,
+    "supervised": MissingFeature(
+        "raftkv does not notify a service manager. Add --supervised no, and use Type=simple with systemd",
+        ("no", "auto"),
+    ),
+    "tls-port": MissingFeature(
+        "TLS uses the ordinary port. Remove this directive, and set port and tls-clients required", ("0",)
+    ),
+    "unixsocket": MissingFeature("raftkv has no Unix socket. Remove this directive, and connect to the port", ("",)),
+    "user": _USERS,
+}
