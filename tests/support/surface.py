@@ -17,6 +17,7 @@ import inspect
 import re
 import sys
 import tempfile
+import tomllib
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -51,7 +52,7 @@ MADE_BY_RAFTKV = ("Batch", "Client", "EmbeddedServer", "Map", "SyncClient")
 
 def surface() -> list[str]:
     """Return the lines for the raftkv that Python imports here."""
-    return sorted({*python_names(), *program(), *settings(), *server()})
+    return sorted({*python_names(), *scripts(), *program(), *settings(), *server()})
 
 
 # ---- Python
@@ -140,7 +141,13 @@ def attributes(owner: type) -> set[str]:
     return {name for name in names if not name.startswith("_")}
 
 
-# ---- the program `raftkv`
+# ---- the programs
+
+
+def scripts() -> Iterator[str]:
+    """The programs that pip installs. The flags of `raftkv-server` are the names of CONFIG."""
+    project = Path(importlib.import_module("raftkv").__file__ or "").parent.parent / "pyproject.toml"
+    yield from (f"script {name}" for name in tomllib.loads(project.read_text("utf-8"))["project"]["scripts"])
 
 
 def program() -> Iterator[str]:
