@@ -22,10 +22,11 @@ class OptionsLog:
 
     def on_tick(self) -> None:
         options = self._options
-        if options.in_use == self._logged:
+        replicated = options.to_record(options.in_use)  # a local option may be a secret
+        if replicated == self._logged:
             return
-        self._logged = options.in_use
-        self._log.info("machine_options", in_use=as_flag(options.by_parameter(options.in_use)))
+        self._logged = replicated
+        self._log.info("machine_options", in_use=as_flag(options.by_parameter(replicated)))
         if pending := options.changes_in(options.configured):
             self._log.warning(
                 "machine_options_pending",

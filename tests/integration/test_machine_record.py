@@ -11,9 +11,11 @@ import raftkv
 from raftkv.errors import Fatal
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.machine import RedisMachine
+from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster
 from tests.support.configured_machines import Seats
-from tests.support.releases import RELEASES, data_of, releases_since
+from tests.support.effects import call
+from tests.support.releases import RELEASES, data_of, releases_since, use_release
 from tests.support.subclass_data import SETTINGS
 from tests.support.waiting import wait_until
 
@@ -86,6 +88,41 @@ def test_founders_with_different_options_use_those_of_the_leader(tmp_path):
         for member in cluster:
             with member.client() as client:
                 assert client("SEATS") == [sold] * 3
+
+
+@pytest.mark.long
+@pytest.mark.deep
+def test_a_derived_option_keeps_members_equal_through_an_upgrade_and_a_change(tmp_path):
+    cluster, old, holds_ms = Cluster(tmp_path, 3, "--machine", "tests.support.holds:Holds"), check_out("0.11.0"), []
+
+    def configure(member, checkout, minutes):
+        use_release(member, checkout)
+        member.env["RAFTKV_MACHINE_OPTIONS"] = f"hold_minutes={minutes},worker={member.id}"
+
+    def hold():
+        holds_ms.append(call(cluster.wait_leader(), "HOLD"))
+        wait_until("all are equal", lambda: all(call(each, "HELD") == sum(holds_ms) for each in cluster))
+        return holds_ms[-1]
+
+    def restart_all(checkout, minutes):
+        for member in cluster:
+            assert hold() == 5 * 60_000
+            member.kill()  # so that it replays its log
+            configure(member, checkout, minutes)
+            member.start()
+            cluster.wait_linked()
+
+    for member in cluster:
+        configure(member, old, 5)
+    with cluster:
+        for checkout in (None, old, None):
+            restart_all(checkout, 5)
+        finalized = run("upgrade", "finalize", "--yes", "--at", f":{cluster.wait_leader().port}")
+        assert finalized.returncode == 0, finalized.stderr
+        restart_all(None, 20)
+        wait_until("the option has changed", lambda: hold() == 20 * 60_000)
+        assert run("member", "verify", "--at", f":{cluster.wait_leader().port}").returncode == 0
+    assert not any("worker=" in each.log_text() for each in cluster)
 
 
 def backed_up(directory, machine, options, command):
