@@ -234,3 +234,17 @@ def test_each_effect_ends_in_exactly_one_way_after_a_restore(tmp_path):
                 wait_empty_outbox(client.status)
                 endings = check_endings(client("ENDED"), discards_by_index[index])
     assert endings.keys() == {"result", "URLError", "discard"}
+
+
+@pytest.mark.long
+@pytest.mark.timed
+@pytest.mark.deep
+def test_a_busy_leader_gives_up_no_healthy_effect(tmp_path):
+    machine = "--machine", "tests.support.couriers:HurriedCourier", "--effects-concurrent-max=2048"
+    with Receiver() as receiver, Cluster(tmp_path, 1, *machine) as cluster:
+        member = cluster.wait_leader()
+        with repeating(0, *[lambda: call(member, "WORK")] * 5):
+            call(member, "SEND", receiver.url, 0, 3000)
+            wait_empty_outbox(member.status, 600)
+        assert check_endings(call(member, "ENDED"), []) == {"result": 3000}
+        assert len(receiver.requests) == 3000

@@ -15,6 +15,7 @@ import trio
 
 from raftkv.group.parts.effects import Due
 from raftkv.machine.interface import Effect
+from raftkv.runtime import offloading
 from raftkv.runtime.effect_runner import EffectRunner, EffectStats
 from raftkv.runtime.logs import library_log
 from raftkv.settings import EffectSettings as Settings
@@ -384,3 +385,46 @@ async def test_each_attempt_gets_its_own_arguments(autojump_clock):
     scene.due.append(Due("1", Effect(name="bill", arguments=(invoice,), durable=True)))
     await scene.execute(within_s=60)
     assert (sent, invoice) == ([1490] * 3, {"cents": [1000]})
+
+
+@pytest.mark.parametrize("calls", [1, 3])
+async def test_the_wait_for_a_thread_to_start_does_not_count_towards_the_timeout(calls, autojump_clock, monkeypatch):
+    began_s = []
+
+    async def hanging_thread(*_, **__):
+        began_s.append(trio.current_time())
+        await trio.sleep_forever()
+
+    async def delay_next_start():
+        async with offloading._starts.limiter:
+            await trio.sleep(100)
+
+    async def run(effect, effect_id):
+        await trio.sleep(2)
+        async with trio.open_nursery() as nursery:
+            for step in [delay_next_start, lambda: offloading.offload(print)] * calls:
+                nursery.start_soon(step)
+                await trio.testing.wait_all_tasks_blocked()
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", hanging_thread)
+    scene = Scene(run, timeout_ms=5000)
+    scene.desk.on_ended = lambda _, well: scene.ended.append((trio.current_time(), well))
+    assert await scene.execute("mail", within_s=1000) == [(100 * calls + 5, False)]
+    assert began_s == [102, 202, 302][:calls]
+
+
+@pytest.mark.parametrize("is_discarded", [True, False])
+async def test_a_discard_or_a_stop_ends_the_wait_for_a_thread_to_start(is_discarded, autojump_clock, nursery):
+    scene, starts = Scene(lambda *_: offloading.offload(print)), offloading._starts.limiter
+    nursery.start_soon(scene.effects.run)
+    async with starts:
+        scene.add("mail")
+        await trio.sleep(100)
+        assert (starts.statistics().tasks_waiting, scene.effects.stats.failed) == (1, 0)
+        if is_discarded:
+            scene.desk.take_discarded = lambda: ["0"]
+            scene.effects.on_input()
+        else:
+            scene.effects.cancel_all()
+        await trio.testing.wait_all_tasks_blocked()
+        assert (starts.statistics().tasks_waiting, scene.effects.unfinished_durable) == (0, 0)

@@ -65,6 +65,22 @@ class Courier(raftkv.Machine):
         await raftkv.offload(post, url, key)
 
 
+def post_slowly(url, key):
+    post(url, key)
+    block(1)
+
+
+class HurriedCourier(Courier):
+    @raftkv.write
+    def work(self) -> None:
+        block(0.01)
+
+    @raftkv.effect(durable=True, timeout_ms=5000, max_attempts=3, on_failure="failed")
+    async def deliver(self, url: str, number: int, *, effect_id: str) -> raftkv.Then:
+        await raftkv.offload(post_slowly, url, effect_id)
+        return raftkv.then(self.delivered, number)
+
+
 def check_endings(ended, discards):
     """`ended`: the reply to ENDED, once the outbox is empty. `discards`: (number, the reply to its discard), with None
     for an error. Returns how many have ended in each way."""
