@@ -1,11 +1,15 @@
 """The webhook sender delivers every event in order, and failing endpoints delay no others."""
 
+import socket
+import threading
 import time
 from contextlib import ExitStack
+from http.client import HTTPConnection
 
 import pytest
+import trio
 
-from examples.webhooks import Webhooks
+from examples.webhooks import Event, Webhooks, post
 from raftkv.testing import Harness
 from raftkv.testing.conformance import check
 from tests.integration.cluster import Cluster, wait_until
@@ -31,6 +35,35 @@ def test_a_failing_endpoint_is_paused_and_gets_its_events_later():
         assert harness.run_effects() == 4
     assert (receiver.bodies, [*receiver.accepted.values()]) == ([*"aabc"], [*"abc"])
     assert harness.invoke(Webhooks.status, receiver.url).status == "idle"
+
+
+@pytest.mark.parametrize("is_connecting", [False, True])
+async def test_an_endpoint_that_trickles_its_headers_keeps_no_thread(monkeypatch, is_connecting):
+    may_connect, has_closed = threading.Event(), threading.Event()
+
+    class Connection(HTTPConnection):
+        def connect(self):
+            sock = socket.create_connection((self.host, self.port))  # trickling defeats any timeout
+            may_connect.wait(60)
+            self.sock = sock
+
+        def close(self):
+            super().close()
+            has_closed.set()
+
+    monkeypatch.setattr("examples.webhooks.HTTPConnection", Connection)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(post, f"http://127.0.0.1:{listener.getsockname()[1]}", Event("key", "body"))
+            endpoint, _ = await trio.to_thread.run_sync(listener.accept)
+            if not is_connecting:
+                may_connect.set()
+                await trio.to_thread.run_sync(endpoint.recv, 1000)
+            endpoint.sendall(b"HTTP/1.1 200 OK\r\nServer: s")
+            nursery.cancel_scope.cancel()
+        may_connect.set()
+        with endpoint:
+            assert has_closed.wait(30)
 
 
 @pytest.mark.long
