@@ -34,6 +34,7 @@ from raftkv.settings import (
     FRAME_SLACK_BYTES,
     ID_MAX,
     SETTINGS,
+    WILDCARD_HOSTS,
     Setting,
     Settings,
     split_address,
@@ -380,11 +381,10 @@ def _broken_addresses(settings: Settings) -> Iterator[tuple[tuple[str, ...], str
         reason = _address_fault(address) if address else None
         if reason is not None:
             yield (name,), reason
-    everywhere = {"0.0.0.0", "::", "*"}
-    overlap = client.host == peer.host or client.host in everywhere or peer.host in everywhere
+    overlap = client.host == peer.host or client.host in WILDCARD_HOSTS or peer.host in WILDCARD_HOSTS
     if client.port == peer.port != 0 and overlap:
         yield ("peer.port", "client.port"), "client.port and peer.port must differ"
-    if client.routing == "redirect" and not client.advertise and client.host in everywhere:
+    if client.routing == "redirect" and not client.advertise and client.host in WILDCARD_HOSTS:
         concerned = ("client.routing", "client.host", "client.advertise")
         yield concerned, f"clients cannot be redirected to {client.host}: set client.advertise"
 

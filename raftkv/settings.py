@@ -139,8 +139,8 @@ class ClientSettings:
     port: int = _setting(7001, "Port to listen on. 0: the system chooses one.", ge=0, le=65535, alias="port")
     advertise: str = _setting(
         "",
-        "host:port at which clients reach this member. Empty: client.host and client.port. Set it if clients see"
-        " another address, as with containers.",
+        "host:port at which clients reach this member. Empty: client.host and client.port, with the host of the peer"
+        " address or loopback instead of a wildcard. Set it if clients see another address, as with containers.",
     )
     protected_mode: bool = _setting(
         True,
@@ -298,7 +298,7 @@ class ClientSettings:
 
     @property
     def address(self) -> str:
-        """host:port at which clients reach this member."""
+        """host:port at which clients reach this member. `runtime/advertising.py` replaces a wildcard."""
         return self.advertise or join_address(self.host, self.port)
 
 
@@ -1308,6 +1308,9 @@ def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return ipaddress.ip_address(host)
     except ValueError:
         return None
+
+
+WILDCARD_HOSTS = frozenset({"0.0.0.0", "::", "*"})
 
 
 def is_ip_address(host: str) -> bool:

@@ -20,13 +20,14 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
+from raftkv.archive.acknowledged import CATCH_UP_LOOK_S, CATCH_UP_S, TooFarBehind, Unconfirmed, acknowledged_index
 from raftkv.archive.merging import DoNotFit, GroupSnapshot, in_transactions, merge
 from raftkv.archive.replay import MachineFor, executable_snapshot
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection, until_silent
 from raftkv.client.protocol import Unreachable, reason_of
-from raftkv.client.status import MemberStatus
+from raftkv.client.status import MemberStatus, read_status
 from raftkv.commands.failures import Reason
 from raftkv.datadir.backup import Backup, examine
 from raftkv.errors import CommandError, NotDone, StorageCorrupt, WrongMachine
@@ -43,10 +44,6 @@ READ_BYTES = 4 << 20
 """How much to ask for at a time. A member sends no more at once."""
 
 TIMEOUT_S = 10.0
-CATCH_UP_S = 30.0
-"""How long to wait for a member that lacks committed entries."""
-
-CATCH_UP_LOOK_S = 0.02
 AHEAD_S = (0.5, 1, 2, 4, 8, 8, 8)
 """How far ahead the moment of all groups lies, in each attempt. All members must hear of it before it has come."""
 
@@ -124,14 +121,15 @@ def warn_if_partial(meta: SnapshotMeta, reporter: Reporter) -> None:
 def _make(
     admin: AdminClient, path: str, reporter: Reporter, partial: MergeSurvivors | None, machine_for: MachineFor | None
 ) -> Backup:
-    own = admin.status(TIMEOUT_S)
-    if own.fenced:
-        raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another shard")
-    if not own.is_sharded:
-        _wait_until_current(admin, own, reporter)
-        with reporter.activity(f"member at {admin.address} takes a snapshot"):
-            index = _take_snapshot(admin, "NOW")
-        return _copy(admin, index, path, reporter)
+    connection, own = admin.connect_with_status(TIMEOUT_S, as_text=False)
+    with connection:  # a proxy may give another connection to another member
+        if own.fenced:
+            raise NotDone(f"{own.fenced}. No backup was made. Ask a member of another shard")
+        if not own.is_sharded:
+            _wait_until_current(admin, connection, own, reporter)
+            with reporter.activity(f"member at {admin.address} takes a snapshot"):
+                index = _take_snapshot(admin, connection, "NOW")
+            return _copy(connection, index, path, reporter)
     members, absent, leaderless = _members_of_groups(admin, own, reporter)
     with reporter.activity("a member of each shard takes a snapshot"):
         indexes = _at_one_moment({n: each for n, each in members.items() if n not in leaderless})
@@ -141,8 +139,9 @@ def _make(
             if number not in members:
                 reason = absent.get(number, f"the member at {admin.address} has not heard of shard {number} yet")
                 raise NotDone(f"{reason}. No backup was made. {ONLY_SURVIVORS}")
-            index = indexes.get(number) or _take_snapshot(members[number], "NOW")
-            copy = _copy(members[number], index, f"{directory}/{number}", reporter)
+            with members[number].connect(TIMEOUT_S, as_text=False) as connection:
+                index = indexes.get(number) or _take_snapshot(members[number], connection, "NOW")
+                copy = _copy(connection, index, f"{directory}/{number}", reporter)
             snapshot = executable_snapshot(Files(), copy.path, machine_for)
             if number in leaderless and partial is None:
                 _check_other_moment(number, snapshot, reporter)
@@ -187,8 +186,9 @@ def _members_of_groups(
             absent[number] = str(error)
             continue
         members[number] = member
-        if not _wait_until_current(member, status, reporter):
-            leaderless.add(number)
+        with member.connect(TIMEOUT_S) as connection:
+            if not _wait_until_current(member, connection, status, reporter):
+                leaderless.add(number)
     return members, absent, leaderless
 
 
@@ -217,7 +217,8 @@ def _in_thread(admin: AdminClient, moment: str) -> Future[int]:
 
     def take() -> None:
         try:
-            taken.set_result(_take_snapshot(admin, "AT", moment))
+            with admin.connect(TIMEOUT_S) as connection:
+                taken.set_result(_take_snapshot(admin, connection, "AT", moment))
         except Exception as error:
             taken.set_exception(error)
 
@@ -225,21 +226,19 @@ def _in_thread(admin: AdminClient, moment: str) -> Future[int]:
     return taken
 
 
-def _copy(admin: AdminClient, index: int, path: str, reporter: Reporter) -> Backup:
+def _copy(connection: BlockingConnection, index: int, path: str, reporter: Reporter) -> Backup:
     """Copy the member's snapshot that ends with this entry."""
-    with admin.connect(TIMEOUT_S, as_text=False) as connection:
-        listed = connection.call("RAFT.SNAPSHOT", "LIST")
-        size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
-        if size is None:
-            raise _replaced(index)
-        return _write(_chunks(connection, index, size, reporter), path, reporter)
+    listed = connection.call("RAFT.SNAPSHOT", "LIST")
+    size = next((each[b"bytes"] for each in listed if each[b"index"] == index), None)
+    if size is None:
+        raise _replaced(index)
+    return _write(_chunks(connection, index, size, reporter), path, reporter)
 
 
-def _take_snapshot(admin: AdminClient, *when: str) -> int:
+def _take_snapshot(admin: AdminClient, connection: BlockingConnection, *when: str) -> int:
     try:
-        with admin.connect(TIMEOUT_S, as_text=False) as connection:
-            look = until_silent(lambda: admin.connect(TIMEOUT_S))
-            index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=look)
+        look = until_silent(lambda: admin.connect(TIMEOUT_S))
+        index: int = connection.call_patiently("RAFT.SNAPSHOT", *when, look=look)
     except CommandError as error:
         if reason_of(error) is not Reason.SNAPSHOT_FAILED:
             raise
@@ -250,18 +249,23 @@ def _take_snapshot(admin: AdminClient, *when: str) -> int:
     return index
 
 
-def _wait_until_current(admin: AdminClient, own: MemberStatus, reporter: Reporter) -> bool:
+def _wait_until_current(
+    admin: AdminClient, connection: BlockingConnection, own: MemberStatus, reporter: Reporter
+) -> bool:
     """Wait until the member has every write that was acknowledged before the backup began. Return whether a leader has
     told how far that is."""
-    leader = admin.leaders_view(own)
-    if not leader.is_leader:
-        reporter.warn(
-            f"Warning: no leader answers. The backup has the data of the member at {admin.address}, which may lack"
-            " the newest writes."
-        )
-        return False
-    wanted, patient_until = leader.commit, admin.clock.now_s() + CATCH_UP_S
     with reporter.activity(f"member at {admin.address} catches up"):
+        try:
+            wanted = acknowledged_index(admin, connection, own)
+        except Unconfirmed as error:
+            reporter.warn(
+                f"Warning: {error}. The backup has the data of the member at {admin.address}, which may lack the newest"
+                " writes."
+            )
+            return False
+        except TooFarBehind as error:
+            raise NotDone(f"{error}. No backup was made. Ask another member") from error
+        patient_until = admin.clock.now_s() + CATCH_UP_S
         while own.applied < wanted:
             if admin.clock.now_s() > patient_until:
                 raise NotDone(
@@ -269,7 +273,7 @@ def _wait_until_current(admin: AdminClient, own: MemberStatus, reporter: Reporte
                     f" of {wanted}. No backup was made. Ask another member"
                 )
             admin.clock.sleep(CATCH_UP_LOOK_S)
-            own = admin.status(TIMEOUT_S)
+            own = read_status(connection.call("RAFT.STATUS"))
     return True
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from raftkv.archive.acknowledged import TooFarBehind, Unconfirmed, acknowledged_index
 from raftkv.archive.moments import entry_name
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
@@ -29,21 +30,33 @@ def wait_for_present(archives: Sequence[Archive], admin: AdminClient, reporter: 
         reporter.warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
         return
     listed = {group.cluster_id: group for group in own.groups.values()}
-    wanted: list[tuple[Archive, MemberStatus]] = []
+    wanted: list[tuple[Archive, tuple[AdminClient, MemberStatus]]] = []
     for archive in archives:
         if archive.cluster_id == own.cluster_id:
-            wanted.append((archive, own))
+            wanted.append((archive, (admin, own)))
         elif archive.cluster_id in listed:
             try:
-                wanted.append((archive, admin.answering_member(listed[archive.cluster_id])[1]))
+                wanted.append((archive, admin.answering_member(listed[archive.cluster_id])))
             except NotDone as error:
-                raise NotDone(f"{error}, so nothing was changed. To take what the archive has, add --no-wait") from None
+                raise NotDone(f"{error}. Nothing was changed. To take what the archive has, add --no-wait") from None
     # All groups are asked first. Otherwise each would have newer entries by its turn, and the waits would add up.
-    views = [(archive, each, admin.leaders_view(each)) for archive, each in wanted if _is_of(archive, each)]
+    commits = [(archive, _commit(archive, *member)) for archive, member in wanted if _is_of(archive, member[1])]
     patient_until = admin.clock.now_s() + WAIT_S
-    for archive, status, leader in views:
-        _wait(archive, max(status.commit, leader.commit), patient_until, admin.clock, reporter)
-        archive.has_present = leader.is_leader
+    for archive, commit in commits:
+        _wait(archive, commit, patient_until, admin.clock, reporter)
+
+
+def _commit(archive: Archive, member: AdminClient, status: MemberStatus) -> int:
+    """Return the entry to wait for, and note in `archive` whether a leader has confirmed it."""
+    try:
+        with member.connect(STATUS_S) as connection:
+            index = acknowledged_index(member, connection, status)
+    except Unconfirmed:
+        return status.commit
+    except TooFarBehind as error:
+        raise NotDone(f"{error}, so nothing was changed. Ask another member") from error
+    archive.has_present = True
+    return max(status.commit, index)
 
 
 def _is_of(archive: Archive, status: MemberStatus) -> bool:

@@ -44,7 +44,7 @@ def lost_shares(admin: AdminClient, status: MemberStatus, number: int) -> dict[i
     if move is not None and number in (move.source, move.target):
         other = groups.get(move.source if number == move.target else move.target)
         if other is not None and other.leader is not None:
-            held = admin.leaders_view(admin.answering_member(other)[1]).held_slots
+            held = admin.leaders_view(admin.answering_member(admin.groups()[other.number])[1]).held_slots
             if held is not None:
                 owner = owner_in(groups, move.db)
                 of_both = owner.share_of(number) | owner.share_of(other.number)
@@ -60,6 +60,9 @@ def surviving_catalog(admin: AdminClient, groups: GroupList, database: int) -> C
         with suppress(RaftkvError), admin.at(address).connect(as_text=False) as connection:
             if encoded := connection.call("RAFT.GROUP", "CATALOG", str(database)):
                 return Catalog.decode(encoded)
+    for number in owner_in(groups, database).groups:
+        if groups[number].is_connected:
+            admin.for_group(groups[number])  # raises if a copy may only be out of reach from here
     return None
 
 

@@ -461,18 +461,18 @@ def move(
       raftkv move --stop
     """
     from raftkv.cli import move as moving
+    from raftkv.client.admin import AdminClient
     from raftkv.client.slot_plans import read_prefixes
 
+    admin = AdminClient(full_address(at), password)
     if stop and (db, to, slots, prefix) == (None, None, None, None):
-        moving.stop(full_address(at), password)
+        moving.stop(admin)
     elif stop:
         raise typer.BadParameter("--stop takes no --db, --to, --slots or --prefix: only one move runs at a time")
     elif db is None or to is None:
         raise typer.BadParameter("name the database and its new shard, as in --db 1 --to 2")
     else:
-        moving.move(
-            moving.MoveFlags(db, full_address(at), password, yes, watch_seconds, read_prefixes(prefix or ())), to, slots
-        )
+        moving.move(moving.MoveFlags(db, admin, yes, watch_seconds, read_prefixes(prefix or ())), to, slots)
 
 
 @app.command(cls=WithoutGuess)
@@ -503,11 +503,11 @@ def spread(
       raftkv spread --db 0 --prefix cache: --prefix session:
     """
     from raftkv.cli import move as moving
+    from raftkv.client.admin import AdminClient
     from raftkv.client.slot_plans import read_prefixes
 
-    moving.spread(
-        moving.MoveFlags(db, full_address(at), password, yes, watch_seconds, read_prefixes(prefix or ())), groups
-    )
+    admin = AdminClient(full_address(at), password)
+    moving.spread(moving.MoveFlags(db, admin, yes, watch_seconds, read_prefixes(prefix or ())), groups)
 
 
 members = typer.Typer(help="List, add, remove or compare the members of a cluster.", no_args_is_help=True)

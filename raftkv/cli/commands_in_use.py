@@ -249,14 +249,14 @@ def _name_of_script(name: bytes, argv: list[bytes]) -> str:
     return f"script {shown_args([digest[:8]])}"
 
 
-def watch(addresses: Sequence[str], password: str, resharding: Resharding, seconds: float) -> Findings:
+def watch(admin: AdminClient, addresses: Sequence[str], resharding: Resharding, seconds: float) -> Findings:
     """Watch the clients of all these members."""
     is_over = Event()
 
     def one(address: str) -> Findings:
         reader = MonitorReader(resharding)
         try:
-            with AdminClient(address, password).connect() as connection:
+            with admin.at(address).connect() as connection:
                 due_s = monotonic() + seconds
                 for line in connection.monitor(lambda: is_over.is_set() or monotonic() >= due_s):
                     reader.read(line)

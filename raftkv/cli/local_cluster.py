@@ -289,7 +289,7 @@ class LocalCluster:
 
     def _ask(self) -> Answers:
         addresses = [f"{HOST}:{member.port}" for member in self._members]
-        answers = AdminClient(addresses[0], self._password).statuses(addresses, POLL_SECONDS)
+        answers = AdminClient.for_given(addresses, self._password).statuses(addresses, POLL_SECONDS)
         return {member.name: answers[f"{HOST}:{member.port}"] for member in self._members}
 
     def _takes_writes(self) -> bool:

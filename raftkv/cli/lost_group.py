@@ -53,7 +53,7 @@ def remove_lost(admin: AdminClient, number: int, to: str, restore: RestoreLost |
     slots = lost_shares(admin, status, number)
     lost = LostGroup(number, status.groups[number].cluster_id, lambda database: slots.get(database, EMPTY_SHARE))
     keys = restore(lost) if restore is not None and slots else None
-    catalogs = {db: surviving_catalog(admin, status.groups, db) for db, share in slots.items() if CATALOG_KEY in share}
+    catalogs = {db: surviving_catalog(admin, admin.groups(), db) for db, share in slots.items() if CATALOG_KEY in share}
     _preview(status, number, slots, targets, keys, catalogs)
     ask(yes)
     admin.execute(["RAFT.GROUP", "LOST", str(number)])
@@ -75,7 +75,7 @@ def _check(admin: AdminClient, status: MemberStatus, number: int, targets: Seque
         raise YourFault(f"there is no shard {number}, or it was removed already. See `raftkv shard list`")
     group = groups[number]
     running = {member.id for member in group.members if member.connected}
-    answers = statuses_in(admin.statuses(group.client_addresses).values())
+    answers = statuses_in(admin.statuses(group.client_addresses, only_status=True).values())
     running.update(each.id for each in answers if each.cluster_id == group.cluster_id)
     if running:
         raise YourFault(

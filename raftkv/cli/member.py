@@ -9,7 +9,6 @@ With several groups, a command that names a member concerns its group. The other
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any
 
 import typer
@@ -20,6 +19,7 @@ from raftkv.cli.options import full_address
 from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
 from raftkv.client.admin import AdminClient
+from raftkv.client.identity import require_shard
 from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus
 from raftkv.commands.failures import Reason
@@ -98,10 +98,10 @@ def show_members(at: str, password: str, *, as_json: bool = False) -> None:
     """Print a table of all members, as the leader sees them, or as the member at `at` does if no leader answers."""
     admin = _admin(at, password)
     status = admin.status()
-    try:
-        rows = _rows(admin.at(status.leader_address or admin.address))
-    except Unreachable:
-        rows = _rows(admin)
+    rows = None
+    if status.leader_address and not status.is_leader:
+        rows = _rows_at(admin.at(status.leader_address), status.group)
+    rows = rows or _current(admin.call("RAFT.NODE", "LIST"))
     if groups := status.groups:
         rows = [
             {"group": number, **row}
@@ -117,9 +117,8 @@ def show_members(at: str, password: str, *, as_json: bool = False) -> None:
 def _rows_of_other_group(group: ListedGroup, admin: AdminClient) -> list[dict[str, Any]]:
     """If no member of the group answers, the list of groups tells all but the roles."""
     for member in sorted(group.members, key=lambda each: each.id != group.leader):
-        with suppress(Unreachable):
-            if member.connected and member.client_address:
-                return _rows(admin.at(member.client_address))
+        if member.connected and (at := member.client_address) and (rows := _rows_at(admin.at(at), group.number)):
+            return rows
     return [
         asdict(member)
         | {
@@ -132,8 +131,18 @@ def _rows_of_other_group(group: ListedGroup, admin: AdminClient) -> list[dict[st
     ]
 
 
-def _rows(admin: AdminClient) -> list[dict[str, Any]]:
-    rows: list[dict[str, Any]] = admin.call("RAFT.NODE", "LIST")
+def _rows_at(admin: AdminClient, shard: int) -> list[dict[str, Any]] | None:
+    """None: no member of this shard answers there."""
+    try:
+        connection, status = admin.connect_with_status()
+        with connection:
+            require_shard(admin.address, status, shard)
+            return _current(connection.call("RAFT.NODE", "LIST"))
+    except Unreachable:
+        return None
+
+
+def _current(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [row for row in rows if row["role"] != "none"]  # "none": it was removed, and does not know this yet
 
 
@@ -165,6 +174,9 @@ def transfer(member_id: int | None, at: str, password: str) -> None:
     """Make another member the leader. None: the one with the newest log."""
     admin = _admin(at, password)
     if member_id is None:
+        for group in admin.groups().values():
+            if group.is_connected and group.leader is not None:
+                admin.for_group(group)  # before any change, raises if a running shard cannot be reached from here
         _in_each_group(admin, lambda each: _transfer(None, each))
     else:
         _transfer(member_id, admin.for_group(_group_with(admin.groups(), member_id)))

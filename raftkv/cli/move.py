@@ -68,15 +68,10 @@ class MoveFlags(NamedTuple):
     """What both commands are told. watch_s: how long to watch the clients of a database before it gets spread."""
 
     database: int
-    at: str
-    password: str
+    admin: AdminClient
     yes: bool
     watch_s: int
     prefixes: Sequence[bytes] = ()
-
-    @property
-    def admin(self) -> AdminClient:
-        return AdminClient(self.at, self.password)
 
 
 def move(options: MoveFlags, target: int, slots: str | None) -> None:
@@ -94,8 +89,8 @@ def spread(options: MoveFlags, over: str | None) -> None:
     _run(options, groups, lambda owners: plan_spread(owners, named or sorted(groups)))
 
 
-def stop(at: str, password: str) -> None:
-    admin = AdminClient(at, password).for_first_group()
+def stop(admin: AdminClient) -> None:
+    admin = admin.for_first_group()
     if (moving := admin.group_status().moving) is None:
         return print_line("no move is under way")
     return print_line(f"the move has ended: {_stop(admin, moving.db)}")
@@ -207,7 +202,7 @@ def _watch_and_advise(options: MoveFlags, groups: GroupList, resharding: Reshard
     members, seconds = counted(len(addresses), "member"), counted(options.watch_s, "second")
     print_line(f"watching the clients of database {options.database} at {members} for {seconds}")
     with spinner("watching"):
-        findings = watch(addresses, options.password, resharding, options.watch_s)
+        findings = watch(options.admin, addresses, resharding, options.watch_s)
     seen = counted(findings.commands, "command", grouped=True)
     print_line(f"saw {seen} with keys{':' if findings.found else ', and none that a sharded database refuses'}")
     if findings.found:
@@ -235,7 +230,8 @@ def _suggested_prefixes(options: MoveFlags, findings: Findings, after: DatabaseO
     groups = ",".join(map(str, sorted({*after.by_slot(b"")})))
     return (
         f"about {percent}% of the keys have prefixes that no script or cross-shard command was seen to use. To shard"
-        f" only those:\n  raftkv spread --db {options.database} --shards {groups} {_as_flags(counts)} --at {options.at}"
+        f" only those:\n  raftkv spread --db {options.database} --shards {groups} {_as_flags(counts)}"
+        f" --at {options.admin.address}"
     )
 
 
@@ -244,7 +240,7 @@ def _suggested_whole(options: MoveFlags, resharding: Resharding) -> str:
     if resharding.before.is_spread:  # moving the database would merge its prefixes
         return advice
     target = max({*resharding.after.groups} - {resharding.before.group})
-    command = f"raftkv move --db {options.database} --to {target} --at {options.at}"
+    command = f"raftkv move --db {options.database} --to {target} --at {options.admin.address}"
     return f"{advice} Or move this database as a whole:\n  {command}"
 
 

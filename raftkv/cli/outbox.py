@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -15,6 +16,7 @@ from raftkv.cli.recover import ask
 from raftkv.cli.status import print_json
 from raftkv.cli.tables import warn
 from raftkv.client.admin import AdminClient
+from raftkv.client.protocol import Unreachable
 from raftkv.commands.effect_ids import DISCARDED_MAX, is_effect_id
 from raftkv.errors import CommandError, NotDone, RaftkvError, YourFault
 from raftkv.wire.visible import visible
@@ -120,6 +122,14 @@ def _at_leader(admin: AdminClient) -> AdminClient:
         is_unknown = leader.call("COMMAND", "INFO", "RAFT.OUTBOX") == [None]
     except CommandError:  # the user has no permission for COMMAND
         return leader
+    except Unreachable as error:
+        if leader is admin:
+            raise
+        raise NotDone(
+            f"nothing was done: this command needs the leader, which cannot be reached from here ({error}). Give --at"
+            f" an address of member {status.leader}, or make member {status.id} the leader with"
+            f" `raftkv transfer {status.id} --at {shlex.quote(admin.address)}`"
+        ) from error
     if is_unknown:
         raise NotDone(
             f"nothing was done: the member at {leader.address} has a release before 0.11.0. Upgrade a member, and make"

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raftkv.cli.options import explained
-from raftkv.client.admin import REACH_S, AdminClient, status_by
+from raftkv.client.admin import REACH_S, AdminClient
 from raftkv.client.blocking import TIMED_OUT, BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.client.running_script import BusyWithScript, running_script
@@ -27,11 +27,12 @@ class Survey(NamedTuple):
     health: ClusterHealth
 
 
-def survey(addresses: Sequence[str], password: str, timeout_s: float = REACH_S) -> Survey:
+def survey(admin: AdminClient, addresses: Sequence[str] = (), timeout_s: float = REACH_S) -> Survey:
+    """`addresses`: where to begin. By default, at the address of `admin`."""
     reports: list[MemberReport] = []
 
-    def ask(connection: BlockingConnection) -> MemberStatus:
-        status, info = status_by(connection), None
+    def ask(connection: BlockingConnection, status: MemberStatus) -> None:
+        info = None
         try:
             info = read_info(str(connection.call("INFO", *INFO_SECTIONS)))
             status.fields["archive"] = _archive_fields(info)
@@ -39,12 +40,10 @@ def survey(addresses: Sequence[str], password: str, timeout_s: float = REACH_S) 
         except RaftkvError as error:
             status.fields["archive"] = None if isinstance(error, Unreachable) else {"error": explained(error)}
         reports.append(report_of(status, info))
-        return status
 
-    admin = AdminClient(addresses[0], password)
-    answers = dict(admin.statuses(addresses, timeout_s, ask))
+    answers = dict(admin.statuses(addresses or [admin.address], timeout_s, ask, only_status=True))
     while more := unasked(answers):  # a member with a broken link may not know every address
-        answers |= admin.statuses(more, timeout_s, ask)
+        answers |= admin.statuses(more, timeout_s, ask, only_status=True)
     busy = _busy_with_scripts(answers, timeout_s)
     return Survey(answers | busy, assess(reports, scripts=[each.script for each in busy.values()]))
 

@@ -32,7 +32,8 @@ def show_top_keys(at: str, password: str, seconds: int, count: int, *, as_json: 
 
 
 def _sample(at: str, password: str, seconds: int, count: int) -> ClusterKeys:
-    answers, health = survey([at], password)
+    admin = AdminClient(at, password)
+    answers, health = survey(admin)
     if isinstance(first := answers[at], RaftkvError):
         raise first
     addresses = {each.id: address for address, each in answers.items() if isinstance(each, MemberStatus)}
@@ -40,7 +41,6 @@ def _sample(at: str, password: str, seconds: int, count: int) -> ClusterKeys:
     is_over = False
 
     def ask(member: int) -> object:
-        admin = AdminClient(addresses[member], password)
         due_s = admin.clock.now_s() + seconds + 5 * REACH_S
 
         def look() -> None:
@@ -48,7 +48,7 @@ def _sample(at: str, password: str, seconds: int, count: int) -> ClusterKeys:
                 raise NotDone("it did not answer in time")
 
         try:
-            with admin.connect(as_text=False) as connection:
+            with admin.at(addresses[member]).connect(as_text=False) as connection:
                 return connection.call_patiently(*commands[member], look=look)
         except RaftkvError as error:
             return error

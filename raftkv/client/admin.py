@@ -7,20 +7,23 @@ having closed its connections.
 A command names the state to reach ("member 4 is a voter"), so it is idempotent. It is repeated after a reply that says
 to try again, and at another member when the first one is lost. That happens: a member that is removed stops.
 
-This client blocks. Code with trio uses its two parts, `status.py` and `retries.py`, with connections of its own.
+This client blocks. Code with trio uses its parts `status.py`, `identity.py` and `retries.py`, with connections of its
+own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.protocol import Moved, Unreachable, reason_of
+from raftkv.client.identity import AddressBook, require_same_cluster, require_shard, unreachable_shard
+from raftkv.client.protocol import Moved, NotSent, Unreachable, reason_of
 from raftkv.client.retries import SYSTEM_CLOCK, MemberRotation, ToolClock
 from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, read_status
 from raftkv.commands.failures import Reason
@@ -41,52 +44,90 @@ _LISTINGS: Final = {"RAFT.GROUP": "raftkv status", "RAFT.UPGRADE": "raftkv statu
 OnStatus = Callable[[MemberStatus], None]
 
 
-def status_by(connection: BlockingConnection) -> MemberStatus:
-    return read_status(connection.call("RAFT.STATUS"))
-
-
 class AdminClient:
     """For the group of the member at `address`, which is asked first. All methods raise RaftkvError."""
 
-    def __init__(self, address: str, password: str = "", clock: ToolClock | None = None) -> None:
+    def __init__(
+        self, address: str, password: str = "", clock: ToolClock | None = None, *, book: AddressBook | None = None
+    ) -> None:
+        """Without a `book`, `address` must come from the user. For an address that a member has named, use `at`."""
         self.address, self._password = address, password
         self.clock = clock or SYSTEM_CLOCK
+        self._book = book or AddressBook([address])
         self._members = MemberRotation([address], RETRY_S, self.clock)
+        self._shard: int | None = None
+        """Commands are only for this shard. None: for that of whichever member answers."""
+
         self._has_answered = False
         self._may_be_done = False
         """Whether a command has ended in another way than with an error that promises that nothing was done."""
 
+    @classmethod
+    def for_given(cls, addresses: Sequence[str], password: str) -> AdminClient:
+        """A client for the first of several addresses that the user has given."""
+        return cls(addresses[0], password, book=AddressBook(addresses))
+
     def at(self, address: str) -> AdminClient:
-        """A client for another member of the same cluster."""
-        return AdminClient(address, self._password, self.clock)
+        """A client for another member of the same cluster, whose address was in a status that this one has read."""
+        return AdminClient(address, self._password, self.clock, book=self._book)
 
     # ---- single attempts
 
     def connect(self, timeout_s: float | None = None, *, as_text: bool = True) -> BlockingConnection:
-        return BlockingConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
+        if self.address in self._book.given:
+            return BlockingConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
+        return self.connect_with_status(timeout_s, as_text=as_text)[0]
+
+    def connect_with_status(
+        self, timeout_s: float | None = None, *, as_text: bool = True, only_status: bool = False
+    ) -> tuple[BlockingConnection, MemberStatus]:
+        """`only_status`: see `require_same_cluster`."""
+        address, named_by = self.address, self._book.named_by(self.address)
+        with ExitStack() as cleanup:
+            try:
+                connection = BlockingConnection(address, timeout_s or REACH_S, self._password, as_text=as_text)
+                cleanup.callback(connection.close)
+                reply = connection.call("RAFT.STATUS")
+            except CommandError as error:
+                if named_by is None or only_status:
+                    raise
+                raise NotSent(address, str(error)) from error  # another cluster may have another password
+            if named_by is None:
+                status = read_status(reply)
+            else:
+                status = require_same_cluster(address, named_by, reply, only_status=only_status)
+            cleanup.pop_all()
+        self._book.note(address, status)
+        return connection, status
 
     def call(self, *args: str) -> Any:
         with self.connect() as connection:
             return connection.call(*args)
 
     def status(self, timeout_s: float | None = None) -> MemberStatus:
-        with self.connect(timeout_s) as connection:
-            return status_by(connection)
+        connection, status = self.connect_with_status(timeout_s)
+        connection.close()
+        return status
 
     def statuses(
         self,
         addresses: Sequence[str],
         timeout_s: float | None = None,
-        ask: Callable[[BlockingConnection], MemberStatus] = status_by,
+        ask_more: Callable[[BlockingConnection, MemberStatus], None] | None = None,
+        *,
+        only_status: bool = False,
     ) -> Answers:
         """Ask all at once, so that several members that do not answer cost no more time than one."""
 
         def answer(address: str) -> MemberStatus | RaftkvError:
             try:
-                with self.at(address).connect(timeout_s) as connection:
-                    return ask(connection)
+                connection, status = self.at(address).connect_with_status(timeout_s, only_status=only_status)
+                with connection:
+                    if ask_more is not None:
+                        ask_more(connection, status)
             except RaftkvError as error:
                 return error
+            return status
 
         with ThreadPoolExecutor(max_workers=len(addresses) or 1) as pool:
             return dict(zip(addresses, pool.map(answer, addresses), strict=True))
@@ -96,9 +137,10 @@ class AdminClient:
         if status.is_leader or not status.leader_address:
             return status
         try:
-            return self.at(status.leader_address).status()
+            found = self.at(status.leader_address).status()
         except RaftkvError:
             return status
+        return found if found.group == status.group else status
 
     # ---- groups
 
@@ -122,12 +164,22 @@ class AdminClient:
         return replace(group, members=(*asked, *others))
 
     def for_group(self, group: ListedGroup | None) -> AdminClient:
-        """`group`: one of `groups()`. None: that of the asked member."""
+        """`group`: one of `groups()`. None: that of the asked member. Raises NotDone if no member answers."""
         if group is None:
             return self
         if not group.client_addresses:
             raise NotDone(f"nothing was done: no member of shard {group.number} is connected to the asked member")
-        return self.at(group.client_addresses[0])
+        failures = []
+        for address in group.client_addresses:
+            client = self.at(address)
+            try:
+                require_shard(address, client.status(), group.number)
+            except (NotDone, Unreachable) as error:
+                failures.append(error)
+            else:
+                client._shard = group.number
+                return client
+        raise NotDone(f"nothing was done: {unreachable_shard(group, str(failures[0]))}")
 
     def for_first_group(self) -> AdminClient:
         """Group 1 decides about groups and moves, and so knows of them first."""
@@ -142,7 +194,8 @@ class AdminClient:
             if isinstance(status, MemberStatus) and status.cluster_id == group.cluster_id
         }
         if not found:
-            raise NotDone(f"no member of shard {group.number} answers at {', '.join(answers) or 'a known address'}")
+            failures = (str(each) for each in answers.values() if isinstance(each, RaftkvError))
+            raise NotDone(unreachable_shard(group, next(failures, "no known address leads to one")))
         best = min(found, key=lambda address: (not found[address].leader, found[address].role != "follower"))
         return self.at(best), found[best]
 
@@ -164,24 +217,21 @@ class AdminClient:
 
     def read(self, *args: str) -> Any:
         """Like `execute`, for a quick command that changes nothing."""
-
-        def attempt(connection: BlockingConnection) -> Any:
-            self._learn_from(connection)
-            return connection.call(*args)
-
-        return self._with_retries(attempt, "raftkv status")
+        return self._with_retries(lambda connection, _status: connection.call(*args), "raftkv status")
 
     def group_status(self) -> MemberStatus:
         """The `leaders_view` of any member. Raises as `execute`."""
-        return self.leaders_view(self._with_retries(self._learn_from, "raftkv status"))
+        return self.leaders_view(self._with_retries(lambda _connection, status: status, "raftkv status"))
 
-    def _with_retries(self, attempt: Callable[[BlockingConnection], T], listing: str) -> T:
+    def _with_retries(self, attempt: Callable[[BlockingConnection, MemberStatus], T], listing: str) -> T:
         """listing: the command that shows what has happened."""
-        reason = ""
+        reason, status = "", None
         for address in self._members.attempts(PATIENCE_S):
             try:
-                with self.at(address).connect() as connection:
-                    return attempt(connection)
+                connection, status = self.at(address).connect_with_status()
+                with connection:
+                    self._learn_from(address, status)
+                    return attempt(connection, status)
             except Unreachable as error:
                 reason = str(error)
                 if not self._has_answered:  # the address is wrong, or nobody runs there: waiting does not help
@@ -190,6 +240,8 @@ class AdminClient:
                 reason = f"{address}: {error}"
                 self._may_be_done |= isinstance(error, OutcomeUnknown)
                 leader = error.leader if isinstance(error, Moved) else ""
+                if leader and status is not None:
+                    self._book.learn(leader, status)
                 self._members.prefer(leader or address)
         if not self._may_be_done:
             raise NotDone(f"nothing was done: {reason}")
@@ -198,14 +250,15 @@ class AdminClient:
             " is harmless to give the same command again"
         )
 
-    def _learn_from(self, connection: BlockingConnection) -> MemberStatus:
-        status = status_by(connection)
-        self._members.learn(status.client_addresses)
+    def _learn_from(self, address: str, status: MemberStatus) -> None:
         self._has_answered = True
-        return status
+        if self._shard is not None:
+            require_shard(address, status, self._shard)
+        self._members.learn(status.client_addresses)
 
-    def _send(self, command: Sequence[str | bytes], on_status: OnStatus, connection: BlockingConnection) -> Any:
-        status = self._learn_from(connection)
+    def _send(
+        self, command: Sequence[str | bytes], on_status: OnStatus, connection: BlockingConnection, status: MemberStatus
+    ) -> Any:
         try:
             return connection.call_patiently(*command, look=lambda: on_status(self._poll()))
         except Unreachable:
@@ -220,9 +273,10 @@ class AdminClient:
             raise
 
     def _poll(self) -> MemberStatus:
-        with self.at(self._members.addresses[0]).connect() as connection:
-            status = self._learn_from(connection)
+        address = self._members.addresses[0]
+        status = self.at(address).status()
+        self._learn_from(address, status)
         view = self.leaders_view(status)
-        if view.is_leader:
+        if view.is_leader or any(peer.id == view.leader and peer.connected for peer in view.peers):
             self._members.note_progress()
         return view

@@ -8,6 +8,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.client.admin import AdminClient
+from raftkv.client.identity import require_shard
 from raftkv.client.slot_plans import Plan
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus, MoveStatus, statuses_in
 from raftkv.commands.keys import SLOTS
@@ -121,7 +122,7 @@ def _has_stream(admin: AdminClient) -> bool:
 
 def _newest_status(admin: AdminClient, group: ListedGroup) -> MemberStatus | None:
     statuses = statuses_in(admin.statuses(connected_addresses(group)).values())
-    return max(statuses, key=lambda each: each.applied, default=None)
+    return max((each for each in statuses if each.group == group.number), key=lambda each: each.applied, default=None)
 
 
 def _info_of(admin: AdminClient, group: ListedGroup) -> dict[str, str]:
@@ -129,7 +130,10 @@ def _info_of(admin: AdminClient, group: ListedGroup) -> dict[str, str]:
     leaders = [each.client_address for each in group.members if each.id == group.leader]
     for address in sorted(connected_addresses(group), key=lambda each: each not in leaders):
         with suppress(RaftkvError):
-            lines = str(admin.at(address).call("INFO", "persistence", "memory", "settings")).splitlines()
+            connection, status = admin.at(address).connect_with_status()
+            with connection:
+                require_shard(address, status, group.number)
+                lines = str(connection.call("INFO", "persistence", "memory", "settings")).splitlines()
             return {name: value for name, _, value in (line.partition(":") for line in lines)}
     return {}
 

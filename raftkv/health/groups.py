@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -103,6 +103,11 @@ def groups_of(reports: Iterable[MemberReport], unheard: Collection[int]) -> dict
             reports=own,
         )
     return groups
+
+
+def is_connected(member: int, groups: Mapping[int, Group]) -> bool:
+    """Whether any reporting member has a link to this one, so that its process is running."""
+    return any(report.links.get(member) for group in groups.values() for report in group.reports)
 
 
 def _best_known(ordered: list[MemberReport]) -> dict[int, KnownGroup]:

@@ -16,7 +16,7 @@ from raftkv.client.status import LinkFailure
 from raftkv.errors import HOW_TO_DEPLOY, HOW_TO_REPAIR_MIGRATION
 from raftkv.health import long_scripts
 from raftkv.health.agreement import differences
-from raftkv.health.groups import Group, groups_of
+from raftkv.health.groups import Group, groups_of, is_connected
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
 from raftkv.health.shared_machines import busiest_machine
 from raftkv.health.upgrade import UpgradeStatus, upgrade_status
@@ -48,6 +48,10 @@ _MEMORY: Final = "docs/operations/memory.md"
 _LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
 _REBUILD: Final = "`raftkv serve --rebuild yes --join HOST:PORT`"
+_RUNNING_BUT_SILENT: Final = (
+    "Their peers are connected to them, so they hang or cannot be reached from here. To name other addresses, run"
+    " `raftkv status HOST:PORT HOST:PORT ...`, or set client.advertise"
+)
 _KEEP_ONE: Final = (
     "Restart the members one by one, with the same deterministic code. Transfer leadership to the one whose data you"
     f" keep, and rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
@@ -269,7 +273,9 @@ def _availability(group: Group, groups: Groups) -> Iterator[Problem]:
     if group.leader is None:
         yield _problem("no_leader", group, "has no leader, so its commands wait or fail")
     if missing:
-        yield _problem("member_down", group, f"is incomplete: {absence}", missing)
+        problem = _problem("member_down", group, f"is incomplete: {absence}", missing)
+        are_running = all(is_connected(member, groups) for member in missing)
+        yield msgspec.structs.replace(problem, next_step=_RUNNING_BUT_SILENT) if are_running else problem
 
 
 def _link_failures(reports: Iterable[MemberReport], members: Collection[int]) -> list[tuple[int, LinkFailure]]:

@@ -22,6 +22,7 @@ from raftkv.raft.node import Node
 from raftkv.runtime.cluster_setup import Joiner, SetupRequest
 from raftkv.runtime.joining import (
     JoinRefusal,
+    Learned,
     NoSuchGroup,
     addresses_in,
     ask_to_be_added,
@@ -45,19 +46,20 @@ LOOK_S: Final = 2.0
 before this member was added has stepped down by then."""
 
 
-async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str, MemberStatus]:
+async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str | Learned, MemberStatus]:
     """Return the address and the RAFT.STATUS of the leader of this member's group, by the member at `address`. Raises
     RaftkvError."""
-    address, status = await own_group_at(settings, address, log)
-    if not status.is_leader and (address := status.peer_addresses.get(status.leader or 0, "")):
-        status = await status_of(settings, address, log)
+    member, status = await own_group_at(settings, address, log)
+    if not status.is_leader and (leader := status.peer_addresses.get(status.leader or 0)):
+        member = Learned(leader, status)
+        status = await status_of(settings, member, log)
     if not status.is_leader:
         raise NotDone(f"cluster {status.cluster_id} has no leader")
-    return address, status
+    return member, status
 
 
-def _view_of(address: str, status: MemberStatus) -> ClusterView:
-    addresses = {status.id: address, **status.peer_addresses}
+def _view_of(address: str | Learned, status: MemberStatus) -> ClusterView:
+    addresses = {status.id: str(address), **status.peer_addresses}
     return ClusterView(status.cluster_id, status.history, addresses)
 
 
@@ -97,17 +99,17 @@ class AutoJoiner(Joiner):
         if stored is None and (begun := await group_begun_at(settings, address, self._log)) is not None:
             return begun
         try:
-            address, status = await find_leader(settings, address, self._log)
+            at, status = await find_leader(settings, address, self._log)
         except NoSuchGroup:
             if stored is not None and stored.is_removed:
                 raise Removed(stored.member_id, stored.cluster_id) from None
             raise
-        view, began = _view_of(address, status), origin_in(status, settings.node.id)
+        view, began = _view_of(at, status), origin_in(status, settings.node.id)
         auto_id.check_may_join(stored, own_address, view, is_forced=settings.cluster.rebuild)
         check_machine(self._machine, status)
         if view.addresses.get(settings.node.id, own_address) != own_address:
             raise NotDone(f"another member has the number {settings.node.id}. Restart this one")
-        async with connected(settings, address, self._log) as leader:
+        async with connected(settings, at, self._log) as leader:
             await leader.call("RAFT.NODE", "ADD", settings.node.id, own_address, "LEARNER")
         return began
 

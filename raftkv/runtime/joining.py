@@ -16,11 +16,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 
 from raftkv.client.client import Client, connect
+from raftkv.client.identity import require_same_cluster
 from raftkv.client.retries import MemberRotation
 from raftkv.client.status import ListedGroup, MemberStatus, read_group_list, read_status
 from raftkv.datadir import origin
@@ -29,6 +30,7 @@ from raftkv.errors import CommandError, ConfigError, NotDone, RaftkvError, Unava
 from raftkv.net.dialling import time_limit
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime import clock
+from raftkv.runtime.advertising import advertised_address
 from raftkv.runtime.certificates import context_for_asking
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
 from raftkv.settings import FIRST_GROUP, Settings
@@ -48,6 +50,16 @@ class JoinRefusal(CommandError):
 
 class NoSuchGroup(NotDone):
     """The asked member does not know the group of this one."""
+
+
+class Learned(NamedTuple):
+    """An address that is not in `cluster.join`, with the status that has named it (`client/identity.py`)."""
+
+    address: str
+    named_by: MemberStatus
+
+    def __str__(self) -> str:
+        return self.address
 
 
 def peer_address(settings: Settings) -> str:
@@ -136,14 +148,14 @@ def origin_in(status: MemberStatus, own_id: int) -> ClusterOrigin:
     )
 
 
-def _check_nobody_else_is(own_id: int, status: MemberStatus, own_address: str = "") -> None:
+def _check_nobody_else_is(own_id: int, status: MemberStatus, own_addresses: Sequence[str] = ()) -> None:
     """Raise CommandError if another process is connected to the cluster as this member.
 
     status: RAFT.STATUS of a member of the cluster.
-    own_address: where clients reach this member. Empty: it has not connected to the cluster yet."""
+    own_addresses: what this member may advertise to clients. Empty: it has not connected to the cluster yet."""
     for peer in status.peers:
         address = peer.client_address or ""
-        if peer.id == own_id and peer.connected and address != own_address:
+        if peer.id == own_id and peer.connected and address not in own_addresses:
             raise CommandError(
                 f"ERR another process runs as member {own_id}, at {address}. Give this member a number that was never"
                 " used in the cluster (node.id), and an empty data directory"
@@ -151,9 +163,13 @@ def _check_nobody_else_is(own_id: int, status: MemberStatus, own_address: str = 
 
 
 @asynccontextmanager
-async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator[Client | PeerClient]:
+async def connected(settings: Settings, address: str | Learned, log: Any) -> AsyncIterator[Client | PeerClient]:
     """Log in to another member, at its peer port or its client port. Raises RaftkvError."""
-    if await is_peer_port(address):
+    if isinstance(address, Learned):
+        async with connected(settings, address.address, log) as member:
+            require_same_cluster(address.address, address.named_by, await member.call("RAFT.STATUS"))
+            yield member
+    elif await is_peer_port(address):
         async with connect_to_peer(settings, address, log) as peer:
             yield peer
     else:
@@ -169,14 +185,14 @@ async def connected(settings: Settings, address: str, log: Any) -> AsyncIterator
             ) from error
 
 
-async def status_of(settings: Settings, address: str, log: Any) -> MemberStatus:
+async def status_of(settings: Settings, address: str | Learned, log: Any) -> MemberStatus:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
         with time_limit(ANSWER_S_MAX, "no answer"):
             async with connected(settings, address, log) as client:
                 status = read_status(await client.call("RAFT.STATUS"))
     except trio.TooSlowError as error:
-        raise _no_answer([address]) from error
+        raise _no_answer([str(address)]) from error
     if not status.cluster_id:
         raise NotDone(f"the member at {address} has no cluster: it waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN")
     return status
@@ -233,16 +249,17 @@ async def _ask(
     Two members may have got the same number by mistake. If the second one took the place of the first, it would vote
     without the entries that the first has acknowledged. So it must find out: before the command, and, if both began at
     the same moment, after it."""
-    own_id, own_address = settings.node.id, settings.client.address
+    own_id, own_peer_address = settings.node.id, peer_address(settings)
+    own_addresses = [advertised_address(settings, own_peer_address, needs_password=each) for each in (True, False)]
     members = MemberRotation(addresses, RETRY_S)
     async for address in members.attempts():
         try:
             member, status = await own_group_at(settings, address, log)
             async with connected(settings, member, log) as client:
-                _check_nobody_else_is(own_id, status, own_address)
+                _check_nobody_else_is(own_id, status, own_addresses)
                 check(status)
                 await client.call(*command)
-                _check_nobody_else_is(own_id, read_status(await client.call("RAFT.STATUS")), own_address)
+                _check_nobody_else_is(own_id, read_status(await client.call("RAFT.STATUS")), own_addresses)
         except Exception as error:
             if isinstance(error, CommandError) and error.code == "ERR":
                 raise
@@ -288,7 +305,7 @@ def _id_of_group(status: MemberStatus, group: int) -> str:
     return status.cluster_id if status.group == group else _listed(status, group).cluster_id
 
 
-async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str, MemberStatus]:
+async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str | Learned, MemberStatus]:
     """Return the address and the status of a member of this member's group. That is the one at `address`, or one that
     it lists. Raises RaftkvError, such as NoSuchGroup and JoinRefusal."""
     status, group, own_id = await status_of(settings, address, log), settings.cluster.group, settings.node.id
@@ -304,9 +321,10 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str,
         )
     for member in sorted(others, key=lambda each: (each.id != listed.leader, not each.connected)):
         with suppress(RaftkvError):
-            found = await status_of(settings, member.peer_address, log)
-            if found.cluster_id == listed.cluster_id:
-                return member.peer_address, found
+            learned = Learned(member.peer_address, status)
+            found = await status_of(settings, learned, log)
+            if found.group == group:
+                return learned, found
     raise NotDone(f"no member of group {group} answers at the peer addresses that the cluster lists")
 
 

@@ -53,6 +53,9 @@ class Member:
         self.settings = settings
         """The settings that are in force now. Only `SharedSettings` changes them."""
 
+        self.client_address = settings.client.address
+        """What this member advertises. The incarnation replaces a wildcard before it serves."""
+
         self.event_loop = event_loop
         self.replica = replica
         self.meter = replica.meter
@@ -122,7 +125,7 @@ class Member:
     def client_address_of(self, member_id: int) -> str | None:
         """host:port where clients reach a member. None until the first handshake with that member."""
         if member_id == self.settings.node.id:
-            return self.settings.client.address
+            return self.client_address
         return self.links.client_addresses.get(member_id)
 
     def reachable_leader(self, group: int = 0) -> int | None:

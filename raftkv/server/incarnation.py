@@ -51,6 +51,7 @@ from raftkv.machine.user_code import user_code_of
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import Listeners, accept_clients
 from raftkv.runtime import clock as clock
+from raftkv.runtime.advertising import advertised_address
 from raftkv.runtime.auto_joining import AutoJoiner, ask_for_vote, keep_place
 from raftkv.runtime.backups import BackupWriter
 from raftkv.runtime.bootstrap_log import BootstrapLog
@@ -363,8 +364,16 @@ class Incarnation:
         self.replica.snapshots.installing = partial(self._installing, ports)
         self.replica.apply()  # the first entries have the history, which this member must know before it meets others
         machine = self._machine
+        self.frontend.client_address = advertised_address(
+            self.frontend.settings,
+            plan.identity.peer_address,
+            needs_password=not self.frontend.users.default.admits_all,
+        )
         identity = msgspec.structs.replace(
-            plan.identity, machine_version=int(machine.version), machine=machine.same_everywhere()
+            plan.identity,
+            client_address=self.frontend.client_address,
+            machine_version=int(machine.version),
+            machine=machine.same_everywhere(),
         )
         self._peers = peers = Peers(
             plan.settings,

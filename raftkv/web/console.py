@@ -30,8 +30,9 @@ import msgspec
 import trio
 
 from raftkv.client.connection import Connection, open_connection
-from raftkv.client.protocol import Command, hello
-from raftkv.client.status import read_status
+from raftkv.client.identity import require_same_cluster
+from raftkv.client.protocol import Command, NotSent, hello
+from raftkv.client.status import MemberStatus, read_status
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.frontend.access import DENIED, protects_from
 from raftkv.frontend.frontend import Frontend
@@ -99,10 +100,26 @@ class Transfer(msgspec.Struct):
     to: int
 
 
-class _Survey(NamedTuple):
-    """Both mappings have all members, by id."""
+class _OtherMember(NamedTuple):
+    """A member that the status `named_by` lists. client_address: empty if it is not known yet."""
 
-    addresses: dict[int, str]
+    id: int
+    client_address: str
+    peer_address: str
+    named_by: MemberStatus
+
+    def check(self, reply: object) -> MemberStatus:
+        """Read its RAFT.STATUS. Raises NotSent if somebody else has answered."""
+        found = require_same_cluster(self.client_address, self.named_by, reply, only_status=True)
+        if found.id != self.id:
+            raise NotSent(self.client_address, f"member {found.id} answers there. Set client.advertise")
+        return found
+
+
+class _Survey(NamedTuple):
+    """What all members have replied, by id."""
+
+    others: dict[int, _OtherMember]
     replies: dict[int, list[Any] | RaftkvError]
     health: ClusterHealth
 
@@ -118,11 +135,13 @@ class DashboardSession:
         """The hashes of the user's passwords at the login. The session ends when they change."""
 
         self.used_ms = clock.now_ms()
-        self.connections: dict[str, Connection] = {}
+        self.is_closed = False
+        self.connections: dict[int, Connection] = {}
         self.backup: tuple[str, int, int] | None = None
         """(secret part of the address, index, size) of the backup that the page may fetch."""
 
     def close(self) -> None:
+        self.is_closed = True
         for connection in self.connections.values():
             connection.close("the page is gone")
 
@@ -170,7 +189,7 @@ class Console:
                 return await self._top_keys(session, address)
             if path == "/api/transfer" and method == "POST":
                 to = _decoded(body, Transfer).to
-                await self._ask(session, self._own_address, [(*TRANSFER, str(to))], address)
+                await self._ask(session, [(*TRANSFER, str(to))], address)
                 return {"leader": to}
             if path == "/api/backup" and method == "POST":
                 return await self._take_backup(session, address)
@@ -230,7 +249,7 @@ class Console:
     async def _log_in(self, login: Login, address: str) -> dict[str, Any]:
         session = DashboardSession(login)
         try:
-            await self._ask(session, self._own_address, list(ASKED), address)
+            await self._ask(session, list(ASKED), address)
             session.passwords = self._passwords_of(session.user)
         except RaftkvError as error:
             raise Refusal(401, str(error)) from error
@@ -252,24 +271,39 @@ class Console:
 
     # ---- connections to the members
 
-    @property
-    def _own_address(self) -> str:
-        return self._frontend.settings.client.address
-
-    async def _ask(self, session: DashboardSession, at: str, commands: list[Command], address: str) -> list[Any]:
-        """Return the replies of the member `at`. Raises RaftkvError, also for an error reply."""
-        connection = session.connections.get(at)
+    async def _ask(
+        self, session: DashboardSession, commands: list[Command], address: str, at: _OtherMember | None = None
+    ) -> list[Any]:
+        """Return the replies of this member, or of the one `at`. Raises RaftkvError, also for an error reply."""
+        member_id = at.id if at else self._frontend.settings.node.id
+        connection = session.connections.get(member_id)
         if connection is None or connection.is_closed:
-            connection = session.connections[at] = await self._connect(at, address, PATIENCE_MS)
-            assert self._nursery is not None
-            await connection.log_in(self._nursery, session.hello)
+            connection = await self._connect(session, at, address, PATIENCE_MS)
+            if concurrent := session.connections.get(member_id):
+                concurrent.retire()
+            session.connections[member_id] = connection
+            if session.is_closed:
+                session.close()
         return await connection.call_all(commands)
 
-    async def _connect(self, at: str, address: str, silence_ms_max: int) -> Connection:
-        if at == self._own_address:
-            return self._connect_here(address)
-        tls = context_for_asking(self._frontend.settings) or None
-        return await open_connection(at, tls=tls, silence_ms_max=silence_ms_max, calls_max=8)
+    async def _connect(
+        self, session: DashboardSession, at: _OtherMember | None, address: str, silence_ms_max: int
+    ) -> Connection:
+        """Connect and log in. Raises RaftkvError."""
+        if at is None:
+            connection = self._connect_here(address)
+        else:
+            tls = context_for_asking(self._frontend.settings) or None
+            connection = await open_connection(at.client_address, tls=tls, silence_ms_max=silence_ms_max, calls_max=8)
+        assert self._nursery is not None
+        try:
+            await connection.log_in(self._nursery, session.hello)
+            if at is not None:
+                at.check(*await connection.call_all([("RAFT.STATUS",)]))
+        except BaseException:
+            connection.close("is of no use")
+            raise
+        return connection
 
     def _connect_here(self, address: str) -> Connection:
         ours, theirs = socket.socketpair()
@@ -277,7 +311,7 @@ class Console:
             each.setblocking(False)
         self._accept(theirs, address)
         stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
-        return Connection(stream, self._own_address, silence_ms_max=3600 * 1000, calls_max=8)
+        return Connection(stream, self._frontend.client_address, silence_ms_max=3600 * 1000, calls_max=8)
 
     # ---- what a page may ask
 
@@ -286,7 +320,9 @@ class Console:
         offers = {"transfer": TRANSFER, "backup": BACKUP, "slow": SLOW, "top_keys": TOP_KEYS}
         may = {name: self._may(session, command) for name, command in offers.items()}
         may["backup"] &= not self._frontend.replica.groups.are_several
-        addresses, replies, health = await self._survey(session, address, [SLOW] if may["slow"] else [])
+        others, replies, health = await self._survey(session, address, [SLOW] if may["slow"] else [])
+        addresses = {each.id: each.client_address or each.peer_address for each in others.values()}
+        addresses[self._frontend.settings.node.id] = self._frontend.client_address
         return {
             "asked": self._frontend.settings.node.id,
             "now_ms": clock.wall_ms(),
@@ -299,42 +335,42 @@ class Console:
 
     async def _survey(self, session: DashboardSession, address: str, more: list[Command]) -> _Survey:
         asked = [*ASKED, *more]
-        own = await self._ask(session, self._own_address, asked, address)
+        own = await self._ask(session, asked, address)
         status = read_status(own[0])
         replies: dict[int, list[Any] | RaftkvError] = {status.id: own}
         reports = [report_of(status, _info_in(own))]
-        others = {peer.id: (peer.client_address, peer.address) for peer in status.peers}
+        others = {
+            each.id: _OtherMember(each.id, each.client_address or "", each.address, status) for each in status.peers
+        }
         for group in status.groups.values():
-            if group.number != status.group:
-                others |= {each.id: (each.client_address, each.peer_address) for each in group.members}
+            for each in group.members if group.number != status.group else ():
+                others[each.id] = _OtherMember(each.id, each.client_address or "", each.peer_address, status)
 
-        async def ask(peer_id: int, at: str | None) -> None:
+        async def ask(other: _OtherMember) -> None:
             try:
                 with time_limit(PATIENCE_MS / 1000, "no answer"):
-                    replies[peer_id] = answer = await self._ask(session, at or "", asked, address)
-                reports.append(report_of(read_status(answer[0]), _info_in(answer)))
+                    replies[other.id] = answer = await self._ask(session, asked, address, other)
+                reports.append(report_of(other.check(answer[0]), _info_in(answer)))
             except (RaftkvError, trio.TooSlowError) as error:
-                replies[peer_id] = RaftkvError(str(error))
+                replies[other.id] = RaftkvError(str(error))
 
         async with trio.open_nursery() as nursery:
-            for peer_id, (at, _) in others.items():
-                nursery.start_soon(ask, peer_id, at)
-        addresses = {peer_id: at or peer_address for peer_id, (at, peer_address) in others.items()}
-        unheard = [peer_id for peer_id, (at, _) in others.items() if not at]
-        return _Survey(addresses | {status.id: self._own_address}, replies, assess(reports, unheard))
+            for other in others.values():
+                nursery.start_soon(ask, other)
+        unheard = [other.id for other in others.values() if not other.client_address]
+        return _Survey(others, replies, assess(reports, unheard))
 
     async def _top_keys(self, session: DashboardSession, address: str) -> dict[str, Any]:
         """A sample blocks its connection, so it does not use those through which the page refreshes."""
-        addresses, _, health = await self._survey(session, address, [])
+        others, _, health = await self._survey(session, address, [])
         replies: dict[int, object] = {}
         patience_ms = SAMPLE_MS + PATIENCE_MS
 
         async def ask(member: int, command: Command) -> None:
             try:
                 with time_limit(patience_ms / 1000, "no answer"):
-                    connection = await self._connect(addresses.get(member, ""), address, patience_ms)
+                    connection = await self._connect(session, others.get(member), address, patience_ms)
                     try:
-                        await connection.log_in(nursery, session.hello)
                         [replies[member]] = await connection.call_all([command])
                     finally:
                         connection.close("the sample is over")
@@ -356,8 +392,8 @@ class Console:
         if self._frontend.replica.groups.are_several:
             raise Refusal(409, "this member has only the databases of its own shard. Use raftkv backup")
         with trio.move_on_after(SNAPSHOT_S):
-            [index] = await self._ask(session, self._own_address, [BACKUP], address)
-            [stored] = await self._ask(session, self._own_address, [("RAFT.SNAPSHOT", "LIST")], address)
+            [index] = await self._ask(session, [BACKUP], address)
+            [stored] = await self._ask(session, [("RAFT.SNAPSHOT", "LIST")], address)
             size = next((each[b"bytes"] for each in stored if each[b"index"] == index), None)
             if size is not None:
                 session.backup = clock.new_secret(), index, size
@@ -377,7 +413,7 @@ class Console:
         offset = 0
         while offset < size:
             args = ("RAFT.SNAPSHOT", "READ", str(index), str(offset), str(min(CHUNK_BYTES, size - offset)))
-            [data] = await self._ask(session, self._own_address, [args], "127.0.0.1:0")
+            [data] = await self._ask(session, [args], "127.0.0.1:0")
             if not data:
                 raise RaftkvError("the snapshot ended too early")
             yield data

@@ -211,7 +211,7 @@ def node(number: int, role: str, **more: object) -> dict[str, object]:
 
 def test_the_list_is_the_leaders() -> None:
     rows = [node(1, "voter", leads=1, match=42), node(4, "learner", connected=0, match=7), node(2, "none")]
-    with member({"HELLO": HELLO, "RAFT.NODE": rows}) as leader:
+    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": rows}) as leader:
         own = status(3, leader=1, leader_address=leader)
         with member({"HELLO": HELLO, "RAFT.STATUS": own}) as address:
             result = run("member", "list", "--at", address)

@@ -59,12 +59,15 @@ class Cluster:
         others = [each for each in GROUP_OF if GROUP_OF[each] == group and each != number]
         peers = [peer(each, connected=True, heard_ms=1, client_address=self.addresses[each]) for each in others]
         more = {"group": group, "groups": self._groups(), "moving": self.moving, "voters": [0] * self.voters[group]}
-        return status(number, leader=number, peers=peers, **more) | self.locks.get(number, {})
+        return status(number, leader=number, peers=peers, cluster_id=f"shard-{group}", **more) | self.locks.get(
+            number, {}
+        )
 
     def _groups(self):
         return [
             {
                 "group": group,
+                "cluster_id": f"shard-{group}",
                 "leader": leader,
                 "databases": [db for db, owner in self.owners.items() if owner.group == group],
                 "slots": [
