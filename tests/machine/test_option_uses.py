@@ -3,7 +3,7 @@
 import dataclasses
 import sys
 import textwrap
-from types import ModuleType
+from importlib.util import module_from_spec, spec_from_file_location
 
 import pytest
 
@@ -141,7 +141,8 @@ def recorded(machine):
 def holds(tmp_path, monkeypatch):
     def create(init, more="", *, has_source=True):
         text = PROGRAM.format(init=textwrap.indent(init, " " * 8), more=textwrap.indent(more, " " * 4))
-        path, module = tmp_path / "holds.py", ModuleType("holds")
+        path = tmp_path / "holds.py"
+        module = module_from_spec(spec_from_file_location("holds", path))
         if has_source:
             path.write_text(text)
         monkeypatch.setitem(sys.modules, "holds", module)
