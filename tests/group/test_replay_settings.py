@@ -70,7 +70,8 @@ OBSERVATIONS = (
 
 def test_each_setting_near_the_state_is_audited():
     names = {setting.name for setting in SETTINGS if setting.section in SECTIONS_NEAR_STATE}
-    assert not names - IN_MACHINE_RECORD - OTHER_VALUES.keys()
+    missing = sorted(names - IN_MACHINE_RECORD - OTHER_VALUES.keys())
+    assert not missing, f"Add {', '.join(missing)} to OTHER_VALUES in this test, with a value other than the default."
 
 
 def test_code_that_executes_entries_imports_no_settings_but_constants():

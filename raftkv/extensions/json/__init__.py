@@ -11,7 +11,8 @@ regex.py        matches the operator =~, whose patterns regex_syntax.py parses
 limits.py       limits, and the cost of a command
 
 A script can store any reply. So replies, error texts, limits and costs are part of the replicated behavior: once
-released, they change only in a new version of the extension, and they never include a library's message.
+released, they change only in a new version of the Redis machine (see `REVISED_SINCE` in limits.py). They never include
+a library's message.
 """
 
 from raftkv.extensions.json.commands import json
