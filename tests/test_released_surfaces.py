@@ -19,7 +19,7 @@ from raftkv.errors import ConfigError
 from raftkv.machine.interface import ReadContext
 from raftkv.settings import DEFAULTS
 from tests.support.releases import data_of, releases_since
-from tests.support.surface import attributes, program, server, signature
+from tests.support.surface import attributes, program, scripts, server, signature
 
 NOT_PROMISED = {
     "python raftkv.ReadContext: scopes has another place": "its old place belongs to its new name, databases",
@@ -32,7 +32,7 @@ NOT_PROMISED = {
 
 @pytest.fixture(scope="module")
 def today() -> set[str]:
-    return {*program(), *server()}
+    return {*scripts(), *program(), *server()}
 
 
 @pytest.mark.slow

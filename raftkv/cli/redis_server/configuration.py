@@ -65,7 +65,7 @@ class ServerConfiguration:
 
     def value_of(self, name: str) -> str:
         """Return the value of a directive that is no setting of raftkv, such as `dir`, `save` or `dbfilename`."""
-        return self.settings.redis_conf.unused.get(name, NAMES[name].show(self.settings))
+        return self.settings.redis_conf.unused.get(NAMES[name].unused or name, NAMES[name].show(self.settings))
 
 
 def translate(directives: Iterable[Directive], env: Mapping[str, str]) -> ServerConfiguration:
@@ -111,6 +111,8 @@ class _Translation:
             return f"{self._change.unused.get(name, '')} {save_points(text)}".lstrip()
         if name == "proto-max-bulk-len":
             return str(memory_size(text, MIB))
+        if name == "tls-protocols" and not text:  # Redis's spelling of the default
+            return DEFAULTS.tls.protocols
         if name == "node-id":  # CONFIG reads a number, and cannot set "auto"
             return text
         return str(NAMES[name].read(text))

@@ -1,0 +1,119 @@
+"""``raftkv-server`` reads arguments and files as real servers do."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from raftkv.cli.redis_server.configuration import translate
+from raftkv.cli.redis_server.directives import BadDirective, DirectiveReader
+from tests.support import programs
+from tests.support.ports import free_ports
+from tests.support.raftkv_server import READY, ServerProcess
+from tests.support.redis_server import RespConnection
+from tests.support.server_programs import server_program
+
+pytestmark = pytest.mark.long
+
+NEWER_SERVERS = [pytest.param(name, marks=pytest.mark.deep) for name in ("redis8", "valkey")]
+REFUSED_DEFAULTS = {"valkey": {"hide-user-data-from-log": "the log may name keys", "log-format": "must be one of"}}
+
+VALUES = {
+    "masterauth": ["plain", "two words", "", "it's", 'a"b', "#1", "back\\slash", "tab\there", "größe", "--hz"],
+    "maxmemory-policy": ["allkeys-lru", "Volatile-TTL", "noeviction", "lru"],
+    "client-query-buffer-limit": ["2mb", "2M", "1Gb", "3000k", "2048KB", "2000000b", "2000000", "1.5gb", "1k"],
+    "timeout": ["0", "30", "300", "3000", "-1", "1k"],
+    "appendonly": ["no", "NO", "No", "off"],
+    "save": ["", "60 1", "900 1 300 10", "5 0", "60"],
+    "dbfilename": ["a.rdb", "my dump"],
+    "list-max-ziplist-size": ["-1", "100"],
+    "list-max-listpack-size": ["-3", "5"],
+    "latency-tracking-info-percentiles": ["50", "1 99.5", ""],
+}
+"""Some are invalid, and others become invalid without quotes."""
+
+
+def values_in_real_server(kind, arguments):
+    """Return the values of CONFIG GET *, or None if the server refuses the arguments."""
+    [port] = free_ports(1)
+    file_count = bool(arguments) and not arguments[0].startswith("-")
+    program = server_program(kind, programs.directory().parent)
+    command = [program, *arguments[:file_count], "--bind", "127.0.0.1", "--port", str(port), *arguments[file_count:]]
+    env = os.environ | {"LC_ALL": "C"}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=env) as process:
+        try:
+            if not any(READY.encode() in line for line in process.stdout):
+                return None
+            with RespConnection(port) as connection:
+                words = [word.decode() for word in connection.call(b"config", b"get", b"*")]
+            return dict(zip(words[::2], words[1::2], strict=True))
+        finally:
+            process.kill()
+
+
+def random_line(random, names):
+    name = random.choice(names)
+    value = random.choice(VALUES[name])
+    escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\t", "\\t")
+    in_hex = "".join(f"\\x{byte:02x}" for byte in value.encode())
+    spelled = random.choice([value or '""', f'"{escaped}"', f'"{in_hex}"', "'" + value.replace("'", "\\'") + "'"])
+    [end] = random.choices(["", " ", " # comment", "'"], [30, 8, 1, 1])
+    return random.choice([name, name.upper()]) + random.choice([" ", "\t", "   "]) + spelled + end
+
+
+def write_random_file(random, path, names, last_lines=()):
+    lines = [random.choice(["", " \t"]) + random_line(random, names) for _ in range(random.randrange(3))]
+    lines += ["", "  # it's a comment"]
+    random.shuffle(lines)
+    Path(path).write_text(random.choice(["\n", "\r\n"]).join([*lines, *last_lines]), "utf-8")
+
+
+def random_arguments(random):
+    names = random.sample(list(VALUES), 2)
+    includes = []
+    if "save" not in names:  # after an include, Redis forgets that the lines of `save` add up
+        write_random_file(random, "more.conf", names)
+        includes = [random.choice(["include more.conf", 'INCLUDE "mo*.conf"', "include none*.conf"])]
+    write_random_file(random, "redis.conf", names, includes)
+    arguments = random.choice([[], ["redis.conf"], ["redis.conf"]])
+    for name in random.choices(names, k=random.randrange(3)):
+        value, line = random.choice(VALUES[name]), random_line(random, names)
+        arguments += random.choice([[f"--{name}", value], [f"--{name}", *value.split()], [f"--{line}"]])
+    return [os.fsdecode(argument.encode()) for argument in arguments]
+
+
+@pytest.mark.parametrize("kind", ["redis-server", *NEWER_SERVERS])
+def test_random_arguments_mean_the_same(kind, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    accepted = 0
+    for seed in range(200):
+        arguments = random_arguments(Random(seed))
+        theirs = values_in_real_server(kind, arguments)
+        try:
+            configuration = translate(DirectiveReader(arguments).read(), {})
+            ours = {name: configuration.value_of(name) for name in VALUES}
+            accepted += 1
+        except BadDirective:
+            ours = None
+        assert ours == (theirs and {name: theirs[name] for name in VALUES}), (seed, arguments)
+    assert 50 < accepted < 180
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("kind", ["redis-server", *NEWER_SERVERS])
+def test_every_name_is_accepted_with_its_default_or_refused_with_a_reason(kind, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    defaults = values_in_real_server(kind, [])
+    for name, reason in REFUSED_DEFAULTS.get(kind, {}).items():
+        with pytest.raises(BadDirective, match=reason):
+            translate(DirectiveReader([f"--{name}", defaults.pop(name)]).read(), {})
+    Path("redis.conf").write_text("".join(f'{name} "{value}"\n' for name, value in defaults.items()))
+    with ServerProcess(tmp_path, file="redis.conf") as server:
+        server.wait_until_ready()
+        different = {name for name, value in defaults.items() if server.ask(f"config get {name}")[1] != value.encode()}
+        assert different == {"port", "proto-max-bulk-len", "tls-protocols"}
+        assert bool(server.events("directives_without_effect")) == (kind == "valkey"), "it has other defaults"
