@@ -10,6 +10,7 @@ import functools
 import inspect
 import itertools
 import os
+import shlex
 import signal
 import typing
 from collections.abc import Callable
@@ -48,6 +49,8 @@ COMMON_SETTINGS = {
     "redis.extensions": "Extension to load, as MODULE:NAME.",
 }
 """What ``--help`` shows."""
+
+REDIS_FILES = ("dump.rdb", "appendonlydir", "appendonly.aof")
 
 _HELP_ALL = "--help-all"
 
@@ -165,4 +168,23 @@ def serve(
 
     from raftkv.server import app  # takes long: a wrong setting is reported before
 
+    _warn_of_redis_files(settings)
     raise typer.Exit(app.run(settings, read, with_home(str(config or ""))))
+
+
+def _warn_of_redis_files(settings: Settings) -> None:
+    """Whoever starts a new member beside Redis's files probably expects their data."""
+    from raftkv.datadir import origin
+    from raftkv.runtime.logs import open_log
+
+    data_dir = settings.node.data_dir
+    if settings.machine.class_ != "redis" or os.path.exists(os.path.join(data_dir, origin.FILE)):
+        return
+    paths = (os.path.join(directory, name) for directory in (os.curdir, data_dir) for name in REDIS_FILES)
+    for path in sorted(set(map(os.path.abspath, filter(os.path.exists, paths)))):
+        open_log(settings.log, settings.node.id).warning(
+            "redis_file_ignored",
+            file=path,
+            reason="raftkv serve does not load the files of Redis. Only raftkv-server does, at its first start",
+            to_do=f"raftkv import {shlex.quote(path)} --at {settings.client.address}",
+        )

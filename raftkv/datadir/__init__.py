@@ -7,4 +7,5 @@ backup.py            check a backup, and restore it as a new cluster
 recovery.py          most members are lost: go on with one that survived
 skip_entry.py        members crash at an entry of the log: skip it
 skipped_entries.py   the entries that a member skips
+redis_files/         the files of Redis that a member has imported or written
 """

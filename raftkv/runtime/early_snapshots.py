@@ -15,6 +15,7 @@ from typing import Final
 
 import trio
 
+from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.user_code import class_of, is_custom
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave
@@ -126,8 +127,13 @@ class EarlySnapshots:
         """Return why the snapshot has failed, if it has."""
         while self._replica.applied < self._replica.node.log.commit:  # noqa: ASYNC110 (bounded)
             await trio.sleep(POLL_S)
-        number = self._snapshots.request_last(self._user_index)
-        self._wake()
-        while (outcome := self._snapshots.outcome_of(number)) is None:  # noqa: ASYNC110 (bounded)
-            await trio.sleep(POLL_S)
-        return f"it failed: {outcome}" if isinstance(outcome, str) else ""
+        return await take_now(self._replica, self._user_index, self._wake)
+
+
+async def take_now(replica: Replica, index: int, wake: Callable[[], None]) -> str:
+    """Take a snapshot with entry `index` of a member that stops. Return why it has failed, if it has."""
+    number = replica.snapshots.request_last(index)
+    wake()
+    while (outcome := replica.snapshots.outcome_of(number)) is None:  # noqa: ASYNC110 (bounded)
+        await trio.sleep(POLL_S)
+    return f"it failed: {outcome}" if isinstance(outcome, str) else ""

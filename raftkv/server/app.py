@@ -41,6 +41,9 @@ from raftkv.server.forced_stop import ForcedStop
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.server.settings_reloading import reload
+from raftkv.server.last_snapshot import AtStop
+from raftkv.server.supervisor import NORMAL
+from functools import partial
 from raftkv.settings import Settings
 
 SWITCH_INTERVAL_S = 0.0005
@@ -53,19 +56,21 @@ Task = Callable[[EmbeddedServer, Any], Awaitable[None]]
 
 
 def run(
-    settings: Settings, load: Callable[[], Settings] | None = None, file: str = "", beside: Task | None = None
+    settings: Settings, load: Callable[[], Settings] | None = None, file: str = "", beside: Task | None = None, at_stop: AtStop | None = None
 ) -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
-    settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member."""
+    settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member.
+    `at_stop`: runs when a signal has stopped it."""
     log = open_log(settings.log, settings.node.id)
     for reason in exposed_settings_file(file):
         log.warning("file_exposed", reason=reason)
-    return trio.run(_main, settings, load or (lambda: settings), log, beside, strict_exception_groups=True)
+    serve = partial(_serve, settings, load or (lambda: settings), log, beside, at_stop)
+    return trio.run(_main, serve, log, strict_exception_groups=True)
 
 
-async def _main(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> int:
+async def _main(serve: Callable[[], Awaitable[None]], log: Any) -> int:
     try:
-        await _serve(settings, load, log, beside)
+        await serve()
     except (ConfigError, Fatal, OSError) as error:
         code = _exit_code(error, log)
     else:
@@ -82,7 +87,7 @@ async def _main(settings: Settings, load: Callable[[], Settings], log: Any, besi
     return code
 
 
-async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None) -> None:
+async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None, at_stop: AtStop | None) -> None:
     _tune_process()
     if trio_epoll_fd() is None:
         reason = f"the epoll set of trio {trio.__version__} is not available, so each request takes more CPU time"
@@ -109,6 +114,7 @@ async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, bes
             async for number in signals:
                 if number != signal.SIGHUP:
                     log.info("stopping", signal=signal.Signals(number).name)
+                    await server._stop(NORMAL, at_stop)
                     return
                 used = await reload(used, load, server._supervisor.change_settings, log)
 

@@ -21,6 +21,7 @@ import trio
 from raftkv import compiled
 from raftkv.datadir import data_directory, hold, origin
 from raftkv.datadir.auto_id import Stored
+from raftkv.datadir.redis_files.cleanup import clear_recorded_files
 from raftkv.datadir.skip_entry import describe_entry_at
 from raftkv.datadir.skipped_entries import SkippedEntries, how_to_skip
 from raftkv.errors import Removed, StateDiffers
@@ -77,6 +78,7 @@ from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
 from raftkv.server.given_password import restore_password
+from raftkv.server.last_snapshot import AtStop, LastSnapshot
 from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
@@ -352,6 +354,7 @@ class Incarnation:
     async def _serve(self, ports: Listeners) -> None:
         plan, node = self._plan, self.replica.node
         await self._check_replay(ports)
+        clear_recorded_files(Files(), plan.settings.node.data_dir, plan.log)
         plan.log.info(
             "waiting" if plan.waits else "serving",
             clients=plan.settings.client.address,
@@ -483,10 +486,13 @@ class Incarnation:
         with blamed_on_settings(settings):
             await check_same_cluster(settings, addresses_in(settings.cluster.join), plan.identity.cluster_id, plan.log)
 
-    async def stop(self) -> None:
+    async def stop(self, at_stop: AtStop | None = None) -> None:
         """Do what a clean stop needs before the incarnation is cancelled."""
         with self._stopping:
             await self._drain()
+            if at_stop is not None and not self._plan.waits:
+                self._close_clients()
+                await at_stop(LastSnapshot(self.frontend, self.calls.wake, self._code_obstacle))
             if self._early_snapshots is not None:
                 await self._early_snapshots.take_last(self._close_clients, self._close_links)
 

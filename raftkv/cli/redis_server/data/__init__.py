@@ -1,0 +1,10 @@
+"""Takes over Redis's data at the start, and gives it back at a clean stop.
+
+persistence.py       Redis's settings for its files
+takeover.py          locks `dir`, and acts on the decision of datadir/redis_files/rules.py
+refusals.py          the errors and remedies for files that prevent a start
+first_import.py      builds the member's directory from Redis's files
+private_member.py    the temporary member into which they are imported
+capacity.py          whether the data fits into memory and onto the disk
+last_export.py       writes the file of a clean stop
+"""

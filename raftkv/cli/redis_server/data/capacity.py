@@ -1,0 +1,69 @@
+"""Checks that imported data fits into the member's memory and onto its disk."""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+from typing import Any, Final
+
+from raftkv import config
+from raftkv.errors import YourFault
+from raftkv.portable.resources import available_bytes
+from raftkv.runtime.automatic_limit import automatic_limit_bytes, founding_settings
+from raftkv.runtime.memory import PROGRAM
+from raftkv.settings import Settings
+from raftkv.storage import disk_space
+from raftkv.storage.files import Files
+
+MIB: Final = 1 << 20
+
+HEADROOM: Final = 1.1
+"""The limit that an error names is so many times the measured use."""
+
+IMPORTER_BYTES: Final = 48 * MIB
+"""The memory that the importer needs beside the member."""
+
+
+class ImportCapacity:
+    """The limits of the member that will serve the data of `source`."""
+
+    def __init__(self, source: str, settings: Settings) -> None:
+        PROGRAM.is_member = True  # only a member has the automatic limit, and this process is about to become one
+        PROGRAM.measure()
+        self._source = source
+        self._settings = config.overridden(settings, founding_settings(settings))
+        self._automatic_bytes = automatic_limit_bytes(self._settings)
+
+    def check_disk(self, directory: str) -> None:
+        """Raise OSError if a member refuses writes there. The importer would retry for a minute."""
+        if disk_space.measure(Files(), directory, self._settings.storage).is_low:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), os.path.dirname(directory))
+
+    def check_machine(self, used_bytes: int, share_done: float) -> None:
+        """Raise YourFault before the kernel ends the import, which would tell the operator nothing."""
+        if share_done and used_bytes > max(available_bytes() - IMPORTER_BYTES, self._automatic_bytes):
+            raise self._machine_too_small(PROGRAM.size_bytes + (used_bytes - PROGRAM.size_bytes) / share_done)
+
+    def check_limit(self, used_bytes: int, log: Any) -> None:
+        """Raise YourFault if the member would refuse writes with all the data."""
+        redis = self._settings.redis
+        if 0 < self._automatic_bytes < used_bytes:
+            raise self._machine_too_small(used_bytes)
+        if 0 < redis.memory_bytes_max < used_bytes:
+            reason = f"{self._needs(used_bytes)}, but its limit is {redis.memory_bytes_max // MIB} MiB"
+            to_do = f"start with --maxmemory {math.ceil(used_bytes * HEADROOM / MIB)}mb"
+            if not redis.eviction_policy.startswith("allkeys"):
+                raise YourFault(f"{reason}. Nothing was changed. What to do: {to_do}")
+            log.warning("import_exceeds_maxmemory", reason=f"{reason}, so it will evict keys")
+
+    def _machine_too_small(self, used_bytes: float) -> YourFault:
+        percent = self._settings.redis.memory_percent_max if self._automatic_bytes else 100
+        needed_bytes = max(used_bytes * 100 / percent, used_bytes + IMPORTER_BYTES) * HEADROOM
+        return YourFault(
+            f"{self._needs(used_bytes)}, and may use {percent} % of {available_bytes() // MIB} MiB. Nothing was changed."
+            f" What to do: give the machine or container {math.ceil(needed_bytes / MIB)} MiB of memory"
+        )
+
+    def _needs(self, used_bytes: float) -> str:
+        return f"with the data of {self._source}, the member needs about {math.ceil(used_bytes / MIB)} MiB of memory"

@@ -1,0 +1,184 @@
+"""Builds a new member's directory from Redis's files, all or nothing.
+
+1. The importer of `raftkv import` loads the files into a private member, which then takes a snapshot.
+2. The snapshot is restored into a second temporary directory, as `raftkv restore` would. So the real member has no log
+   to replay, and neither the address nor the settings of the private one.
+3. That directory gets the record of Redis's files, and then the name of the data directory.
+"""
+
+from __future__ import annotations
+
+import os.path
+import secrets
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, nullcontext
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from raftkv.archive.descriptions import shown_args
+from raftkv.cli.redis_server.data.capacity import ImportCapacity
+from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, Persistence
+from raftkv.cli.redis_server.data.private_member import PrivateMember
+from raftkv.cli.redis_server.data.refusals import incomplete_import
+from raftkv.client.connection import background_tasks
+from raftkv.datadir.backup import restore_state
+from raftkv.datadir.origin import ClusterOrigin
+from raftkv.datadir.redis_files.cleanup import set_aside
+from raftkv.datadir.redis_files.record import checksum_of, store_record
+from raftkv.datadir.redis_files.rules import FileRecord, FoundFile
+from raftkv.errors import CommandError, MemberFailed, NotDone, YourFault
+from raftkv.health.report import read_info
+from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
+from raftkv.migration.applying import count_keys
+from raftkv.migration.carrier import Carrier
+from raftkv.migration.importing import import_append_only, import_rdb_files
+from raftkv.migration.loading import INDEXES, Report
+from raftkv.runtime import clock
+from raftkv.settings import Settings
+from raftkv.storage.directory import LOCK, TEMPORARY, DirectoryLock
+from raftkv.storage.files import Files
+from raftkv.storage.snapshot_format import SnapshotFile
+
+WATCH_INTERVAL_S: Final = 0.25
+PROGRESS_INTERVAL_MS: Final = 2000
+
+
+class FirstImport:
+    """The import of one file of Redis, or of its directory of append-only files."""
+
+    def __init__(self, source: FoundFile, persistence: Persistence, settings: Settings, log: Any) -> None:
+        self._source, self._persistence, self._settings, self._log = source, persistence, settings, log
+        self._files, self._data_dir = Files(), os.path.realpath(settings.node.data_dir)
+        self._capacity = ImportCapacity(source.path, settings)
+        self._share_done = 0.0
+
+    def run(self, found: Iterable[FoundFile], temporary_prefix: str) -> None:
+        """Create the data directory. `found`: all files of Redis. Raises YourFault, Fatal and OSError."""
+        files, path, began_ms = self._files, self._source.path, clock.now_ms()
+        self._check_data_dir()
+        self._log.info("import_started", file=path)
+        # The names are random, because the private member of a killed start may live for another moment.
+        private, new = (temporary_prefix + secrets.token_hex(4) for _ in range(2))
+        try:
+            member = PrivateMember(self._settings, private)
+            with member.running(), self._opened() as content:
+                is_from_valkey = content.copy is not None and content.copy.written_by == "valkey"
+                keys = trio.run(self._load, content, member)
+                snapshot = member.stop()
+            self._restore(snapshot, new)
+            if is_from_valkey:
+                files.replace_whole(new, FROM_VALKEY, b"")
+            store_record(files, new, FileRecord(imported={file.path: file.checksum for file in found}))
+            self._publish(new)
+        except (NotDone, CommandError) as error:
+            raise MemberFailed(f"{path} was not imported, and nothing was changed: {error}") from error
+        finally:
+            files.remove_directory(private)
+            files.remove_directory(new)
+        self._log.info("import_finished", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
+
+    def _check_data_dir(self) -> None:
+        """The import replaces the directory. It may have what a first start has left that was killed early."""
+        names = self._files.list(self._data_dir)
+        if os.path.ismount(self._data_dir) or not all(name.endswith((LOCK, TEMPORARY, ".wal")) for name in names):
+            raise YourFault(
+                f"{self._source.path} cannot be imported into {self._data_dir}, which is a mount point or has other"
+                f" files. Nothing was changed. What to do: set node.data_dir to a new directory, such as"
+                f" {self._data_dir}/member"
+            )
+
+    @contextmanager
+    def _opened(self) -> Iterator[AppendOnlyFiles]:
+        path = Path(self._source.path)
+        manifest = path / f"{self._persistence.appendfilename}.manifest"
+        paths = files_at(manifest if manifest.exists() else path) if path.is_dir() else [path]
+        if self._source.is_append_only:
+            paths = [each for each in paths if each.stat().st_size]  # an empty Redis may have written nothing
+        content = check(paths, lambda _: None)
+        if content.left_bytes:
+            self._warn("the last command is incomplete, and is left out, as Redis would")
+        with content.copy or nullcontext():
+            yield content
+
+    async def _load(self, content: AppendOnlyFiles, member: PrivateMember) -> int:
+        """Import the data, and return the number of keys."""
+        address, password = member.address, member.password
+        async with background_tasks() as nursery:
+            nursery.start_soon(self._watch_process, member)
+            carrier = Carrier([address], password, nursery)
+            await carrier.open()
+            nursery.start_soon(self._watch_memory, Carrier([address], password, nursery))
+            if content.copy is not None and not content.commands:
+                report = await import_rdb_files([content.copy], address, password, False, self._progress)
+            else:
+                report, _ = await import_append_only(
+                    content, "append-only files", address, password, False, self._progress, self._warn
+                )
+            self._check_complete(report)
+            self._capacity.check_limit(await _used_bytes(carrier), self._log)
+            return await count_keys(carrier)
+
+    async def _watch_process(self, member: PrivateMember) -> None:
+        while True:
+            self._capacity.check_disk(member.directory)
+            member.check_alive()
+            await trio.sleep(WATCH_INTERVAL_S)
+
+    async def _watch_memory(self, carrier: Carrier) -> None:
+        while True:
+            await trio.sleep(WATCH_INTERVAL_S)
+            self._capacity.check_machine(await _used_bytes(carrier), self._share_done)
+
+    @contextmanager
+    def _progress(self, _title: str, total_bytes: int) -> Iterator[Callable[[int], None]]:
+        logged_ms = clock.now_ms()
+
+        def on_bytes(count: int) -> None:
+            nonlocal logged_ms
+            self._share_done += count / total_bytes
+            if clock.now_ms() - logged_ms >= PROGRESS_INTERVAL_MS:
+                logged_ms = clock.now_ms()
+                self._log.info("import_progress", percent=int(100 * self._share_done))
+
+        yield on_bytes
+
+    def _check_complete(self, report: Report) -> None:
+        missing = []
+        for reason, count in report.losses.items():
+            if reason == INDEXES:
+                self._warn("the definitions of search indexes are left out: create the indexes with FT.CREATE")
+            else:
+                names = ", ".join(shown_args([name]) for name in report.samples[reason] if name)
+                missing.append(f"{count} x {reason}" + (f" (such as {names})" if names else ""))
+        if missing:
+            raise incomplete_import(self._source.path, missing, self._persistence, self._settings.client.port)
+
+    def _warn(self, reason: str) -> None:
+        self._log.warning("import_warning", file=self._source.path, reason=reason)
+
+    def _restore(self, path: str, new: str) -> None:
+        files, settings = self._files, self._settings
+        cluster = ClusterOrigin(clock.new_cluster_id(), dict(settings.cluster.members), settings.cluster.name)
+        with closing(SnapshotFile(files, path)) as snapshot:
+            try:
+                restore_state(snapshot.meta, snapshot.slices(), new, settings.node.id, cluster, files)
+            except NotDone as error:  # its advice is for `raftkv restore`
+                raise error.__cause__ or error from None
+
+    def _publish(self, new: str) -> None:
+        files, source = self._files, self._source
+        if checksum_of(files, source.path) != source.checksum:
+            raise YourFault(f"{source.path} has changed during the import. Nothing was imported. Stop Redis first")
+        if files.list(self._data_dir):
+            DirectoryLock(files, self._data_dir).release()  # raises Unavailable if `raftkv serve` runs there
+            self._check_data_dir()
+            self._log.info("data_set_aside", data_dir=self._data_dir, kept_as=set_aside(files, self._data_dir))
+        files.rename(new, self._data_dir)
+        files.fsync_directory(os.path.dirname(self._data_dir))
+
+
+async def _used_bytes(carrier: Carrier) -> int:
+    [text] = await carrier.ask(("INFO", "memory"))
+    return int(read_info(os.fsdecode(text))["used_memory"])

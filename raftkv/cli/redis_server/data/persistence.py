@@ -1,0 +1,52 @@
+"""Redis's settings for its RDB and append-only files."""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Self
+
+from raftkv.datadir.redis_files.record import is_present
+from raftkv.storage.files import Files
+
+FROM_VALKEY: Final = "FROM_VALKEY"
+"""An empty file in the data directory: the data came from Valkey, which has its own format for the TTLs of fields."""
+
+UNFINISHED_EXPORT: Final = "raftkv-export.tmp"
+
+
+@dataclass(frozen=True)
+class Persistence:
+    """The directives of the same names. saves: `save` is not empty."""
+
+    dir: str
+    dbfilename: str
+    appenddirname: str
+    appendfilename: str
+    appendonly: bool
+    saves: bool
+
+    @classmethod
+    def of(cls, value_of: Callable[[str], str]) -> Self:
+        """`value_of` returns the value of a directive."""
+        names = {name: value_of(name) for name in ("dir", "dbfilename", "appenddirname", "appendfilename")}
+        return cls(**names, appendonly=value_of("appendonly") == "yes", saves=bool(value_of("save")))
+
+    def path(self, name: str) -> str:
+        return os.path.join(os.path.realpath(self.dir), name)
+
+    @property
+    def paths(self) -> list[str]:
+        """The paths of all three, in the order in which Redis prefers them with `appendonly yes`."""
+        return [self.path(name) for name in (self.appenddirname, self.appendfilename, self.dbfilename)]
+
+    def present_paths(self, files: Files) -> list[str]:
+        return [path for path in self.paths if is_present(files, path)]
+
+    @property
+    def export_path(self) -> str | None:
+        """The file that a clean stop writes."""
+        if self.appendonly:
+            return self.path(self.appendfilename)
+        return self.path(self.dbfilename) if self.saves else None

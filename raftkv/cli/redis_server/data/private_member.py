@@ -1,0 +1,135 @@
+"""The temporary member into which Redis's files are imported. Only its last snapshot is kept.
+
+It is another process, so that it and the importer can use two cores. It is forked, so that they share the memory and
+the start-up time of the program. Nobody else knows its password or its peer secret. It has no memory limit, no
+notifications and no archive, and does not sync its log.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from multiprocessing.connection import Connection
+from typing import Any, Final
+
+from raftkv import config
+from raftkv.datadir import secret
+from raftkv.errors import NotDone
+from raftkv.runtime import clock
+from raftkv.server import app
+from raftkv.server.handle import EmbeddedServer
+from raftkv.server.last_snapshot import LastSnapshot
+from raftkv.settings import RedisConf, Settings
+from raftkv.storage.files import Files
+
+_CLIENT_VARIABLES: Final = ("RAFTKV_CLIENT_USER", "RAFTKV_TLS_CLIENTS")
+"""The importer's connections follow these, but they are meant for the real member."""
+
+
+class PrivateMember:
+    """A member in `directory`, with the state machine of `settings`."""
+
+    def __init__(self, settings: Settings, directory: str) -> None:
+        self.directory = directory
+        self.address = ""
+        self.password = clock.new_secret()
+        self._settings = _private_settings(settings, directory, self.password)
+        self._reader, self._writer = multiprocessing.Pipe(duplex=False)
+        self._process = multiprocessing.get_context("fork").Process(
+            target=_serve, args=(self._settings, self._writer)
+        )
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Raises NotDone if the member does not start."""
+        secret.make(Files(), self._settings.peer.secret_file, clock.new_secret)
+        with self._writer:
+            self._process.start()
+        variables = {name: os.environ.pop(name) for name in _CLIENT_VARIABLES if name in os.environ}
+        try:
+            self.address = self._receive()
+            yield
+        finally:
+            os.environ.update(variables)
+            self._process.kill()
+            self._process.join()
+            self._reader.close()
+
+    def stop(self) -> str:
+        """Return the path of its last snapshot. Raises NotDone."""
+        self._process.terminate()
+        return self._receive()
+
+    def _receive(self) -> str:
+        try:
+            message: str | NotDone = self._reader.recv()
+        except EOFError:
+            self._process.join()
+            raise self._ended() from None
+        if isinstance(message, NotDone):
+            raise message
+        return message
+
+    def check_alive(self) -> None:
+        """Raises NotDone."""
+        if not self._process.is_alive():
+            raise self._ended()
+
+    def _ended(self) -> NotDone:
+        if self._process.exitcode == -signal.SIGKILL:
+            return NotDone("the importing member was killed. The machine or container probably needs more memory")
+        return NotDone("the importing member has stopped. The log has the reason")
+
+
+def _private_settings(settings: Settings, directory: str, password: str) -> Settings:
+    """The cluster records some of these when it is founded, so they are those of the real member."""
+    base = Settings(
+        node=settings.node, redis=settings.redis, session=settings.session, redis_conf=RedisConf(replicated=settings.redis_conf.replicated)
+    )
+    own = {
+        "node.data_dir": directory,
+        "client.port": 0,
+        "client.requirepass": password,
+        "peer.port": 0,
+        "peer.secret_file": f"{directory}/secret",
+        "cluster.upgrade": settings.cluster.upgrade,
+        "storage.fsync": "off",
+        "storage.reserve_bytes": settings.storage.reserve_bytes,
+        "storage.log_cache_bytes_max": settings.storage.log_cache_bytes_max,
+        "storage.segment_bytes": 8 << 20,
+        "snapshot.keep": 1,
+        "redis.memory_bytes_max": 1 << 60,  # with 0, the automatic limit would hold
+        "redis.eviction_policy": "noeviction",
+        "redis.notify_keyspace_events": "",
+        "effects.paused": True,
+        "supervision.restart": "never",
+        "log.level": "error",
+        "log.format": settings.log.format,
+    }
+    return config.with_values(own, "the import", base)
+
+
+def _serve(settings: Settings, writer: Connection) -> None:
+    async def send_address(server: EmbeddedServer, _log: Any) -> None:
+        writer.send(f"{settings.client.host}:{server.port}")
+
+    async def send_snapshot(snapshot: LastSnapshot) -> None:
+        try:
+            writer.send(await snapshot.take())
+        except NotDone as error:
+            writer.send(error)
+
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    sys.exit(app.run(settings, beside=send_address, at_stop=send_snapshot))
+
+
+def _exit_with_parent() -> None:
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+    parent.join()
+    os._exit(0)

@@ -1,0 +1,8 @@
+"""Redis's RDB and append-only files beside a member's directory. See docs/decisions/0103-replacing-redis.md.
+
+rules.py      what a start does with each file. No I/O
+record.py     the files that the member has imported or written, with their checksums
+cleanup.py    deletes them or sets them aside, before the member's first write
+
+Only `raftkv-server` imports and writes such files (cli/redis_server/data/).
+"""

@@ -1,0 +1,64 @@
+"""Removes files from under Redis's names, before the member's first write makes them stale.
+
+Every member does this, however it was started. It has opened its ports and its data by then, so a start that fails
+leaves the files to Redis.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os.path
+from typing import Any, Final
+
+from raftkv.datadir.redis_files.record import RECORD, checksum_of, is_present, load_record
+from raftkv.datadir.redis_files.rules import FileAction, FoundFile, decide
+from raftkv.errors import StorageFailed
+from raftkv.storage.files import Files
+
+SET_ASIDE_DIRECTORY: Final = "set-aside"
+
+
+def clear_recorded_files(files: Files, data_dir: str, log: Any) -> None:
+    """Deal with the files in the record, and then remove it: a dump that is put back later is another file. Raises
+    StorageFailed."""
+    if RECORD not in files.list(data_dir):
+        return
+    try:
+        record = load_record(files, data_dir)
+        paths = [path for path in (*record.imported, *(record.written or ())) if is_present(files, path)]
+        for file, action in decide([FoundFile(path, checksum_of(files, path)) for path in paths], record).items():
+            if action is FileAction.DELETE:
+                files.unlink(file.path)
+                files.fsync_directory(os.path.dirname(file.path))
+                log.info("redis_file_deleted", file=file.path, reason="the last stop wrote it, and it would get stale")
+            elif action is FileAction.SET_ASIDE:
+                log.info("redis_file_set_aside", file=file.path, kept_as=set_aside(files, file.path))
+            else:
+                reason = "it has changed since this member ran, and may have writes that the member lacks"
+                log.warning("redis_file_ignored", file=file.path, reason=reason)
+        files.unlink(f"{data_dir}/{RECORD}")
+        files.fsync_directory(data_dir)
+    except OSError as error:
+        raise StorageFailed(
+            f"Redis's files would get stale, but cannot be removed: {error}. Their data is in {data_dir}. What to do:"
+            " move them away, or unmount them, and start again"
+        ) from error
+
+
+def set_aside(files: Files, path: str) -> str:
+    """Move a file or directory into the directory set-aside beside it, durably. Return its new path. Raises OSError."""
+    kept = set_aside_path(files, path)
+    files.make_directory(os.path.dirname(kept))
+    files.rename(path, kept)
+    files.fsync_directory(os.path.dirname(kept))
+    files.fsync_directory(os.path.dirname(path))
+    return kept
+
+
+def set_aside_path(files: Files, path: str) -> str:
+    """Return the first unused one of set-aside/NAME, set-aside/NAME.2, and so on."""
+    parent, name = os.path.split(path)
+    directory = os.path.join(parent, SET_ASIDE_DIRECTORY)
+    used = set(files.list(directory))
+    names = itertools.chain([name], (f"{name}.{number}" for number in itertools.count(2)))
+    return os.path.join(directory, next(each for each in names if each not in used))

@@ -1,0 +1,78 @@
+"""Decides what a start does with Redis's files. Two rules hold:
+
+- No stale copy stays under Redis's names, where Redis or a backup script would take it for current.
+- Only the file of the member's own last stop is deleted. Any other is set aside, or stays and prevents the start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+import msgspec
+
+
+class FoundFile(NamedTuple):
+    """A file of Redis, or its directory of append-only files. is_export: raftkv has written it."""
+
+    path: str
+    checksum: str
+    is_append_only: bool = False
+    is_export: bool = False
+
+
+class FileRecord(msgspec.Struct, frozen=True):
+    """The checksums, by path, of the files that a member knows.
+
+    imported: all that were there at the import.
+    written: the file of the last stop, if that has written one. None: no stop is recorded.
+    """
+
+    imported: Mapping[str, str] = {}
+    written: Mapping[str, str] | None = None
+
+
+class FileAction(Enum):
+    IMPORT = auto()
+    """Import it, and then set it aside."""
+
+    SET_ASIDE = auto()
+    DELETE = auto()
+    REFUSE_CONFLICT = auto()
+    """The file and the member may each have writes that the other lacks."""
+
+    REFUSE_NOT_ALONE = auto()
+    """The other members would not get the data."""
+
+    REFUSE_APPEND_ONLY = auto()
+    """Redis would ignore the file, so it may be stale."""
+
+
+def decide(
+    found: Sequence[FoundFile], record: FileRecord | None, *, appendonly: bool = False, founds_alone: bool = False
+) -> dict[FoundFile, FileAction]:
+    """Return the action for each file. Of two append-only files, the first one is preferred.
+
+    record: None if there is no member's data. Only then do the other arguments matter.
+    founds_alone: the member would found a cluster as its only member.
+    """
+    if record is None:
+        if not founds_alone:
+            return dict.fromkeys(found, FileAction.REFUSE_NOT_ALONE)
+        loadable = [file for file in found if appendonly or not file.is_append_only]
+        if not loadable:
+            return dict.fromkeys(found, FileAction.REFUSE_APPEND_ONLY)
+        source = max(loadable, key=lambda file: file.is_append_only)
+        # The source goes last. If Redis starts after a crash in between, it does not find only the stale files.
+        return {file: FileAction.SET_ASIDE for file in found if file != source} | {source: FileAction.IMPORT}
+    actions = {}
+    for file in found:
+        is_backup_before_crash = file.is_export and record.written is None
+        if (record.written or {}).get(file.path) == file.checksum:
+            actions[file] = FileAction.DELETE
+        elif record.imported.get(file.path) == file.checksum or is_backup_before_crash:
+            actions[file] = FileAction.SET_ASIDE
+        else:
+            actions[file] = FileAction.REFUSE_CONFLICT
+    return actions

@@ -1,0 +1,51 @@
+"""Runs raftkv-server with a fault that the variable FAULT describes, as JSON.
+
+kind: "kill" kills the server before a file operation. "full" lets it fail, and all later ones that need space.
+at: the number of this operation. Those of the private member count, too.
+only: a regular expression. Only the operations count whose name and arguments it finds.
+memory_bytes, free_bytes: what the machine seems to have.
+"""
+
+import errno
+import json
+import multiprocessing
+import os
+import re
+import signal
+from unittest import mock
+
+HAS_STRUCK = "the fault has struck"
+NEED_SPACE = ("open", "mkdir", "rename", "link", "pwritev", "fdatasync")
+OTHERS = ("unlink", "rmdir", "fsync", "ftruncate")
+
+
+def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0):
+    server, count = os.getpid(), multiprocessing.RawValue("i")
+
+    def faulty(name, real):
+        def call(*arguments, **options):
+            text = " ".join([name, *(each for each in arguments if isinstance(each, str))])
+            if (name != "open" or arguments[1] & os.O_CREAT) and re.search(only, text):
+                count.value += 1
+                if count.value >= at:
+                    os.write(2, f"{HAS_STRUCK}: {text}\n".encode())
+                    if kind == "full":
+                        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                    os.kill(server, signal.SIGKILL)
+            return real(*arguments, **options)
+
+        return call
+
+    for name in {"kill": NEED_SPACE + OTHERS, "full": NEED_SPACE, "": ()}[kind]:
+        setattr(os, name, faulty(name, getattr(os, name)))
+    for module in ("cli.redis_server.data.capacity", "runtime.automatic_limit") if memory_bytes else ():
+        mock.patch(f"raftkv.{module}.available_bytes", lambda: memory_bytes).start()
+    if free_bytes:
+        mock.patch("raftkv.storage.files.Files.free_and_total_bytes", lambda *_: (free_bytes, 1 << 30)).start()
+
+
+if __name__ == "__main__":
+    from raftkv.cli.redis_server.main import main
+
+    install(**json.loads(os.environ["FAULT"]))
+    main()

@@ -1,0 +1,101 @@
+"""Data goes from a real server to raftkv-server, and back."""
+
+import contextlib
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.integration.cluster import Client, ReplyError
+from tests.migration.content import ask_all, assert_equal, commands_of, content, fill
+from tests.support import programs
+from tests.support.server_programs import server_program
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+@pytest.fixture(params=["redis-server", *(pytest.param(name, marks=pytest.mark.deep) for name in ("redis8", "valkey"))])
+def program(request):
+    return server_program(request.param, programs.directory().parent)
+
+
+def data_of(run):
+    """Without the encodings, which differ between versions."""
+    with Client(run.port) as client:
+        return {key: [kind, deadline, value] for key, (kind, deadline, _, value) in content(client).items()}
+
+
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+def test_all_types_go_there_and_back(volume, program, appendonly):
+    flags = ("--appendonly", appendonly)
+    redis = volume.redis(*flags, program=program).ready()
+    with Client(redis.port) as client:
+        fill(client, 140)
+    has_field_ttls = redis("COMMAND", "INFO", "HEXPIRE") != [None]
+    if has_field_ttls:
+        redis("HEXPIRE", "key:1", 90_000, "FIELDS", 1, "field 0")
+    expected = data_of(redis)
+    redis.stop()
+    theirs = volume.redis_files()
+
+    server = volume.server(*flags).ready()
+    assert_equal(expected, data_of(server))
+    assert volume.redis_files("set-aside") == {f"set-aside/{name}": data for name, data in theirs.items()}
+    server.kill()
+    server = volume.server(*flags).ready()
+    with Client(server.port) as client:
+        ask_all(client, [("DEL", "key:0"), ("SELECT", 9), *(each for n in range(35) for each in commands_of(n))])
+    expected = data_of(server)
+    server.stop()
+    assert list(volume.redis_files()) == ["appendonly.aof" if appendonly == "yes" else "dump.rdb"]
+
+    redis = volume.redis(*flags, program=program).ready()
+    assert_equal(expected, data_of(redis))
+    assert redis("FCALL", "f", 0) == 1
+    if has_field_ttls:
+        assert 89_000 < redis("HTTL", "key:1", "FIELDS", 1, "field 0")[0] < 91_000
+
+
+@pytest.mark.parametrize("flags", ["", "--appendonly yes", "--appendonly yes --aof-use-rdb-preamble no"])
+def test_an_empty_redis(volume, program, flags):
+    volume.redis(*flags.split(), program=program).ready().stop()
+    server = volume.server(*flags.split()).ready()
+    assert server("DBSIZE") == 0
+    assert server.stop().events("redis_file_written")
+    assert volume.redis(*flags.split(), program=program).ready()("DBSIZE") == 0
+
+
+def test_a_stop_under_load_exports_every_acknowledged_write(volume):
+    def write(writer):
+        acknowledged = set()
+        with contextlib.suppress(OSError, ReplyError), Client(server.port) as client:
+            for batch in itertools.count():
+                names = [b"%d:%d:%d" % (writer, batch, number) for number in range(1 + 10 * writer)]
+                client.send_all(("SET", name, 1) for name in names)
+                for name in names:
+                    client.receive()
+                    acknowledged.add(name)
+        return acknowledged
+
+    server = volume.server("--snapshot-log-entries-max", 100).ready()
+    with ThreadPoolExecutor(4) as pool:
+        writers = pool.map(write, range(4))
+        try:
+            wait_until("there are many keys", lambda: server("DBSIZE") > 10_000)
+        finally:
+            server.stop()
+    acknowledged = set().union(*writers)
+    assert len(acknowledged) > 9000
+    assert acknowledged <= set(volume.redis().ready()("KEYS", "*"))
+
+
+def test_a_stop_during_the_replay_exports_the_whole_log(volume):
+    server = volume.server().ready()
+    for _ in range(10):
+        server("EVAL", "for i = 1, 10000 do redis.call('INCR', KEYS[1]) end", 1, "count")
+    server.kill()
+    server = volume.server()
+    wait_until("the member has begun", lambda: '"serving"' in server.output)
+    server.stop()
+    assert volume.redis().ready()("GET", "count") == b"100000"

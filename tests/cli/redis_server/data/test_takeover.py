@@ -1,0 +1,219 @@
+"""What a start and a stop do with Redis's files. Each printed remedy is followed."""
+
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+
+import pytest
+
+from tests.cli.redis_server.data.volume import dump_of
+from tests.integration.cluster import Client
+from tests.redis_machine.rdb.made import string
+from tests.support.forked import run_raftkv
+from tests.support.ports import free_ports
+from tests.support.redis_server import encode_command
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.processes
+long = pytest.mark.long
+
+DUMP = dump_of(owner=b"redis")
+
+
+@pytest.fixture
+def dump(volume):
+    (volume / "dump.rdb").write_bytes(DUMP)
+    return volume / "dump.rdb"
+
+
+def test_a_dump_is_imported_and_given_back(volume, dump):
+    server = volume.server().ready()
+    assert server("GETSET", "owner", "the member") == b"redis"
+    assert volume.names() == ["member", "set-aside"]
+    assert (volume / "set-aside/dump.rdb").read_bytes() == DUMP
+    assert list((volume / "member/snapshots").iterdir())
+    assert server.stop().events("redis_file_written")[0]["keys"] == 1
+    assert b"the member" in dump.read_bytes()
+    assert volume.serve().ready()("GET", "owner") == b"the member"
+    assert volume.redis_files("set-aside") == {"set-aside/dump.rdb": DUMP}
+
+
+@long
+def test_an_imported_member_has_the_settings_of_a_new_one(volume):
+    flags = ["--hash-max-listpack-entries", 7, "--databases", 20, "--node-id", 4, "--peer-port", *free_ports(1)]
+    flags += ["--notify-keyspace-events", "KEA", "--maxmemory-policy", "allkeys-lru"]
+    seen = []
+    for keys in (0, 1):
+        server = volume.server(*flags, env={"RAFTKV_CLIENT_USER": "operator"}).ready()
+        assert server("DBSIZE") == keys
+        with Client(server.port) as client:
+            seen.append((client("CONFIG", "GET", "*"), client("ACL", "LIST"), client.status()["members"][0][:4]))
+        server.kill()
+        shutil.rmtree(volume / "member")
+        (volume / "dump.rdb").write_bytes(DUMP)
+    assert seen[0] == seen[1]
+
+
+@long
+def test_a_copied_volume_deletes_its_own_file_under_the_recorded_name(volume):
+    volume.server("--dbfilename", "old.rdb").ready().stop()
+    original, volume.path = volume.path, shutil.copytree(volume.path, volume.path.with_name("copy"))
+    volume.server().ready()
+    assert volume.names() == ["member"]
+    assert (original / "old.rdb").exists()
+
+
+@long
+@pytest.mark.usefixtures("dump")
+def test_a_start_that_fails_leaves_the_files_to_redis(volume):
+    for _ in ("the imported file", "the file of the last stop"):
+        before = volume.redis_files()
+        with socket.create_server(("127.0.0.1", volume.port)):
+            assert volume.server().process.wait() == 75
+        assert volume.redis_files() == before
+        assert not volume.server().ready().stop().events("import_started")
+
+
+@long
+def test_a_backup_does_not_block_the_restart_after_a_crash(volume):
+    server = volume.server().ready()
+    subprocess.run(["redis-cli", "-p", str(server.port), "--rdb", volume / "dump.rdb"], check=True, capture_output=True)
+    server("SET", "owner", "raftkv")
+    server.kill()
+    server = volume.server("--save", "").ready()
+    assert server("GET", "owner") == b"raftkv"
+    server.stop()
+    assert not volume.redis_files()
+    (volume / "set-aside/dump.rdb").rename(volume / "dump.rdb")  # after a clean stop, somebody wants to restore it
+    assert "To keep the other data" in volume.server().refusal()
+
+
+@long
+@pytest.mark.parametrize(("remedy", "owner"), [(0, b"raftkv"), (1, b"redis")])
+def test_a_dump_that_is_put_back_is_refused(volume, dump, remedy, owner):
+    server = volume.server("--appendonly", "yes").ready()
+    server("SET", "owner", "raftkv")
+    server.stop()
+    dump.write_bytes(DUMP)
+    before = volume.redis_files()
+    refused = volume.server("--appendonly", "yes")
+    assert "Nothing was changed" in refused.refusal()
+    assert volume.redis_files() == before
+    refused.follow_remedy(remedy)
+    assert volume.server("--appendonly", "yes").ready()("GET", "owner") == owner
+
+
+@long
+@pytest.mark.parametrize("imports", [True, False])
+def test_append_only_files_need_their_flag(volume, imports):
+    (volume / "appendonly.aof").write_bytes(encode_command([b"SET", b"a", b"1"]) + b"*3\r\n$3\r\nSE")
+    refused = volume.server()
+    assert "start with --appendonly yes" in refused.refusal()
+    if not imports:
+        refused.follow_remedy()
+    server = volume.server("--appendonly", "yes" if imports else "no").ready()
+    assert server("DBSIZE") == len(server.events("import_warning")) == imports
+
+
+@long
+@pytest.mark.usefixtures("dump")
+def test_a_member_of_several_neither_imports_nor_exports(volume, tmp_path):
+    port, *peer_ports = free_ports(3)
+    (tmp_path / "first").mkdir()
+    first = volume.server("--dir", tmp_path / "first", "--port", port, "--peer-port", peer_ports[0])
+    flags = ("--node-id", 2, "--peer-port", peer_ports[1], "--cluster-join", f"127.0.0.1:{port}")
+    refused = volume.server(*flags)
+    assert "founds a cluster alone" in refused.refusal()
+    refused.follow_remedy()
+    for server in (volume.server(*flags).ready(), first):
+        assert "other members" in server.stop().events("redis_file_skipped")[0]["reason"]
+    assert not volume.redis_files()
+
+
+@long
+def test_an_incomplete_import_changes_nothing(volume, dump):
+    expired = b"\xfc" + bytes([1, *[0] * 7]) + b"\0" + string(b"old") + string(b"1")
+    dump.write_bytes(dump_of(expired, b"\x07" + string(b"filter") + b"\x81" + bytes(9), owner=b"redis"))
+    refused = volume.server()
+    assert re.findall(r"(?m)^- 1 x (\w+ of the module type).*filter|^- ", refused.refusal()) == ["value of the module type"]
+    assert volume.names() == ["dump.rdb"]
+    refused.follow_remedy()
+    server = volume.server().ready()
+    run_raftkv(*shlex.split(refused.output.splitlines()[-1])[1:])
+    assert server("KEYS", "*") == [b"owner"]
+
+
+@long
+def test_missing_index_definitions_only_get_a_warning(volume):
+    commands = [b"FT.CREATE index SCHEMA a TEXT".split(), b"HSET h a b".split()]
+    (volume / "appendonly.aof").write_bytes(b"".join(map(encode_command, commands)))
+    server = volume.server("--appendonly", "yes").ready()
+    assert server("DBSIZE") == 1
+    assert "FT.CREATE" in server.events("import_warning")[0]["reason"]
+
+
+@long
+@pytest.mark.parametrize(
+    ("content", "flags", "problem"),
+    [
+        (DUMP[:-3], (), "damaged or incomplete"),
+        (b"", (), "is empty"),
+        (dump_of(b"\xfe\x14\0\1a\1b"), (), "has a database 20"),
+        (DUMP, ("--appenddirname", "set-aside"), "another use"),
+    ],
+    ids=["cut", "empty", "database", "name"],
+)
+def test_bad_input_changes_nothing(volume, dump, content, flags, problem):
+    dump.write_bytes(content)
+    assert problem in volume.server(*flags).refusal()
+    assert volume.names() == ["dump.rdb"]
+
+
+@long
+def test_dir_is_locked(volume):
+    volume.server().ready()
+    second = volume.server("--port", *free_ports(1))
+    assert second.process.wait() == 75
+    assert "another raftkv-server" in second.output
+
+
+@long
+@pytest.mark.usefixtures("dump")
+def test_serve_warns_beside_the_files_of_redis(volume):
+    server = volume.serve(data=".").ready()
+    [warning] = server.events("redis_file_ignored")
+    assert run_raftkv(*shlex.split(warning["to_do"])[1:])[0] == 0
+    assert server("GET", "owner") == b"redis"
+
+
+@long
+@pytest.mark.deep
+class TestMemory:
+    KEYS = 3000
+
+    @pytest.fixture(autouse=True)
+    def large_dump(self, dump):
+        dump.write_bytes(dump_of(**dict.fromkeys(map(str, range(self.KEYS)), b"x" * 40_000)))
+
+    def check_has_room(self, server):
+        assert server.ready()("DBSIZE") == self.KEYS
+        assert server("SET", "more", "x" * 40_000) == b"OK"
+
+    def test_the_named_limit_is_enough(self, volume):
+        refusal = volume.server("--maxmemory", "2mb", "--maxmemory-policy", "volatile-lru").refusal()
+        assert volume.names() == ["dump.rdb"]
+        self.check_has_room(volume.server(*re.search(r"--maxmemory \w+", refusal)[0].split()))
+
+    @pytest.mark.parametrize("mib", [160, 250])
+    def test_the_named_machine_is_enough(self, volume, mib):
+        refusal = volume.server(memory_bytes=mib << 20).refusal()
+        assert volume.names() == ["dump.rdb"]
+        self.check_has_room(volume.server(memory_bytes=int(re.search(r"container (\d+) MiB", refusal)[1]) << 20))
+
+    def test_a_cache_evicts_only_after_the_import(self, volume):
+        server = volume.server("--maxmemory", "20mb", "--maxmemory-policy", "allkeys-lru").ready()
+        assert server.events("import_exceeds_maxmemory")
+        assert server.events("import_finished")[0]["keys"] == self.KEYS
+        wait_until("keys are evicted", lambda: server("DBSIZE") < self.KEYS)

@@ -1,0 +1,126 @@
+"""A directory in which Redis, raftkv-server and `raftkv serve` run in turns."""
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+
+from tests.integration.cluster import Client, ReplyError
+from tests.migration.files import rdb
+from tests.redis_machine.rdb.made import string
+from tests.support.forked import ForkedProcess, can_fork
+from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S, wait_until
+
+NAMES = ("appendonlydir", "appendonly.aof", "dump.rdb")
+
+
+def dump_of(*more_records, **strings):
+    return rdb(10, *(b"\0" + string(name.encode()) + string(text) for name, text in strings.items()), *more_records)
+
+
+class Run:
+    """One run of a server. Calling it sends a command."""
+
+    def __init__(self, process, port, log):
+        self.process, self.port, self._log = process, port, log
+
+    def __call__(self, *command):
+        with Client(self.port, TIMEOUT_S) as client:
+            return client(*command)
+
+    @property
+    def output(self):
+        return self._log.read_text("utf-8")
+
+    def events(self, name):
+        return [json.loads(line) for line in self.output.splitlines() if f'"{name}"' in line]
+
+    def serves(self):
+        """Wait until it has its data, or has ended."""
+
+        def answers():
+            with contextlib.suppress(OSError, ReplyError):
+                return self("DBSIZE") >= 0
+
+        wait_until("the server answers or ends", lambda: self.process.poll() is not None or answers())
+        return self.process.poll() is None
+
+    def ready(self):
+        assert self.serves(), self.output
+        return self
+
+    def refusal(self, code=2):
+        assert not self.serves(), self.output
+        assert self.process.poll() == code, self.output
+        assert "Traceback" not in self.output, self.output
+        return self.output
+
+    def follow_remedy(self, number=0):
+        """Paste one of the printed commands into a shell."""
+        commands = [line for line in self.output.splitlines() if line.startswith("    ")]
+        subprocess.run(commands[number], shell=True, check=True)
+
+    def terminate(self):
+        self.process.terminate()
+        return self.process.wait(TIMEOUT_S)
+
+    def stop(self):
+        assert self.terminate() == 0, self.output
+        return self
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait(TIMEOUT_S)
+
+
+class Volume:
+    """All servers use one port. `path` has a space and a quote, which printed commands must survive."""
+
+    def __init__(self, parent):
+        self.path = parent.resolve() / "Redis's data"
+        self.path.mkdir(parents=True)
+        [self.port] = free_ports(1)
+        self._runs = []
+
+    def __truediv__(self, name):
+        return self.path / name
+
+    def close(self):
+        for run in self._runs:
+            run.kill()
+
+    def names(self):
+        return sorted(os.listdir(self.path))
+
+    def redis_files(self, *more_names):
+        """Return the content of all files under Redis's names, by relative path."""
+        paths = [path for name in NAMES + more_names for path in (self / name, *(self / name).rglob("*"))]
+        return {str(path.relative_to(self.path)): path.read_bytes() for path in paths if path.is_file()}
+
+    def redis(self, *flags, program="redis-server"):
+        return self._start([program, *self._redis_flags, "--appendfsync", "always", *flags], is_module=False)
+
+    def server(self, *flags, env=(), **fault):
+        module = f"{__package__}.faulty" if fault else "raftkv.cli.redis_server"
+        return self._start([module, *self._redis_flags, *flags], {"FAULT": json.dumps(fault), **dict(env)})
+
+    def serve(self, data="member"):
+        return self._start(["raftkv", "serve", "--data", self / data, "--port", self.port, "--peer-port", 0])
+
+    @property
+    def _redis_flags(self):
+        return ["--dir", self.path, "--port", self.port, "--bind", "127.0.0.1"]
+
+    def _start(self, words, env=(), is_module=True):
+        words, log = list(map(str, words)), self.path.parent / f"{len(self._runs)}.log"
+        env = {**os.environ, "LC_ALL": "C", "RAFTKV_STORAGE_SEGMENT_BYTES": str(1 << 20), **dict(env)}
+        with log.open("ab") as output:
+            if is_module and can_fork(env):
+                process = ForkedProcess(words, output, env, 0)
+            else:
+                command = [sys.executable, "-m", *words] if is_module else words
+                process = subprocess.Popen(command, stdout=output, stderr=output, env=env)
+        self._runs.append(Run(process, self.port, log))
+        return self._runs[-1]
