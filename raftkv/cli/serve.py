@@ -186,5 +186,5 @@ def _warn_of_redis_files(settings: Settings) -> None:
             "redis_file_ignored",
             file=path,
             reason="raftkv serve does not load the files of Redis. Only raftkv-server does, at its first start",
-            to_do=f"raftkv import {shlex.quote(path)} --at {settings.client.address}",
+            to_do=f"raftkv import {shlex.quote(path)} --at {settings.client.address.removeprefix('*')}",
         )
