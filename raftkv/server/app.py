@@ -21,6 +21,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 import trio
@@ -39,11 +40,10 @@ from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.forced_stop import ForcedStop
 from raftkv.server.handle import EmbeddedServer
+from raftkv.server.last_snapshot import AtStop
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.server.settings_reloading import reload
-from raftkv.server.last_snapshot import AtStop
 from raftkv.server.supervisor import NORMAL
-from functools import partial
 from raftkv.settings import Settings
 
 SWITCH_INTERVAL_S = 0.0005
@@ -56,7 +56,11 @@ Task = Callable[[EmbeddedServer, Any], Awaitable[None]]
 
 
 def run(
-    settings: Settings, load: Callable[[], Settings] | None = None, file: str = "", beside: Task | None = None, at_stop: AtStop | None = None
+    settings: Settings,
+    load: Callable[[], Settings] | None = None,
+    file: str = "",
+    beside: Task | None = None,
+    at_stop: AtStop | None = None,
 ) -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
     settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member.
@@ -87,7 +91,9 @@ async def _main(serve: Callable[[], Awaitable[None]], log: Any) -> int:
     return code
 
 
-async def _serve(settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None, at_stop: AtStop | None) -> None:
+async def _serve(
+    settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None, at_stop: AtStop | None
+) -> None:
     _tune_process()
     if trio_epoll_fd() is None:
         reason = f"the epoll set of trio {trio.__version__} is not available, so each request takes more CPU time"

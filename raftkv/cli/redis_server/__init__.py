@@ -5,5 +5,6 @@ refusals.py       the directives that would silently weaken or change the servic
 bind.py           the addresses of `bind`
 configuration.py  translates the directives into settings
 announcing.py     what the program prints at its start
+data/             takes over Redis's data, and gives it back
 main.py           runs the member
 """

@@ -59,6 +59,8 @@ def _serve(arguments: list[str]) -> int:
 
     from raftkv.cli.redis_server.announcing import announce_readiness, log_differences
     from raftkv.cli.redis_server.configuration import translate
+    from raftkv.cli.redis_server.data.persistence import Persistence
+    from raftkv.cli.redis_server.data.takeover import taking_over
     from raftkv.cli.redis_server.directives import DirectiveReader
     from raftkv.server import app
 
@@ -66,4 +68,6 @@ def _serve(arguments: list[str]) -> int:
     configuration = translate(reader.read(), env)
     log_differences(configuration)
     file = reader.file if os.path.isfile(reader.file) else ""  # a pipe cannot be read again
-    return app.run(configuration.settings, lambda: translate(reader.read(), env).settings, file, announce_readiness)
+    settings = configuration.settings
+    with taking_over(Persistence.of(configuration.value_of), settings) as at_stop:
+        return app.run(settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, at_stop)

@@ -61,8 +61,8 @@ class ImportCapacity:
         percent = self._settings.redis.memory_percent_max if self._automatic_bytes else 100
         needed_bytes = max(used_bytes * 100 / percent, used_bytes + IMPORTER_BYTES) * HEADROOM
         return YourFault(
-            f"{self._needs(used_bytes)}, and may use {percent} % of {available_bytes() // MIB} MiB. Nothing was changed."
-            f" What to do: give the machine or container {math.ceil(needed_bytes / MIB)} MiB of memory"
+            f"{self._needs(used_bytes)}, and may use {percent} % of {available_bytes() // MIB} MiB. Nothing was"
+            f" changed. What to do: give the machine or container {math.ceil(needed_bytes / MIB)} MiB of memory"
         )
 
     def _needs(self, used_bytes: float) -> str:

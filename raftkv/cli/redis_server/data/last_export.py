@@ -30,7 +30,7 @@ async def give_back(persistence: Persistence, data_dir: str, log: Any, snapshot:
             keys = await in_thread(_write, await snapshot.take(), path, persistence, data_dir, log)
             log.info("redis_file_written", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
     except Exception as error:
-        log.error(
+        log.exception(
             "redis_file_failed",
             file=path,
             reason=str(error),

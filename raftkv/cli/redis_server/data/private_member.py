@@ -40,9 +40,7 @@ class PrivateMember:
         self.password = clock.new_secret()
         self._settings = _private_settings(settings, directory, self.password)
         self._reader, self._writer = multiprocessing.Pipe(duplex=False)
-        self._process = multiprocessing.get_context("fork").Process(
-            target=_serve, args=(self._settings, self._writer)
-        )
+        self._process = multiprocessing.get_context("fork").Process(target=_serve, args=(self._settings, self._writer))
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -89,7 +87,10 @@ class PrivateMember:
 def _private_settings(settings: Settings, directory: str, password: str) -> Settings:
     """The cluster records some of these when it is founded, so they are those of the real member."""
     base = Settings(
-        node=settings.node, redis=settings.redis, session=settings.session, redis_conf=RedisConf(replicated=settings.redis_conf.replicated)
+        node=settings.node,
+        redis=settings.redis,
+        session=settings.session,
+        redis_conf=RedisConf(replicated=settings.redis_conf.replicated),
     )
     own = {
         "node.data_dir": directory,

@@ -39,9 +39,9 @@ def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0):
     for name in {"kill": NEED_SPACE + OTHERS, "full": NEED_SPACE, "": ()}[kind]:
         setattr(os, name, faulty(name, getattr(os, name)))
     for module in ("cli.redis_server.data.capacity", "runtime.automatic_limit") if memory_bytes else ():
-        mock.patch(f"raftkv.{module}.available_bytes", lambda: memory_bytes).start()
+        mock.patch(f"raftkv.{module}.available_bytes", return_value=memory_bytes).start()
     if free_bytes:
-        mock.patch("raftkv.storage.files.Files.free_and_total_bytes", lambda *_: (free_bytes, 1 << 30)).start()
+        mock.patch("raftkv.storage.files.Files.free_and_total_bytes", return_value=(free_bytes, 1 << 30)).start()
 
 
 if __name__ == "__main__":

@@ -27,7 +27,10 @@ STEPS = r"^(rename|unlink) .*/(member|REDIS_FILES|dump\.rdb|appendonly\.aof)$"
 @pytest.mark.parametrize("start", ["first", "later"])
 @pytest.mark.parametrize(
     ("kind", "only"),
-    [pytest.param("kill", STEPS, id="steps"), *(pytest.param(kind, "", marks=pytest.mark.deep) for kind in ("kill", "full"))],
+    [
+        pytest.param("kill", STEPS, id="steps"),
+        *(pytest.param(kind, "", marks=pytest.mark.deep) for kind in ("kill", "full")),
+    ],
 )
 def test_the_next_start_succeeds_by_itself(volume, tmp_path, start, kind, only):
     for name, content in THEIRS.items():

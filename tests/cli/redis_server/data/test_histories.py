@@ -73,7 +73,11 @@ class History:
     def kill_server(self):
         """Kill it at one of the renames and deletions of its start, or else once it serves."""
         expected = self.expected_keys()
-        fault = {"kind": "kill", "at": self.random.randint(1, 4), "only": r"(rename|unlink) .*(member$|set-aside|FILES|\.rdb|\.aof)"}
+        fault = {
+            "kind": "kill",
+            "at": self.random.randint(1, 4),
+            "only": r"(rename|unlink) .*(member$|set-aside|FILES|\.rdb|\.aof)",
+        }
         run = self.volume.server("--appendonly", self.appendonly, **fault)
         run.serves()
         run.kill()

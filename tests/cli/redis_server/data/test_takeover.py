@@ -8,8 +8,9 @@ import subprocess
 
 import pytest
 
+from raftkv.datadir import origin
+from raftkv.storage.files import Files
 from tests.cli.redis_server.data.volume import dump_of
-from tests.integration.cluster import Client
 from tests.redis_machine.rdb.made import string
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
@@ -48,8 +49,8 @@ def test_an_imported_member_has_the_settings_of_a_new_one(volume):
     for keys in (0, 1):
         server = volume.server(*flags, env={"RAFTKV_CLIENT_USER": "operator"}).ready()
         assert server("DBSIZE") == keys
-        with Client(server.port) as client:
-            seen.append((client("CONFIG", "GET", "*"), client("ACL", "LIST"), client.status()["members"][0][:4]))
+        founders = origin.load(Files(), str(volume / "member")).members
+        seen.append((server("CONFIG", "GET", "*"), server("ACL", "LIST"), founders))
         server.kill()
         shutil.rmtree(volume / "member")
         (volume / "dump.rdb").write_bytes(DUMP)
@@ -137,7 +138,9 @@ def test_an_incomplete_import_changes_nothing(volume, dump):
     expired = b"\xfc" + bytes([1, *[0] * 7]) + b"\0" + string(b"old") + string(b"1")
     dump.write_bytes(dump_of(expired, b"\x07" + string(b"filter") + b"\x81" + bytes(9), owner=b"redis"))
     refused = volume.server()
-    assert re.findall(r"(?m)^- 1 x (\w+ of the module type).*filter|^- ", refused.refusal()) == ["value of the module type"]
+    assert re.findall(r"(?m)^- 1 x (\w+ of the module type).*filter|^- ", refused.refusal()) == [
+        "value of the module type"
+    ]
     assert volume.names() == ["dump.rdb"]
     refused.follow_remedy()
     server = volume.server().ready()
