@@ -19,10 +19,10 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 from tests.support.archives import flags, raftkv, values_in, wait_archived
 from tests.support.certificates import CertificateAuthority
-from tests.support.command_line import CliRunner
 from tests.support.effects import call
 from tests.support.forked import run_raftkv
 from tests.support.forwarded import ForwardedCluster, dropping_advertised
+from tests.support.redis_server import start_redis_server
 from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE
 
 pytestmark = pytest.mark.processes
@@ -46,6 +46,7 @@ LINES = {
     "member verify": ("their data is equal", NO_SHARD, SAME),
     "backup {files}/new.raftkv": ("^(?!.*Warning).*new.raftkv", NO_SHARD, SAME),
     "export {files}/new.rdb": ("^(?!.*Warning).*new.rdb", NO_SHARD, SAME),
+    "import redis://127.0.0.1:{redis} --replace --until-synced": ("import is complete", NO_SHARD, SAME),
     "import {files}/old.rdb --replace": ("1 imported", NO_SHARD, SAME),
     "restore {files}/old.raftkv --keys * --replace": ("1 imported", NO_SHARD, SAME),
     "upgrade finalize --yes": ("nothing is pending", SAME, SAME),
@@ -136,13 +137,14 @@ def deep(*values):
     ],
 )
 def test_each_command_works_on_the_right_cluster_or_changes_nothing(files, sizes, shard, role):
-    with ForwardedCluster(files, sizes, *PATIENT) as both:
+    source = start_redis_server("--repl-diskless-sync-delay", "0")
+    with source as redis_port, ForwardedCluster(files, sizes, *PATIENT) as both:
         fill(both.right, "right")
         fill(both.twin, "twin")
         own, leader = both.member(role, shard), both.member("leader", shard)
         peer = next(each for each in both.right.groups[shard] if each not in (own, leader))
         fields = {"files": files, "own": own.id, "peer": peer.id, "peer_address": f"127.0.0.1:{peer.peer_port}"}
-        fields |= {"far": 3 - shard, "stranger": 4 if shard == 1 else 1}
+        fields |= {"redis": redis_port, "far": 3 - shard, "stranger": 4 if shard == 1 else 1}
         column = 0 if len(sizes) == 1 else shard
         wrong = []
         with both.twin_untouched():
@@ -179,14 +181,9 @@ def test_the_outbox_needs_the_leader_and_says_how_to_get_it(tmp_path):
             assert "Discarded 2 effects" in through(follower, discard)
 
 
-def import_here(member, files):
-    """In this process, so that a test can patch the code."""
-    return CliRunner().invoke(app, words_of(f"import {files}/old.rdb --replace", member))
-
-
 def test_an_import_stays_at_the_given_member(files):
     with ForwardedCluster(files, (2,)) as both, both.twin_untouched():
-        assert import_here(both.member("follower"), files).exit_code == 0
+        through(both.member("follower"), f"import {files}/old.rdb --replace")
         assert call(both.member("leader"), "KEYS", "*") == [b"imported"]
 
 
