@@ -16,8 +16,10 @@ from typing import Final
 
 from raftkv import config
 from raftkv.cli.redis_server.bind import hosts_of
+from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT
 from raftkv.cli.redis_server.directives import BadDirective, Directive
 from raftkv.cli.redis_server.refusals import UNSUPPORTED
+from raftkv.datadir.redis_files.cleanup import SET_ASIDE_DIRECTORY
 from raftkv.errors import ConfigError
 from raftkv.frontend.handlers.config import ConfigChange
 from raftkv.frontend.handlers.config_names import BUFFER_LIMITS, NAMES
@@ -135,11 +137,12 @@ class _Translation:
         if maxmemory:
             texts["redis.memory_bytes_max"] = str(min(maxmemory + PROCESS_BYTES, INTEGER_MAX))
         settings = self._load(texts, env)
+        is_given = PASSWORD in texts or bool(settings.client.requirepass)
         redis_conf = RedisConf(
             unused=unused,
             replicated=self._change.of_machine,
             more_hosts=more_hosts,
-            has_password=PASSWORD in texts or bool(settings.client.requirepass),
+            has_password=is_given and settings.client.user in ("", "default"),  # otherwise it is another user's
         )
         return ServerConfiguration(replace(settings, redis_conf=redis_conf), self._without_effect(), maxmemory)
 
@@ -158,7 +161,8 @@ class _Translation:
             raise port.wrong("0 turns TCP off, but raftkv serves only TCP. Give a port, such as 6379")
 
     def _check_file_names(self) -> None:
-        taken = {MEMBER_DIRECTORY, *(FIXED[name] for name in _FILE_NAMES if name not in self._last)}
+        taken = {MEMBER_DIRECTORY, SET_ASIDE_DIRECTORY, UNFINISHED_EXPORT}
+        taken |= {FIXED[name] for name in _FILE_NAMES if name not in self._last}
         for directive in filter(None, map(self._last.get, _FILE_NAMES)):
             text = directive.text()
             if text in ("", ".", "..") or "/" in text or "\\" in text:

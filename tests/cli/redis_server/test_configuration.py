@@ -76,6 +76,12 @@ def test_a_directive_gives_its_setting(line, name, value):
     assert BY_NAME[name].get(configured(line).settings) == value
 
 
+def test_only_a_given_password_of_the_default_user_is_restored():
+    lines = ["--requirepass a", "--requirepass ''", "", "--requirepass a --client-user joiner"]
+    assert [configured(line).settings.redis_conf.has_password for line in lines] == [True, True, False, False]
+    assert configured(RAFTKV_CLIENT_REQUIREPASS="a").settings.redis_conf.has_password
+
+
 def test_every_setting_of_raftkv_is_a_directive():
     flags = [word for each in SETTINGS for word in (f"--{each.dashed}", each.text(each.default))]
     settings = configured(shlex.join(flags)).settings
@@ -132,6 +138,7 @@ def test_only_values_other_than_redis_defaults_are_listed_as_without_effect():
         (r'dir "a\x00"', "null byte"),
         ("dbfilename ../dump.rdb", "not a path"),
         ("appenddirname member", "another name"),
+        ("appenddirname set-aside", "another name"),
         ("appendfilename dump.rdb", "another name"),
         ("include missing.conf", "cannot be read"),
         ("include /dev/zero", "1 MiB"),

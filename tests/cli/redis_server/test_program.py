@@ -140,7 +140,8 @@ def test_one_of_several_members_follows_the_password_of_the_cluster(tmp_path):
     members = ",".join(f"{number}=127.0.0.1:{port}" for number, port in peer_ports.items())
 
     def member(number):
-        flags = ["--node-id", number, "--node-data-dir", number, "--peer-port", peer_ports[number]]
+        (tmp_path / str(number)).mkdir(exist_ok=True)
+        flags = ["--node-id", number, "--dir", number, "--peer-port", peer_ports[number]]
         return ServerProcess(tmp_path, *flags, "--cluster-members", members, "--requirepass", "given")
 
     with member(1) as first:
