@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from io import BytesIO
+from itertools import compress
 from typing import IO, Final
 
 from raftkv.commands.numbers import INT64_MAX
@@ -36,6 +37,7 @@ from raftkv.redis.snapshot import (
     ValuePieces,
     records_in,
 )
+from raftkv.redis.types.data_type import DataType
 from raftkv.redis.types.hash.expiring import FIRST_PIECES
 from raftkv.redis.types.hash.record import HASH
 from raftkv.redis.types.registry import Registry
@@ -48,6 +50,7 @@ _HEADERS: Final = {"redis": b"REDIS0012", "valkey": b"VALKEY080", "older": b"RED
 _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
+_STRING: Final = bytes((type_numbers.STRING,))
 TAKE_ANOTHER: Final = "take another backup"
 
 WRITTEN_BYTES: Final = 1 << 20
@@ -151,17 +154,12 @@ class _RdbWriter:
         self._keys_told: int | None = None
         self._pending: dict[tuple[int, bytes], _PendingValue] = {}
         for name, text in ((b"redis-ver", b"7.0.0"), (b"ctime", b"%d" % (meta.taken_ms // 1000)), (EXPORT_MARK, b"1")):
-            self._put(AUXILIARY, encoded_string(name), encoded_string(text))
+            self._put(AUXILIARY + encoded_string(name) + encoded_string(text))
 
     def take(self, record: Record) -> None:
         """Write the next record."""
         if isinstance(record, ShortStrings):
-            deadlines_ms = record.deadlines_ms
-            for place, (name, text) in enumerate(zip(record.names, record.values, strict=True)):
-                if self._left_out and (record.database, name) in self._left_out:
-                    self._keys_left_out += 1
-                    continue
-                self._put_key(record.database, name, deadlines_ms.get(place), type_numbers.STRING, encoded_string(text))
+            self._take_strings(record)
         elif isinstance(record, ValuePieces) and (record.database, record.name) in self._left_out:
             self._keys_left_out += not record.more
         elif isinstance(record, ValuePieces):
@@ -169,7 +167,7 @@ class _RdbWriter:
         elif isinstance(record, Scripts):
             for script in record.scripts:
                 if script.origin == "function":
-                    self._put(LIBRARY, encoded_string(script.text))
+                    self._put(LIBRARY + encoded_string(script.text))
         elif isinstance(record, StoredCatalog):
             self.has_catalog = True
         elif isinstance(record, SnapshotEnd):
@@ -190,23 +188,44 @@ class _RdbWriter:
         for pending in self._pending.values():
             pending.body.close()
 
+    def _take_strings(self, record: ShortStrings) -> None:
+        """Hot: there is no Python call for a key without a TTL."""
+        heads = [_STRING] * len(record.names)
+        for place, deadline_ms in record.deadlines_ms.items():
+            heads[place] = self._encoded_deadline(deadline_ms) + _STRING
+        names, texts = map(encoded_string, record.names), map(encoded_string, record.values)
+        keys = list(map(b"".join, zip(heads, names, texts, strict=True)))
+        if self._left_out:
+            keys = list(compress(keys, ((record.database, name) not in self._left_out for name in record.names)))
+            self._keys_left_out += len(record.names) - len(keys)
+        if keys:
+            self._select(record.database)
+            self._put(b"".join(keys))
+            self._keys += len(keys)
+
     def _take_pieces(self, record: ValuePieces) -> None:
         place = (record.database, record.name)
         data_type = self._registry.type_named(record.type_name)
         if place not in self._pending:
             encoder = data_type.rdb.encoder(record.content, self._target, is_large=record.more)
+            if encoder is None and not record.more:  # hot
+                self._put_whole(record, data_type, record.content)
+                return
             self._pending[place] = _PendingValue(encoder)
         self._pending[place].add(record.content)
         if record.more:
             return
         complete = self._pending.pop(place)
         if complete.encoder is None:
-            writer = FieldWriter(self._date_ahead_ms)
-            type_number = data_type.rdb.export(writer, data_type.codec.decode(complete.pieces))
-            self._put_key(*place, record.deadline_ms, type_number, *writer.parts)
+            self._put_whole(record, data_type, complete.pieces)
         else:
             with complete.body as body:
                 self._put_encoded(record, complete.encoder, body)
+
+    def _put_whole(self, last: ValuePieces, data_type: DataType, pieces: list[bytes]) -> None:
+        writer = FieldWriter(self._date_ahead_ms)
+        type_number = data_type.rdb.export_pieces(writer, pieces, data_type.codec.decode)
+        self._put_key(last, type_number, b"".join(writer.parts))
 
     def _put_encoded(self, last: ValuePieces, encoder: ChunkEncoder, body: IO[bytes]) -> None:
         self.dated_fields += encoder.dated_fields
@@ -214,23 +233,28 @@ class _RdbWriter:
             self._keys_left_out += 1
             return
         head = encoder.prefix + encoded_length(encoder.count)
-        self._put_key(last.database, last.name, last.deadline_ms, encoder.type_number, head)
+        self._put_key(last, encoder.type_number, head)
         body.seek(0)
         while data := body.read(WRITTEN_BYTES):
             self._put(data)
 
-    def _put_key(self, database: int, name: bytes, deadline_ms: int | None, type_number: int, *value: bytes) -> None:
-        if database != self._database:
-            self._put(DATABASE, encoded_length(database))
-            self._database = database
-        if deadline_ms is not None:
-            self._put(EXPIRES_MS, min(deadline_ms + self._date_ahead_ms, INT64_MAX).to_bytes(8, "little", signed=True))
-        self._put(bytes((type_number,)), encoded_string(name), *value)
+    def _put_key(self, last: ValuePieces, type_number: int, value: bytes) -> None:
+        self._select(last.database)
+        deadline = b"" if last.deadline_ms is None else self._encoded_deadline(last.deadline_ms)
+        self._put(b"%b%c%b%b" % (deadline, type_number, encoded_string(last.name), value))
         self._keys += 1
 
-    def _put(self, *parts: bytes) -> None:
-        self._parts += parts
-        self._size += sum(map(len, parts))
+    def _select(self, database: int) -> None:
+        if database != self._database:
+            self._put(DATABASE + encoded_length(database))
+            self._database = database
+
+    def _encoded_deadline(self, deadline_ms: int) -> bytes:
+        return EXPIRES_MS + min(deadline_ms + self._date_ahead_ms, INT64_MAX).to_bytes(8, "little", signed=True)
+
+    def _put(self, data: bytes) -> None:
+        self._parts.append(data)
+        self._size += len(data)
         if self._size >= WRITTEN_BYTES:
             self._flush()
 

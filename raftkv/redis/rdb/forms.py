@@ -46,8 +46,12 @@ class RdbCodec(ABC):
         """Like `write`, for a file that Redis 7.0 must be able to load. This may change the value."""
         return self.write(writer, value)
 
+    def export_pieces(self, writer: FieldWriter, pieces: list[bytes], decode: Callable[[list[bytes]], Value]) -> int:
+        """Like `export`, from the pieces of a snapshot. Override it to spare common values the decoding."""
+        return self.export(writer, decode(pieces))
+
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
-        """Return what exports a value chunk by chunk. None: it is decoded in memory, and goes to `export`. `is_large`:
+        """Return what exports a value chunk by chunk. None: all its pieces go to `export_pieces`. `is_large`:
         whether it has more pieces."""
         return None
 

@@ -10,6 +10,7 @@ from functools import partial
 from itertools import chain
 
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.engine.values import Value
 from raftkv.redis.rdb import listpack, type_numbers, ziplist, zipmap
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter, Unpack
@@ -25,7 +26,7 @@ from raftkv.redis.types.hash.expiring_rdb import (
     with_other_deadlines,
     write_expiring_hash,
 )
-from raftkv.redis.types.hash.value import Hash
+from raftkv.redis.types.hash.value import COMPACT, Hash
 
 
 class HashRdb(RdbCodec):
@@ -47,6 +48,12 @@ class HashRdb(RdbCodec):
         writer.put_length(len(value))
         writer.put_strings(chain.from_iterable(value.members.items()))
         return type_numbers.HASH
+
+    def export_pieces(self, writer: FieldWriter, pieces: list[bytes], decode: Callable[[list[bytes]], Value]) -> int:
+        if pieces[0] != COMPACT:
+            return super().export_pieces(writer, pieces, decode)
+        writer.put_string(listpack.pack(pieces[1:]))
+        return type_numbers.HASH_LISTPACK
 
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
         if first_pieces[0] in FIRST_PIECES.values():

@@ -13,7 +13,7 @@ from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.dict_collection import DictCollection
 
-_COMPACT: Final = b"listpack"
+COMPACT: Final = b"listpack"
 _FEW: Final = 8
 """Up to so many fields and values are set faster one by one."""
 
@@ -73,7 +73,7 @@ class Hash(DictCollection[bytes]):
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
-        return cls(dict(zip(pieces[1::2], pieces[2::2], strict=True)), is_compact=pieces[0] == _COMPACT)
+        return cls(dict(zip(pieces[1::2], pieces[2::2], strict=True)), is_compact=pieces[0] == COMPACT)
 
     @staticmethod
     def value_bytes(value: bytes) -> int:
