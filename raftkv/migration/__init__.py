@@ -7,6 +7,8 @@
     target         the connections to that cluster
     layout         which commands can be one transaction, with several groups
     own_keys       the keys of the cluster itself, which stay as they are
+    bulk           create a batch of keys with one command
+    overlap        prepare the next batch while one is in flight
     loading        load a whole RDB file into a cluster
     applying       load a copy, and execute the commands that came after it
     append_only    read copy and commands from the append-only files of a Redis

@@ -16,7 +16,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import hiredis
 import msgspec
@@ -24,11 +24,13 @@ import msgspec
 from raftkv.client.protocol import Command
 from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, NotDone, YourFault
+from raftkv.migration.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
 from raftkv.migration.layout import databases_named, is_out_of_reach
-from raftkv.migration.loading import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, INDEXES, Loader, Report
+from raftkv.migration.loading import INDEXES, Loader, Report
 from raftkv.migration.newer_commands import as_known
+from raftkv.migration.overlap import send_overlapped
 from raftkv.migration.own_keys import STATE, STREAM, find_stream, own_keys, spared, streams_in_doubt
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.registry import REGISTRY
@@ -90,6 +92,19 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
     return Position(source=source)
 
 
+class _CommandBatch(NamedTuple):
+    """Commands that were read. `again` in their positions is set when they are sent, because it depends on the replies
+    to the batch before.
+
+    wrong: for each command that was left out, the keys that it would have changed.
+    end: the position behind the batch.
+    """
+
+    commands: list[ImportCommand]
+    wrong: list[Sequence[bytes]]
+    end: Position
+
+
 class ImportWriter:
     """Executes what comes from one source.
 
@@ -103,6 +118,9 @@ class ImportWriter:
         self.report = Report()
         self.commands = 0
         self._carrier, self._position, self._warn = carrier, position, warn
+        self._has_cleared = False
+        """Whether all data of the cluster have passed through this writer, and none are from an earlier process."""
+
         self._begin_reading()
 
     async def clear(self) -> None:
@@ -118,6 +136,7 @@ class ImportWriter:
         if keys and isinstance(outcome, CommandError):
             raise YourFault(f"the data of the cluster cannot be deleted: {outcome}")
         await find_stream(self._carrier)
+        self._has_cleared = True
 
     async def load(self, file: RdbFile, history: str, offset: int, on_bytes: Callable[[int], object]) -> None:
         """Replace all data of the cluster by those of a file. history, offset: the position of its newest command.
@@ -129,6 +148,7 @@ class ImportWriter:
             None, self._position.source, history, offset, file.stream_database, far_days=self._sleep.far_days
         )
         await self._store(position)
+        self._read = position
         self._advance(position)
 
     def _begin_reading(self) -> None:
@@ -141,19 +161,28 @@ class ImportWriter:
         self._before_transaction = 0
         """How many of them came before the newest MULTI."""
 
+        self._wrong: list[Sequence[bytes]] = []
         self._bytes = 0
         self.is_in_transaction = False
 
     async def apply(self, data: bytes, history: str) -> None:
         """Execute the commands in `data`. The last one may be incomplete. A transaction waits for its end."""
         self._reader.feed(data)
+        await send_overlapped(self._read_batches(history), self._execute)
+
+    def _read_batches(self, history: str) -> Iterator[_CommandBatch]:
         while (args := self._next_command()) is not None:
             self._take(args, history)
             is_full = len(self._pending) >= BATCH_COMMANDS_MAX or self._bytes >= BATCH_BYTES_MAX
             if is_full and (not self.is_in_transaction or len(self._pending) >= TRANSACTION_COMMANDS_MAX):
-                await self._execute()
+                yield self._close_batch()
         if not self.is_in_transaction:
-            await self._execute()
+            yield self._close_batch()
+
+    def _close_batch(self) -> _CommandBatch:
+        batch = _CommandBatch(self._pending, self._wrong, self._read)
+        self._pending, self._wrong, self._bytes, self._before_transaction = [], [], 0, 0
+        return batch
 
     def _next_command(self) -> list[bytes] | None:
         """Return the next command, or None if it is not complete yet. Raises YourFault."""
@@ -163,7 +192,7 @@ class ImportWriter:
             raise YourFault(f"the source has sent something that is no command: {error}") from error
         if args is NOTHING_YET:
             return None
-        if not isinstance(args, list) or not args or any(type(arg) is not bytes for arg in args):
+        if not isinstance(args, list) or set(map(type, args)) != {bytes}:
             raise YourFault(f"the source has sent something that is no command: {str(args)[:100]}")
         return args
 
@@ -173,7 +202,6 @@ class ImportWriter:
         database = int(args[1]) if name == b"SELECT" else before.database
         offset = before.offset + _command_bytes(args)
         commands: list[list[bytes]] = []
-        again = dict.fromkeys(before.again)
         if name in (b"MULTI", b"EXEC"):
             self.is_in_transaction = name == b"MULTI"
             self._before_transaction = len(self._pending)
@@ -184,10 +212,9 @@ class ImportWriter:
         elif name not in _NOT_FOR_US:
             if name == b"SWAPDB":
                 self._prepare_swap(args, before)
-            commands = list(self._translated(database, args, again))
+            commands = list(self._translated(database, args))
             self._bytes += sum(map(len, args))
-        far_days = self._sleep.far_days
-        self._read = Position(None, before.source, history, offset, database, tuple(again), far_days=far_days)
+        self._read = Position(None, before.source, history, offset, database, far_days=self._sleep.far_days)
         for number, each in enumerate(commands, 1):  # the last one completes the command of the source
             self._pending.append(ImportCommand(database, each, self._read if number == len(commands) else before))
 
@@ -199,8 +226,8 @@ class ImportWriter:
         if home in (first, second):
             self._pending.append(ImportCommand(home, [b"DEL", STATE_KEY], before))
 
-    def _translated(self, database: int, args: list[bytes], again: dict[bytes, None]) -> Iterator[list[bytes]]:
-        """Yield what the cluster executes for a command of the source. Add keys that become wrong to `again`."""
+    def _translated(self, database: int, args: list[bytes]) -> Iterator[list[bytes]]:
+        """Yield what the cluster executes for a command of the source. Note the keys that become wrong."""
         layout, date_ms = self._carrier.layout, int(time.time() * 1000)
         for each in as_known(args):
             kept = spared(self._carrier, database, each)
@@ -208,9 +235,9 @@ class ImportWriter:
                 own = STREAM if kept.own == self._carrier.stream else STATE
                 self.report.skip(f"command for a key with the name of {own.title}", kept.own)
             if kept.wrong:
-                self._note_wrong(again, kept.wrong, _NOT_AGAIN)
+                self._wrong.append(kept.wrong)
             if kept.args and layout.firsts and layout.spans_groups(database, kept.args):
-                self._note_wrong(again, _keys(kept.args), _NOT_AGAIN)
+                self._wrong.append(_keys(kept.args))
             elif kept.args:
                 yield with_sleeping_deadlines(kept.args, date_ms, self._sleep)
 
@@ -225,13 +252,16 @@ class ImportWriter:
         """Nothing more comes, so the newest transaction may have no end. Execute what came before."""
         if self.is_in_transaction:
             del self._pending[self._before_transaction :]
-            await self._execute()
+            await self._execute(self._close_batch())
 
-    async def _execute(self) -> None:
-        """Execute everything that was read."""
-        batch, self._pending, self._bytes, self._before_transaction = self._pending, [], 0, 0
-        again: dict[bytes, None] = dict.fromkeys(self._read.again)
-        for command, outcome in zip(batch, await self._carrier.carry(batch), strict=True):
+    async def _execute(self, batch: _CommandBatch) -> None:
+        again = dict.fromkeys(self._position.again)
+        for wrong in batch.wrong:
+            self._note_wrong(again, wrong, _NOT_AGAIN)
+        commands, stored = batch.commands, tuple(again)
+        if stored:
+            commands = [each._replace(position=_with_again(each.position, stored)) for each in commands]
+        for command, outcome in zip(commands, await self._carrier.carry(commands), strict=True):
             if isinstance(outcome, CommandError):
                 # A script may have missed keys that it does not name, so they cannot be copied again.
                 if is_out_of_reach(outcome) and command.args[0].upper() not in (b"MOVE", b"COPY"):
@@ -239,15 +269,13 @@ class ImportWriter:
                 self._note_wrong(again, _keys(command.args), _reason(command.args, outcome))
             elif again and (keys := _keys(command.args, read_from=again)):
                 self._note_wrong(again, keys, _NOT_AGAIN)
-        self.commands += len(batch)
-        if len(again) == len(self._read.again):
-            self._advance(self._read)
-        else:
-            self._advance(msgspec.structs.replace(self._read, again=tuple(again)))
+        self.commands += len(commands)
+        self._advance(_with_again(batch.end, tuple(again)))
+        if len(again) > len(stored):
             await self._store(self._position)
 
     def _advance(self, position: Position) -> None:
-        self._position = self._read = position
+        self._position = position
 
     async def _store(self, position: Position) -> None:
         """Only store the position."""
@@ -261,12 +289,16 @@ class ImportWriter:
             self.report.skip(loss, b"")
         self._position = msgspec.structs.replace(self._position, is_ending=True)
         await self._store(self._position)
+        if self._sleep.has_moved_any or not self._has_cleared:
+            await self._wake_all()
+        await self._carrier.finish()
+
+    async def _wake_all(self) -> None:
         keyspace = await self._carrier.keyspace()
         for number in key_counts(keyspace):
             await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
         for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", keyspace, re.MULTILINE):
             await self._scan(int(found), self._wake_fields, "COUNT", _WAKE_HASHES, "TYPE", "hash")
-        await self._carrier.finish()
 
     async def _scan(
         self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: str | int
@@ -313,6 +345,10 @@ class ImportWriter:
         return [name for name, deadline_ms in zip(names, deadlines, strict=True) if self._sleep.is_asleep(deadline_ms)]
 
 
+def _with_again(position: Position, again: tuple[bytes, ...]) -> Position:
+    return msgspec.structs.replace(position, again=again)
+
+
 def _cannot_go_on(problem: str) -> YourFault:
     return YourFault(
         f"{problem}. So the cluster has other data than the source, and the import cannot go on. Delete the data of the"
@@ -339,5 +375,5 @@ def _reason(args: list[bytes], error: CommandError) -> str:
 
 def _command_bytes(args: list[bytes]) -> int:
     """Return how many bytes a command takes in the stream. Redis always writes it in the same form."""
-    lengths = [len(arg) for arg in args]
-    return len(b"*%d\r\n" % len(args)) + sum(lengths) + sum([len(b"$%d\r\n\r\n" % length) for length in lengths])
+    headers = b"*%d\r\n" + b"$%d\r\n\r\n" * len(args)
+    return len(headers % (len(args), *map(len, args))) + sum(map(len, args))

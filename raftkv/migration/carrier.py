@@ -106,6 +106,10 @@ Outcome = Any
 """The reply to a command, an exception for an error reply, or UNANSWERED."""
 
 
+class SpansShards(YourFault):
+    """A command was not executed, because its keys are in several shards or slots."""
+
+
 class Carrier:
     """Carries commands to the cluster to which `addresses` belong. nursery: where its connections run."""
 
@@ -240,7 +244,7 @@ class Carrier:
             return [next(others) if error is None else error for error in outcomes.errors]
         if is_out_of_reach(outcomes.whole):
             if not self.layout.firsts:
-                raise YourFault(
+                raise SpansShards(
                     "the cluster has several shards, and the import has not learned them. If they are new, repeat the"
                     " command. Otherwise give the user the rule +raft.status"
                 )
@@ -259,7 +263,7 @@ class Carrier:
         """Execute a command that fits into no transaction, and then store its position."""
         database, args, name = command.database, command.args, command.args[0].upper().decode()
         if name not in ("FLUSHDB", "FUNCTION", "SCRIPT"):
-            raise YourFault(
+            raise SpansShards(
                 f"database {database} is sharded, so it cannot take the source's {name} ({refusal})."
                 " Everything before this command is imported, and nothing from it on. Make the database whole with"
                 f" `raftkv move --db {database} --to SHARD`, and repeat the import"

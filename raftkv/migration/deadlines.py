@@ -75,6 +75,10 @@ class Sleep:
         self._sleeping_days: set[int] = set()
         self._has_cut = False
 
+    @property
+    def has_moved_any(self) -> bool:
+        return bool(self._sleeping_days)
+
     def asleep(self, deadline_ms: int) -> int:
         """Return the date that a deadline has meanwhile."""
         if deadline_ms < _FAR_MS:

@@ -125,7 +125,7 @@ class Follower(ImportWriter):
             return
         self._link.applied = position.offset
         if self._wants_answer:  # somebody waits with WAIT
-            self._wants_answer = False
+            self._wants_answer = position.offset < self._read.offset  # the request may be in the next batch
             self._link.acknowledge()
         if self.behind_bytes <= 0:
             self.synced.set()

@@ -23,12 +23,14 @@ class Layout(NamedTuple):
     for_functions: a whole database of group 1, if there is one.
     streams: the databases in which groups have their streams of changes.
     homes: the databases that have been homes so far.
+    spread: the databases whose slots are in several groups.
     """
 
     firsts: Mapping[int, int] = {}
     for_functions: int = 0
     streams: tuple[int, ...] = (0,)
     homes: tuple[int, ...] = (0,)
+    spread: frozenset[int] = frozenset()
 
     def home_of(self, database: int) -> int:
         """A home stays its own home. In the transaction of another one, FLUSHDB would delete its state for good."""
@@ -54,7 +56,7 @@ def layout_of(groups: GroupList) -> Layout:
     whole = {group.number: group.databases for group in groups.values()}
     firsts = {each: databases[0] for databases in whole.values() for each in databases}
     spread = {each.db: each.db for group in groups.values() for each in group.slots}
-    return Layout(firsts | spread, min(whole.get(FIRST_GROUP, ()), default=0))
+    return Layout(firsts | spread, min(whole.get(FIRST_GROUP, ()), default=0), spread=frozenset(spread))
 
 
 def is_out_of_reach(error: CommandError) -> bool:

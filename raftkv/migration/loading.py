@@ -1,31 +1,28 @@
 """Load an RDB file into a cluster.
 
-Small keys travel in batches. A large one travels in parts, and the state of the import names it meanwhile. If the
-import is interrupted there, the next one deletes the half key first. All other keys are there whole, or not at all. So
-an interrupted import can simply be started again.
+Small keys travel in batches, each with keys of one type (`bulk.py`). A large one travels in parts, and the state of the
+import names it meanwhile. If the import is interrupted there, the next one deletes the half key first. All other keys
+are there whole, or not at all. So an interrupted import can simply be started again.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Callable, Container
-from typing import Final
+from collections.abc import Callable, Container, Iterator
+from typing import Final, NamedTuple
 
 import msgspec
 
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.errors import CommandError
 from raftkv.migration import values
-from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.migration.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BatchSender, KeyBatch
+from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
+from raftkv.migration.overlap import send_overlapped
 from raftkv.migration.own_keys import STATE, STREAM, own_keys
-from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbIndexes, RdbLibrary, Record, Unknown
+from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbIndexes, RdbLibrary, RdbScript, Unknown
 from raftkv.redis.rdb import Malformed
-from raftkv.redis.rdb.importing import DeadlineOf
-
-BATCH_COMMANDS_MAX: Final = 500
-BATCH_BYTES_MAX: Final = 512 * 1024
-"""A batch takes each member some milliseconds. Other clients wait meanwhile."""
+from raftkv.redis.rdb.importing import Arguments, DeadlineOf
 
 INDEXES: Final = (
     "definitions of search indexes, with their aliases and synonyms: create the indexes with FT.CREATE, or import from"
@@ -37,8 +34,6 @@ _NO_LOSS: Final = {EXISTS, EXPIRED, STREAM.title, STATE.title}
 """The last two are in the export of a cluster. They mean nothing to another cluster, or at another moment."""
 
 SAMPLES_MAX: Final = 3
-_EXISTS: Final = re.compile("BUSYKEY |ERR Library '.*' already exists")
-"""The errors for keys and function libraries that exist."""
 
 
 class Report(msgspec.Struct):
@@ -72,6 +67,14 @@ class Report(msgspec.Struct):
             samples.append(name)
 
 
+class _LargeKey(NamedTuple):
+    """A key that travels in parts. data: the bytes that have its value."""
+
+    data: bytes
+    key: Key
+    deadline_ms: int | None
+
+
 class Loader:
     """Loads one file.
 
@@ -96,113 +99,146 @@ class Loader:
         self._file, self._carrier, self._replace = file, carrier, replace
         self._registry = file.registry
         self._deadline_of, self._position = deadline_of, position
-        self._pending: list[ImportCommand] = []
-        self._records: list[tuple[str, bytes]] = []
-        """(type, name) for each command."""
-
-        self._bytes = 0
+        self._sender = BatchSender(carrier, position, replace=replace)
+        self._reserved_names = {STATE_KEY, carrier.stream}
+        self._open_batches: dict[tuple[str, int], KeyBatch] = {}
+        """The batches of the current database, by type and number of arguments, which determine the options."""
 
     async def load(self, on_bytes: Callable[[int], object]) -> Report:
         """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
         YourFault and NotDone."""
         told = 0
-        for record in self._file.records():
-            await self._load(record)
-            if len(self._pending) >= BATCH_COMMANDS_MAX or self._bytes >= BATCH_BYTES_MAX:
-                await self._flush()
-                on_bytes(self._file.at - told)
-                told = self._file.at
-        await self._flush()
+
+        async def send(work: KeyBatch | _LargeKey) -> None:
+            nonlocal told
+            read = self._file.at
+            await (self._send_batch(work) if isinstance(work, KeyBatch) else self._send_in_parts(work))
+            on_bytes(read - told)
+            told = read
+
+        await send_overlapped(self._read(), send)
         on_bytes(self._file.at - told)
         return self.report
 
-    async def _load(self, record: Record) -> None:
-        if isinstance(record, Key):
-            await self._load_key(record)
-        elif isinstance(record, Unknown):
+    # ---- reading
+
+    def _read(self) -> Iterator[KeyBatch | _LargeKey]:
+        database = 0
+        for record in self._file.records():
+            if isinstance(record, Key):
+                if record.database != database:
+                    yield from self._close_batches()
+                    database = record.database
+                work = self._take_key(record)
+            else:
+                work = self._take_other(record)
+            if work is not None:
+                yield work
+        yield from self._close_batches()
+
+    def _close_batches(self) -> list[KeyBatch]:
+        batches, self._open_batches = self._open_batches, {}
+        return list(batches.values())
+
+    def _take_other(self, record: RdbLibrary | RdbScript | RdbIndexes | Unknown) -> KeyBatch | None:
+        if isinstance(record, RdbLibrary):
+            options = [b"REPLACE"] if self._replace else []
+            return self._add("function library", b"", 0, [b"FUNCTION", b"LOAD", *options, record.text])
+        if isinstance(record, RdbScript):
+            return self._add("script", b"", 0, [b"SCRIPT", b"LOAD", record.text])
+        if isinstance(record, Unknown):
             lost = f"{record.title}, and all keys behind it in the file"
             self.report.skip(f"{lost}. To get them, {WITHOUT_COPY}", record.name)
-        elif isinstance(record, RdbIndexes):
-            self.report.skip(INDEXES, b"")
-        elif isinstance(record, RdbLibrary):
-            options = [b"REPLACE"] if self._replace else []
-            self._add("function library", b"", 0, [b"FUNCTION", b"LOAD", *options, record.text])
         else:
-            self._add("script", b"", 0, [b"SCRIPT", b"LOAD", record.text])
+            self.report.skip(INDEXES, b"")
+        return None
 
-    async def _load_key(self, key: Key) -> None:
+    def _take_key(self, key: Key) -> KeyBatch | _LargeKey | None:
+        """Return what has become ready to be sent. Hot."""
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
         self.report.slots.add(slot := hash_slot(key.name))
         if slot not in self._slots:
             self.report.skip("is in the slot of another master", key.name)
         elif key.value.reason:
             self.report.skip(key.value.reason, key.name)
-        elif own := own_keys(self._carrier, key.database).get(key.name):
+        elif key.name in self._reserved_names and (own := own_keys(self._carrier, key.database).get(key.name)):
             is_exported = self._type_name(key) == own.type_name and not self._position.source
             self.report.skip(own.title if is_exported else f"has the name of {own.title}", key.name)
         elif key.deadline_ms is not None and deadline_ms is None:
             self.report.skip(EXPIRED, key.name)
         else:
             try:
-                await self._load_value(*values.with_member_deadlines(self._registry, self._file.data, key), deadline_ms)
+                return self._take_value(key, deadline_ms)
             except Malformed as error:
-                number = key.value.type_number % 256
-                self.report.skip(f"value of the type {number} that raftkv cannot read: {error}", key.name)
+                self._skip_malformed(key, error)
+        return None
 
-    async def _load_value(self, data: bytes, key: Key, deadline_ms: int | None) -> None:
-        """Raises Malformed."""
-        if values.is_large(self._registry, key.value):
-            await self._flush()
-            await self._load_in_parts(data, key, deadline_ms)
-        elif args := values.whole(self._registry, data, key, deadline_ms, self._deadline_of, replace=self._replace):
-            self._add(self._type_name(key), key.name, key.database, args)
-        else:
-            self.report.skip(EXPIRED, key.name)
+    def _take_value(self, key: Key, deadline_ms: int | None) -> KeyBatch | _LargeKey | None:
+        """Raises Malformed. Hot."""
+        data = self._file.data
+        if key.member_deadlines:
+            data, key = values.with_member_deadlines(self._registry, data, key)
         if key.value.loss:
             self.report.skip(key.value.loss, key.name)
+        if values.is_large(self._registry, key.value):
+            return _LargeKey(data, key, deadline_ms)
+        if args := values.whole(self._registry, data, key, deadline_ms, self._deadline_of, replace=self._replace):
+            return self._add(self._type_name(key), key.name, key.database, args)
+        self.report.skip(EXPIRED, key.name)
+        return None
+
+    def _add(self, type_name: str, name: bytes, database: int, args: Arguments) -> KeyBatch | None:
+        """Add a command to its batch. Return the batch if it is full. Hot."""
+        kind = type_name, len(args)
+        if (batch := self._open_batches.get(kind)) is None:
+            batch = self._open_batches[kind] = KeyBatch(database, type_name, args)
+        return self._open_batches.pop(kind) if batch.add(name, args) else None
 
     def _type_name(self, key: Key) -> str:
         return self._registry.rdb_types[key.value.type_number].name
 
-    def _add(self, type_name: str, name: bytes, database: int, args: list[bytes]) -> None:
-        self._pending.append(ImportCommand(database, args, self._position))
-        self._records.append((type_name, name))
-        self._bytes += sum(map(len, args))
+    def _skip_malformed(self, key: Key, error: Malformed) -> None:
+        number = key.value.type_number % 256
+        self.report.skip(f"value of the type {number} that raftkv cannot read: {error}", key.name)
 
-    async def _flush(self) -> None:
-        batch, records = self._pending, self._records
-        self._pending, self._records, self._bytes = [], [], 0
-        outcomes = await self._carrier.carry(batch)
-        for (type_name, name), outcome in zip(records, outcomes, strict=True):
-            if outcome is None or (isinstance(outcome, CommandError) and _EXISTS.match(str(outcome))):
-                self.report.skip(EXISTS, name)
-            elif isinstance(outcome, CommandError):
-                self.report.skip(f"{type_name} that the cluster has refused: {outcome}", name)
-            else:
-                self.report.loaded[type_name] += 1
+    # ---- sending
 
-    async def _load_in_parts(self, data: bytes, key: Key, deadline_ms: int | None) -> None:
-        """Raises Malformed, and then leaves no part of the value."""
+    async def _send_batch(self, batch: KeyBatch) -> None:
+        failures = await self._sender.send(batch)
+        for name, error in failures:
+            reason = EXISTS if error is None else f"{batch.type_name} that the cluster has refused: {error}"
+            self.report.skip(reason, name)
+        if created := len(batch.commands) - len(failures):
+            self.report.loaded[batch.type_name] += created
+
+    async def _send_in_parts(self, large: _LargeKey) -> None:
+        """A value that turns out to be malformed leaves no part behind."""
+        key = large.key
         if not self._replace:
             _, exists, _ = await self._carrier.ask(("SELECT", key.database), ("EXISTS", key.name), ("SELECT", 0))
             if exists:
                 self.report.skip(EXISTS, key.name)
                 return
+        try:
+            await send_overlapped(self._batches_of_parts(*large), self._carry_parts)
+        except Malformed as error:
+            await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
+            self._skip_malformed(key, error)
+        else:
+            self.report.loaded[self._type_name(key)] += 1
+
+    def _batches_of_parts(self, data: bytes, key: Key, deadline_ms: int | None) -> Iterator[list[ImportCommand]]:
+        """Raises Malformed."""
         half = msgspec.structs.replace(self._position, half=(key.database, key.name))
         batch, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
-        try:
-            for args in values.parts(self._registry, data, key, deadline_ms, self._deadline_of):
-                batch.append(ImportCommand(key.database, args, half))
-                size += sum(map(len, args))
-                if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
-                    await self._carry_parts(batch)
-                    batch, size = [], 0
-            # The last command only tells that the key is complete.
-            await self._carry_parts([*batch, ImportCommand(key.database, [b"EXISTS", key.name], self._position)])
-        except Malformed:
-            await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
-            raise
-        self.report.loaded[self._type_name(key)] += 1
+        for args in values.parts(self._registry, data, key, deadline_ms, self._deadline_of):
+            batch.append(ImportCommand(key.database, args, half))
+            size += sum(map(len, args))
+            if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
+                yield batch
+                batch, size = [], 0
+        # The last command only tells that the key is complete.
+        yield [*batch, ImportCommand(key.database, [b"EXISTS", key.name], self._position)]
 
     async def _carry_parts(self, batch: list[ImportCommand]) -> None:
         """Raises Malformed if a command is refused."""

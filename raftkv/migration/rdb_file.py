@@ -24,13 +24,15 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple, Self, cast
 
+import msgspec
+
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import YourFault
 from raftkv.migration.registry import REGISTRY
 from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
-from raftkv.redis.rdb.fields import FieldReader
+from raftkv.redis.rdb.fields import FieldReader, string_at
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
 from raftkv.redis.types.module.rdb import module_name
 from raftkv.redis.types.registry import Registry
@@ -76,11 +78,14 @@ _MEMBER, _MEMBER_DEADLINE = b"keydb-subexpire-key", b"keydb-subexpire-when"
 _INDEXES_MODULE, _NO_INDEXES = "ft_index0", b"\x02\x00"
 """The data of this module type begin with the number of search indexes."""
 
+_SHORT_STRING_BYTES: Final = 64
+"""The first byte of a shorter string is its length."""
+
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
 
 
-class Value(NamedTuple):
+class Value(msgspec.Struct, frozen=True, gc=False):
     """Where a value is in the file.
 
     compressed: (start, end) of each compressed string in it.
@@ -98,7 +103,7 @@ class Value(NamedTuple):
     loss: str = ""
 
 
-class Key(NamedTuple):
+class Key(msgspec.Struct, frozen=True, gc=False):
     """A key with its value.
 
     deadline_ms: the date at which it expires, or None.
@@ -277,8 +282,8 @@ class RdbFile:
             elif code == _FREQUENCY:
                 self.at += 1
             elif code == _AUXILIARY:
-                name, self.at = self._string()
-                content, self.at = self._string()
+                name, self.at = string_at(data, self.at)
+                content, self.at = string_at(data, self.at)
                 if name == b"lua":
                     yield RdbScript(content)
                 elif name == b"repl-stream-db":
@@ -286,7 +291,7 @@ class RdbFile:
                 elif name in _NEWER and content == b"1":
                     self.newer = _NEWER[name]
             elif code == _FUNCTION:
-                text, self.at = self._string()
+                text, self.at = string_at(data, self.at)
                 yield RdbLibrary(text)
             elif code == _MODULE_DATA:
                 walk = ValueWalk(data, self.at)
@@ -297,7 +302,7 @@ class RdbFile:
                 walk.skip_module_fields()
                 self.at = walk.at
             elif code == _SLOT_IMPORT and self._is_of_valkey:
-                walk = ValueWalk(data, self._string()[1])
+                walk = ValueWalk(data, string_at(data, self.at)[1])
                 walk.skip_lengths(2 * walk.length())
                 self.at = walk.at
             elif code == _KEY_METADATA:
@@ -311,15 +316,16 @@ class RdbFile:
 
     def _key(self, code: int, database: int, deadline_ms: int | None) -> Key | Unknown:
         """Read the rest of a record that begins with the type of a value."""
-        name, start = self._string()
-        value = self._value(type_numbers.meant(code, self.version), start)
-        if value is None:
+        data = self.data
+        name, start = string_at(data, self.at)
+        value: Value | None
+        if code == type_numbers.STRING and (length := data[start]) < _SHORT_STRING_BYTES:  # hot, and needs no walk
+            value = Value(code, start, start + 1 + length, [], 1 + length)
+        elif (value := self._value(type_numbers.meant(code, self.version), start)) is None:
             return Unknown(name, f"value of the unknown type {code}")
-        if value.end >= self.size_bytes:
-            raise IndexError
+        next_code = data[value.end]  # raises IndexError if the value is cut off
         self.at = value.end
-        member_deadlines = self._member_deadlines() if self.data[self.at] == _AUXILIARY else None
-        return Key(database, name, deadline_ms, value, member_deadlines)
+        return Key(database, name, deadline_ms, value, self._member_deadlines() if next_code == _AUXILIARY else None)
 
     def _value(self, type_number: int, start: int) -> Value | None:
         """Find the end of the value at `start`. None: the type is not known."""
@@ -351,11 +357,6 @@ class RdbFile:
     def _take(self, count: int) -> bytes:
         self.at += count
         return self.data[self.at - count : self.at]
-
-    def _string(self) -> tuple[bytes, int]:
-        """Return the string at `at`, and where it ends."""
-        reader = FieldReader(self.data, at=self.at)
-        return reader.string(), reader.at
 
     def _damaged(self, problem: str) -> YourFault:
         return YourFault(f"{self.path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")

@@ -12,10 +12,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, cast
 
+import msgspec
+
 from raftkv.migration.rdb_file import Key, Value
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import type_numbers
-from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string
+from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string, string_at
 from raftkv.redis.rdb.importing import Arguments, DeadlineOf, LargeValue
 from raftkv.redis.rdb.payload import payload_of, read_value, with_footer
 from raftkv.redis.types.hash.expiring import DATE_MS_MAX
@@ -36,14 +38,15 @@ def with_member_deadlines(registry: Registry, data: bytes, key: Key) -> tuple[by
         return data, key
     if (type_name := registry.rdb_types[number].name) != Hash.type_name:
         loss = f"times to live of the members of a {type_name}: they never expire"
-        return data, key._replace(value=key.value._replace(loss=loss))
+        return data, msgspec.structs.replace(key, value=msgspec.structs.replace(key.value, loss=loss))
     members = cast(Hash, read_value(registry, number, FieldReader(data, at=key.value.start), Thresholds())).members
     data = encoded_length(len(members)) + b"".join(
         encoded_string(field) + encoded_string(text) + deadlines.get(field, -1).to_bytes(8, "little", signed=True)
         for field, text in members.items()
     )
     loss = CUT_DEADLINES if max(deadlines.values()) > DATE_MS_MAX else ""
-    return data, key._replace(value=Value(type_numbers.HASH_WITH_DATES, 0, len(data), [], len(data), loss=loss))
+    value = Value(type_numbers.HASH_WITH_DATES, 0, len(data), [], len(data), loss=loss)
+    return data, msgspec.structs.replace(key, value=value)
 
 
 def is_large(registry: Registry, value: Value) -> bool:
@@ -59,7 +62,7 @@ def whole(
     If the key exists and `replace` is false, the command changes nothing, and replies null or BUSYKEY.
     """
     if key.value.type_number == type_numbers.STRING:
-        args = [b"SET", key.name, FieldReader(data, at=key.value.start).string()]
+        args = [b"SET", key.name, string_at(data, key.value.start)[0]]
         if deadline_ms is not None:
             args += [b"PXAT", b"%d" % deadline_ms]
         return args if replace else [*args, b"NX"]

@@ -15,10 +15,10 @@ import trio.testing
 from raftkv.client.connection import background_tasks
 from raftkv.errors import YourFault
 from raftkv.migration.applying import AGAIN_MAX
+from raftkv.migration.bulk import BATCH_COMMANDS_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position
 from raftkv.migration.deadlines import SLEEP_MS, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
 from raftkv.migration.following import Follower
-from raftkv.migration.loading import BATCH_COMMANDS_MAX
 from raftkv.migration.newer_commands import as_known
 from raftkv.migration.source import PART_BYTES, Copy, ReplicaLink, SourceAddress, Spool, _Conversation
 from tests.migration.files import key, rdb, store
@@ -75,8 +75,8 @@ def test_deadlines_wake() -> None:
 class Followed:
     """A follower with a link that receives nothing by itself."""
 
-    def __init__(self, position: Position = START) -> None:
-        self.carrier = MachineCarrier()
+    def __init__(self, position: Position = START, carrier: MachineCarrier | None = None) -> None:
+        self.carrier = carrier or MachineCarrier()
         self.link = SimpleNamespace(
             source="the source", history="h", received=position.offset, applied=0, copy=None, acknowledged=0
         )
@@ -279,6 +279,29 @@ def test_the_source_is_answered_when_it_asks() -> None:
     assert followed.link.applied == followed.link.received
 
 
+class DistantCarrier(MachineCarrier):
+    """Replies only when the next batch has been read."""
+
+    async def carry(self, steps):
+        await trio.testing.wait_all_tasks_blocked()
+        return await super().carry(steps)
+
+
+def test_a_batch_that_was_read_ahead_learns_of_refusals() -> None:
+    followed = Followed(carrier=DistantCarrier())
+    followed.send("BF.ADD filter 1", *["INCR a"] * BATCH_COMMANDS_MAX, "COPY filter b")
+    *_, copy, last = followed.carrier.steps
+    assert (copy.position.again, last.position.again) == ((b"filter",), (b"filter", b"b"))
+    assert last.position.offset == followed.link.received
+
+
+def test_a_request_that_was_read_ahead_is_answered_after_its_batch() -> None:
+    followed, offsets = Followed(carrier=DistantCarrier()), []
+    followed.link.acknowledge = lambda: offsets.append(followed.link.applied)
+    followed.send(*["INCR a"] * (BATCH_COMMANDS_MAX + 1), "REPLCONF GETACK *")
+    assert offsets[-1] == followed.link.received
+
+
 def test_the_spool_keeps_the_order(tmp_path: Any) -> None:
     async def run() -> None:
         spool = Spool(str(tmp_path))
@@ -331,7 +354,7 @@ def test_the_cluster_may_want_tls(tmp_path: Any, monkeypatch: pytest.MonkeyPatch
         async with background_tasks() as nursery:
             await Carrier([":7001"], "", nursery).open()
 
-    monkeypatch.setattr("raftkv.migration.carrier.open_connection", connect)
+    monkeypatch.setattr("raftkv.migration.target.open_connection", connect)
     monkeypatch.setenv("RAFTKV_TLS_CLIENTS", "required")
     monkeypatch.setenv("RAFTKV_TLS_CA_CERT_FILE", CertificateAuthority(tmp_path).ca_file)
     with pytest.raises(YourFault, match="enough"):

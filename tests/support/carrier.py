@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import trio
 
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import OK, Error
 from raftkv.errors import CommandError
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.layout import Layout
@@ -23,10 +23,12 @@ class MachineCarrier:
         self.client = MachineClient()
         self.steps: list[ImportCommand] = []
         self.stream, self.layout = b"", Layout()
+        self.settings = {b"script-steps-max": b"0"}
 
     async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:
         self.steps += steps
-        return [self.call(step.database, *step.args) for step in steps]
+        replies = [self.call(step.database, *step.args) for step in steps]
+        return [b"OK" if reply == OK else reply for reply in replies]
 
     async def finish(self) -> None:
         self.steps.clear()
@@ -37,6 +39,8 @@ class MachineCarrier:
             if command[0] == "SELECT":
                 database = command[1]
                 replies.append(None)
+            elif command[0] == "CONFIG":
+                replies.append(self.settings)
             else:
                 replies.append(self.call(database, *command))
         return replies

@@ -89,6 +89,15 @@ def encoded_length(length: int) -> bytes:
     return bytes((_LENGTH64,)) + length.to_bytes(8, "big")
 
 
+def string_at(data: bytes, at: int) -> tuple[bytes, int]:
+    """Return the string at `at`, and where it ends. Raises Malformed, or IndexError if `at` is behind the data. Hot."""
+    head = data[at]
+    if head < 1 << 6 and len(text := data[at + 1 : (end := at + 1 + head)]) == head:
+        return text, end
+    reader = FieldReader(data, at=at)
+    return reader.string(), reader.at
+
+
 M = TypeVar("M")
 Unpack = Callable[[bytes, float], list[M]]
 """(packed members, how many there may be) -> the members. Raises Malformed."""
