@@ -16,10 +16,9 @@ from raftkv.wording import as_ranges
 
 
 def show_groups(at: str, password: str, *, as_json: bool = False) -> None:
-    admin = AdminClient(full_address(at), password)
-    reply = admin.call("RAFT.GROUP", "LIST")
+    reply = AdminClient(full_address(at), password).call("RAFT.GROUP", "LIST")
     groups = read_group_list(reply)
-    health = survey(admin).health
+    health = survey([full_address(at)], password).health
     if as_json:
         loads = {number: msgspec.to_builtins(group.load) for number, group in health.groups.items()}
         return print_json([{**each, "load": loads.get(each["group"])} for each in reply])

@@ -19,7 +19,6 @@ from raftkv.archive.moments import described
 from raftkv.cli.options import explained, full_address
 from raftkv.cli.survey import survey
 from raftkv.cli.tables import Cell, print_line, print_table
-from raftkv.client.admin import AdminClient
 from raftkv.client.protocol import Unreachable
 from raftkv.client.status import (
     Answers,
@@ -50,8 +49,7 @@ def show_status(
     addresses: Sequence[str], password: str, timeout_s: float, *, as_json: bool = False, check: bool = False
 ) -> int:
     """Print the state of all members, and return the exit code."""
-    given = [full_address(address) for address in addresses]
-    answers, health = survey(AdminClient.for_given(given, password), given, timeout_s)
+    answers, health = survey([full_address(address) for address in addresses], password, timeout_s)
     if as_json:
         print_json({address: _as_json(answer, health) for address, answer in answers.items()})
     else:

@@ -27,8 +27,13 @@ class Survey(NamedTuple):
     health: ClusterHealth
 
 
-def survey(admin: AdminClient, addresses: Sequence[str] = (), timeout_s: float = REACH_S) -> Survey:
-    """`addresses`: where to begin. By default, at the address of `admin`."""
+def survey(given: Sequence[str], password: str, timeout_s: float = REACH_S) -> Survey:
+    """Begin at addresses that the user has given."""
+    return survey_with(AdminClient.for_given(given, password), given, timeout_s)
+
+
+def survey_with(admin: AdminClient, addresses: Sequence[str] = (), timeout_s: float = REACH_S) -> Survey:
+    """Begin at `addresses`, or else at that of `admin`, which can afterwards reach each member that was found."""
     reports: list[MemberReport] = []
 
     def ask(connection: BlockingConnection, status: MemberStatus) -> None:

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 
 from raftkv.cli.status import print_json
-from raftkv.cli.survey import survey
+from raftkv.cli.survey import survey_with
 from raftkv.cli.tables import print_line, print_table, spinner, warn
 from raftkv.client.admin import REACH_S, AdminClient
 from raftkv.client.status import MemberStatus
@@ -33,7 +33,7 @@ def show_top_keys(at: str, password: str, seconds: int, count: int, *, as_json: 
 
 def _sample(at: str, password: str, seconds: int, count: int) -> ClusterKeys:
     admin = AdminClient(at, password)
-    answers, health = survey(admin)
+    answers, health = survey_with(admin)
     if isinstance(first := answers[at], RaftkvError):
         raise first
     addresses = {each.id: address for address, each in answers.items() if isinstance(each, MemberStatus)}

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftkv.cli.options import explained, full_address
 from raftkv.cli.recover import ask
-from raftkv.cli.survey import survey
+from raftkv.cli.survey import survey_with
 from raftkv.cli.tables import print_line, spinner
 from raftkv.client.admin import PATIENCE_S, RETRY_S, AdminClient
 from raftkv.client.identity import FROM_OUTSIDE
@@ -19,7 +19,7 @@ WARNING: Final = "Afterwards, no member can be rolled back to software without t
 
 def finalize(at: str, password: str, *, yes: bool, force: bool) -> None:
     admin = AdminClient(full_address(at), password)
-    answers, health = survey(admin)
+    answers, health = survey_with(admin)
     if isinstance(error := answers[admin.address], RaftkvError):
         raise NotDone(f"nothing was changed: {explained(error)}")
     upgrade = health.upgrade
@@ -66,7 +66,7 @@ def _check_members(health: ClusterHealth, pending: list[str], *, force: bool) ->
 def _wait_until_active(admin: AdminClient, addresses: list[str]) -> None:
     """A member that is down follows when it returns."""
     deadline_s = admin.clock.now_s() + PATIENCE_S
-    while behind := _members_behind(survey(admin, addresses).health):
+    while behind := _members_behind(survey_with(admin, addresses).health):
         if admin.clock.now_s() > deadline_s:
             raise OutcomeUnknown(
                 f"the upgrade is finalized, but member {behind[0]} has not activated it yet. It follows automatically"

@@ -15,6 +15,8 @@ from raftkv.client.admin import AdminClient
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.runtime.joining import Learned, status_of
+from raftkv.settings import Settings
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 from tests.support.archives import flags, raftkv, values_in, wait_archived
@@ -235,6 +237,16 @@ def test_a_member_joins_the_cluster_at_the_given_address(tmp_path, member_id):
         both.right.groups[1].members[3] = joiner
         joiner.start()
         wait_until("it votes in the right cluster", lambda: len(given.status()["voters"]) == 3)
+
+
+@pytest.mark.long
+def test_a_joining_member_checks_the_addresses_that_it_learns(tmp_path):
+    with ForwardedCluster(tmp_path, (1,)) as both:
+        right, twin = (f"127.0.0.1:{each.members[1].port}" for each in (both.right, both.twin))
+        named_by = AdminClient(right).status()
+        assert trio.run(status_of, Settings(), Learned(right, named_by), None).history == named_by.history
+        with pytest.raises(identity.WrongCluster, match="another history"):
+            trio.run(status_of, Settings(), Learned(twin, named_by), None)
 
 
 def move_data_through(member, files):
