@@ -4,27 +4,24 @@ for itself. It also needs its own exactly-once session, because a number that st
 
 from __future__ import annotations
 
-import ssl
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Any
 
 import trio
 
-from raftkv.client.connection import Connection, background_tasks, open_connection
-from raftkv.client.protocol import Command, Unreachable
+from raftkv.client.connection import Connection, background_tasks
+from raftkv.client.dialler import ClientDialler
+from raftkv.client.protocol import Command, NotSent
 from raftkv.client.session import OnceSession
 
 
 class DedicatedConnection:
-    """Serves one call at a time, and reconnects as needed. `log_in` opens a connection to an address."""
+    """Serves one call at a time, and reconnects as needed."""
 
-    def __init__(
-        self, log_in: Callable[[str], Awaitable[Connection]], tls: ssl.SSLContext | None, silence_ms_max: int
-    ) -> None:
+    def __init__(self, dialler: ClientDialler, silence_ms_max: int) -> None:
         self.session: OnceSession | None = None
-        self._log_in = log_in
-        self._tls = tls
+        self._dialler = dialler
+        self._dial = trio.CancelScope()
         self._silence_ms_max = silence_ms_max
         self._connection: Connection | None = None
 
@@ -45,35 +42,35 @@ class DedicatedConnection:
                 self.close("its call has ended")
 
     def abandon(self, address: str, reason: str) -> None:
-        """Call `Connection.abandon` if the connection goes to `address`."""
+        """Call `Connection.abandon` if the connection goes to `address`. A dial may be waiting for that member, too."""
+        self._dial.cancel()
         if self._connection is not None and self._connection.address == address:
             self._connection.abandon(reason)
 
     def close(self, reason: str) -> None:
+        self._dial.cancel()
         if self._connection is not None:
             self._connection.close(reason)
 
     async def _connect(self, address: str) -> Connection:
-        if self._connection is None or self._connection.is_closed or self._connection.address != address:
-            self.close("is not used any more")
-            self._connection = await self._log_in(address)
+        if self._connection is not None and not self._connection.is_closed and self._connection.address == address:
+            return self._connection
+        self.close("is not used any more")
+        with trio.CancelScope() as self._dial:
+            self._connection, _ = await self._dialler.open(address)
             self._connection.allow_silence()
-        return self._connection
+            return self._connection
+        raise NotSent(address, "the client has left this member while it was connecting")
 
     async def _watch(self, connection: Connection) -> None:
-        """Close the connection if its member hangs or is cut off."""
+        """Close the connection if its member hangs or is cut off. If its process is gone, TCP reports that."""
         silence_s = self._silence_ms_max / 1000
         while not connection.is_closed:
             await trio.sleep(silence_s)
-            with trio.move_on_after(silence_s) as patience:
-                await self._ping(connection.address)
-            if patience.cancelled_caught:
+            try:
+                with trio.fail_after(silence_s):
+                    await self._dialler.probe(connection.address)
+            except trio.TooSlowError:
                 connection.close(f"did not answer a PING for {silence_s:g} s")
-
-    async def _ping(self, address: str) -> None:
-        """Wait for any reaction, even a refusal. If the member's process is gone, TCP reports that."""
-        with suppress(Unreachable):
-            probe = await open_connection(address, tls=self._tls, silence_ms_max=2 * self._silence_ms_max, calls_max=1)
-            async with background_tasks() as nursery:
-                nursery.start_soon(probe.run)
-                await probe.ask([("PING",)])
+            except NotSent as error:
+                connection.close(error.reason)

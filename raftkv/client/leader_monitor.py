@@ -12,9 +12,11 @@ from contextlib import ExitStack, suppress
 import trio
 
 from raftkv.client.connection import background_tasks
-from raftkv.client.pool import ConnectionPool, MemberEndpoint, ask_status
+from raftkv.client.dialler import ClientDialler
+from raftkv.client.identity import is_other_cluster
+from raftkv.client.pool import ConnectionPool, MemberEndpoint
 from raftkv.client.status import MemberStatus
-from raftkv.errors import CommandError, NotDone, OutcomeUnknown, ProtocolError
+from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 
 OVERDUE_S = 0.5
 """A call or a check is overdue after this time. It is also the interval at which other members are asked."""
@@ -26,8 +28,9 @@ CHECK_INTERVAL_S = 1.0
 class LeaderMonitor:
     """Its task runs only while there are calls, so an idle client sends nothing."""
 
-    def __init__(self, pool: ConnectionPool, nursery: trio.Nursery) -> None:
+    def __init__(self, pool: ConnectionPool, dialler: ClientDialler, nursery: trio.Nursery) -> None:
         self._pool = pool
+        self._dialler = dialler
         self._nursery = nursery
         self._is_running = False
         self._began_s: dict[Hashable, float] = {}
@@ -70,7 +73,7 @@ class LeaderMonitor:
         async with background_tasks() as nursery:
             nursery.start_soon(self._ask_own_member, nursery.cancel_scope)
             await trio.sleep(OVERDUE_S)
-            for address in self._pool.addresses:
+            for address in self._dialler.addresses:
                 if address != endpoint.address or not endpoint.is_leader_address:
                     nursery.start_soon(self._ask_at, address, nursery.cancel_scope)
             await trio.sleep(CHECK_INTERVAL_S)
@@ -82,9 +85,10 @@ class LeaderMonitor:
         """End the check once the member knows a leader. PING would not do, because a partitioned member answers it."""
         while True:
             try:
-                if (await ask_status(await self._pool.connection())).leader is not None:
+                status = await self._dialler.ask_status(await self._pool.connection())
+                if status is None or status.leader is not None:
                     break
-            except (CommandError, ProtocolError):
+            except CommandError:
                 break  # the other members would refuse this client, too
             except (NotDone, OutcomeUnknown):
                 pass
@@ -95,28 +99,36 @@ class LeaderMonitor:
         with suppress(CommandError):  # the login is refused
             while True:
                 next_s = trio.current_time() + OVERDUE_S
-                with suppress(NotDone, OutcomeUnknown, ProtocolError):
+                with suppress(NotDone, OutcomeUnknown):
                     await self._ask_on_new_connection(address, check)
                 await trio.sleep_until(next_s)
 
     async def _ask_on_new_connection(self, address: str, check: trio.CancelScope) -> None:
         """If the member at `address` knows a newer leader, hand this connection to the pool, and end the check."""
-        connection = await self._pool.open(address)
+        connection, status = await self._dialler.open(address)
         with ExitStack() as cleanup:
             cleanup.callback(connection.close, "is not used any more")
             while True:
-                status = await ask_status(connection)
                 endpoint = self._pool.endpoint
-                if endpoint is None or check.cancel_called or self._pool.is_closed:
+                if status is None or endpoint is None or check.cancel_called or self._pool.is_closed:
                     return
-                if is_replaced(endpoint, status):
+                if self._should_leave(endpoint, address, status):
                     break
                 if address == endpoint.address:  # a proxy may give the next connection to another member
                     return
                 await trio.sleep(OVERDUE_S)
+                status = await self._dialler.ask_status(connection)
             cleanup.pop_all()
         self._pool.fail_over(connection, status)
         check.cancel()
+
+    def _should_leave(self, endpoint: MemberEndpoint, address: str, status: MemberStatus) -> bool:
+        # One direction would also hold if the endpoint had no data yet when it sent its status.
+        if is_other_cluster(endpoint.status, status) and is_other_cluster(status, endpoint.status):
+            # The terms of a restored cluster say nothing, and one given address does not overrule another.
+            is_overruled = address == endpoint.address or not self._dialler.is_given(endpoint.address)
+            return is_overruled and status.leader is not None
+        return is_replaced(endpoint, status)
 
 
 def is_replaced(endpoint: MemberEndpoint, status: MemberStatus) -> bool:

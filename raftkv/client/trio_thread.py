@@ -4,6 +4,9 @@ The thread enters the same async context manager as a trio program does, and run
 results and cancellations cross between the threads. `asyncio_bridge.py` awaits them, and `blocking_on` blocks.
 
 The thread does not exist in a forked child, and stops when the interpreter exits. Nothing may wait for it then.
+
+A signal handler can raise between any two lines of the main thread, and so leave the lock of a `Future` held for ever.
+So a blocking caller waits on a `SimpleQueue`, and reads a future only when the trio thread has finished with it.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from queue import Empty, SimpleQueue
 from typing import Any, Final, Generic, TypeVar
 
 import trio
@@ -27,6 +31,9 @@ Result = TypeVar("Result")
 LAST_CALLS_S_MAX: Final = 1.0
 """How long pending calls may take to fail with their own errors once the resource is closed."""
 
+CANCEL_S_MAX: Final = 0.1
+"""How long an interrupted caller waits for its call to end."""
+
 
 class ThreadCall(Generic[Result]):
     """A call that another thread makes in a `TrioThread`."""
@@ -37,14 +44,16 @@ class ThreadCall(Generic[Result]):
         self._function = function
 
     async def run(self) -> None:
-        try:
-            with self.scope:
-                self.future.set_result(await self._function())
-        except Exception as error:
-            self.future.set_exception(error)
-        finally:
-            if not self.future.done():
+        with self.scope:
+            try:
+                result = await self._function()
+            except Exception as error:
+                self.future.set_exception(error)
+            except BaseException:
                 self.future.set_exception(OutcomeUnknown("closed during the call; a write may have been carried out"))
+                raise
+            else:
+                self.future.set_result(result)
 
 
 class TrioThread(threading.Thread, Generic[T]):
@@ -84,6 +93,30 @@ class TrioThread(threading.Thread, Generic[T]):
     def can_run(self) -> bool:
         return not self.is_inherited and not sys.is_finalizing()
 
+    def open(self) -> None:
+        """Start the thread, and block until the resource is open. Raises what the resource raises."""
+        entered = _queue_of(self.entered)
+        try:
+            self.start()
+            entered.get()
+        except BaseException:
+            self.cancel()
+            self.close()
+            raise
+        if not hasattr(self, "value"):
+            self.close()
+
+    def close(self, error: BaseException | None = None) -> None:
+        """Block until the resource is closed, and raise what it has raised. `error` has ended the caller's block."""
+        if isinstance(error, KeyboardInterrupt):
+            self.cancel()
+        self.leave()
+        if self.can_run:
+            if self.is_alive():
+                self.join()
+            if self.ended.done():  # not after an interrupted start
+                self.ended.result()
+
     def leave(self) -> None:
         """Close the resource, as at the end of an `async with` block."""
         self.is_left = True
@@ -114,14 +147,18 @@ class TrioThread(threading.Thread, Generic[T]):
         self._soon(call.scope.cancel)
 
     def call(self, function: Callable[[], Awaitable[Result]]) -> Result:
-        """Block until a call has ended. Ctrl-C cancels it."""
+        """Block until a call has ended. The exception of a signal, such as Ctrl-C, cancels it."""
         call = self.prepare(function)
+        ended = _queue_of(call.future)
         try:
             self.submit([call])
-            return call.future.result()
-        finally:
-            if not call.future.done():
-                self.cancel_call(call)
+            ended.get()
+        except BaseException:
+            self.cancel_call(call)
+            with suppress(Empty):  # the caller's next write must find this one cancelled
+                ended.get(timeout=CANCEL_S_MAX)
+            raise
+        return call.future.result()
 
     def _refuse(self, calls: Sequence[ThreadCall[Any]]) -> None:
         for call in calls:
@@ -187,6 +224,13 @@ class TrioThread(threading.Thread, Generic[T]):
                 await left.wait()
 
 
+def _queue_of(future: Future[T]) -> SimpleQueue[Future[T]]:
+    """Return a queue that gets the future when it is done."""
+    queue: SimpleQueue[Future[T]] = SimpleQueue()
+    future.add_done_callback(queue.put)
+    return queue
+
+
 def _refuse_monkey_patching() -> None:
     """trio needs the real `select`, and would block all other greenlets of its thread."""
     gevent = sys.modules.get("gevent.monkey")
@@ -207,15 +251,10 @@ def current_trio_thread() -> TrioThread[Any] | None:
 @contextmanager
 def blocking_on(thread: TrioThread[T]) -> Iterator[T]:
     """Run `thread` for the duration of a `with` block. Raises what its resource raises."""
+    thread.open()
     try:
-        thread.start()
-        if thread.entered.result():
-            yield thread.value
-    except KeyboardInterrupt:
-        thread.cancel()
+        yield thread.value
+    except BaseException as error:
+        thread.close(error)
         raise
-    finally:
-        thread.leave()
-        if thread.can_run and thread.ident is not None:  # Ctrl-C may come before the start
-            thread.join()
-            thread.ended.result()
+    thread.close()

@@ -131,6 +131,7 @@ class FakeCluster:
         self.members: list[FakeMember] = []
         self.leader: FakeMember | None = None
         self.term = 1
+        self.history = b"ours"
 
     def elect(self, member: FakeMember) -> None:
         self.leader = member
@@ -147,7 +148,8 @@ class FakeCluster:
         ]
         ids = {each: number for number, each in enumerate(self.members, 1)}
         raft = {b"id": ids[member], b"term": self.term, b"leader": ids.get(self.leader)}
-        return {b"peers": peers, b"leader_address": leader} | raft | member.status
+        identity = {b"cluster_id": b"same", b"history": self.history}
+        return {b"peers": peers, b"leader_address": leader} | identity | raft | member.status
 
     async def start(self, nursery: trio.Nursery, count: int = 1) -> None:
         for _ in range(count):

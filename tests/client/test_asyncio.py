@@ -1,34 +1,18 @@
 """The client under asyncio, against scripted members that run in a trio thread."""
 
 import asyncio
-import contextlib
 import threading
 
 import pytest
 import trio
 
 import raftkv
-from raftkv.client import pool as pool_module
-from raftkv.client.connection import background_tasks
-from raftkv.client.trio_thread import TrioThread, blocking_on
+from raftkv.client import dialler
 from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.replies import Error
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
-from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
+from tests.client.fake import CLOSE, SILENCE, in_turn
 from tests.support.under_asyncio import under_asyncio, until
-
-
-@pytest.fixture
-def member():
-    @contextlib.asynccontextmanager
-    async def serving():
-        async with background_tasks() as nursery:
-            cluster = FakeCluster()
-            await cluster.start(nursery)
-            yield cluster.members[0]
-
-    with blocking_on(TrioThread(serving(), "fake", NotDone)) as member:
-        yield member
 
 
 @under_asyncio
@@ -120,21 +104,22 @@ async def test_repeated_cancellation_leaves_no_thread(member, steps):
 
 async def test_a_call_that_is_connecting_while_the_client_closes_is_not_done(member, monkeypatch):
     connected, closed = trio.Event(), trio.Event()
-    open_connection = pool_module.open_connection
+    open_connection = dialler.open_connection
 
     async def open_slowly(*arguments, **options):
         connection = await open_connection(*arguments, **options)
         connected.set()
-        await closed.wait()
+        with trio.CancelScope(shield=True):
+            await closed.wait()
         return connection
 
     async def call(client):
         with pytest.raises(NotDone):
             await client.call("INCR", "a")
 
-    monkeypatch.setattr(pool_module, "open_connection", open_slowly)
-    async with trio.open_nursery() as nursery:
-        async with raftkv.connect([member.address]) as client:
-            nursery.start_soon(call, client)
-            await connected.wait()
+    monkeypatch.setattr(dialler, "open_connection", open_slowly)
+    async with trio.open_nursery() as nursery, raftkv.connect([member.address]) as client:
+        nursery.start_soon(call, client)
+        await connected.wait()
+        await client.close()
         closed.set()

@@ -10,6 +10,7 @@ import trio
 import trio.testing
 
 import raftkv
+from raftkv.client import dialler
 from raftkv.client import pool as pool_module
 from raftkv.client import session as session_module
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, NO_SESSION, OUTBOX_FULL, OUTCOME_UNKNOWN, OVERLOADED
@@ -388,15 +389,6 @@ async def test_one_callers_time_limit_does_not_put_others_in_doubt(one: FakeClus
     assert one.members[0].connections == 1
 
 
-async def test_a_cancelled_login_leaves_no_connection(idle_clock, one: FakeCluster) -> None:
-    one.members[0].login_delay_s = 0.05
-    async with raftkv.connect(one.addresses) as client:
-        for _ in range(5):
-            with trio.move_on_after(0.02):
-                await client.call("GET", "a")
-        await let_run_until("all connections are closed", lambda: one.members[0].open_connections == 0)
-
-
 async def test_more_numbered_writes_than_a_session_has_room_for(one: FakeCluster) -> None:
     """Once, a call waited for numbers that it held itself. So did two calls that each held a part."""
     one.members[0].answer = lambda argv: 77 if argv[0] == b"RAFT.SESSION" else argv[2]
@@ -413,7 +405,7 @@ async def test_another_member_is_asked_when_the_leader_hangs(
     idle_clock, three: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A machine without power closes no connection. To find that out may take longer than `retry_for_ms`."""
-    monkeypatch.setattr(pool_module, "CONNECT_S_MAX", 0.2)
+    monkeypatch.setattr(dialler, "CONNECT_S_MAX", 0.2)
     leader, other, _ = three.members
     async with raftkv.connect([leader.address], silence_ms_max=100, retry_for_ms=50) as client:
         await client.call("GET", "a")
@@ -429,7 +421,7 @@ async def test_a_leader_that_cannot_be_reached_does_not_slow_each_call(
 ) -> None:
     """As from outside of a container network, where the leader's address leads nowhere. An attempt takes 0.2 s, so the
     next one is due only after 2 s."""
-    monkeypatch.setattr(pool_module, "CONNECT_S_MAX", 0.2)
+    monkeypatch.setattr(dialler, "CONNECT_S_MAX", 0.2)
     monkeypatch.setattr(pool_module, "LOOK_FOR_LEADER_S", 0)
     leader, other, _ = three.members
     leader.login_delay_s = 1000

@@ -12,7 +12,7 @@ import trio.testing
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.client.connection import Connection
+from raftkv.client.connection import Connection, background_tasks, open_connection
 from raftkv.client.protocol import Lost, NotSent
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply
 from raftkv.errors import CommandError
@@ -37,7 +37,7 @@ class FakeStream:
     """Takes requests, and answers as many bytes at a time as a test says."""
 
     def __init__(self, cuts: list[int], answers_at_most: int) -> None:
-        self.socket = SimpleNamespace(close=self._on_close)
+        self.socket = SimpleNamespace(close=self._on_close, setsockopt=lambda *_: None)
         self._parser = hiredis.Reader()
         self._due = bytearray()
         self._cuts = cuts
@@ -162,3 +162,29 @@ async def _send_large_value() -> None:
 def test_a_member_is_not_silent_while_it_takes_a_large_value() -> None:
     """Once, the time limit for the reply began before the command was sent."""
     trio.run(_send_large_value, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+async def test_a_connection_with_an_unanswered_call_is_reset(nursery):
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
+    connection = await open_connection(address, silence_ms_max=60_000, calls_max=1)
+    nursery.start_soon(connection.run)
+    async with listener, await listener.accept() as member:
+        async with background_tasks() as callers:
+            callers.start_soon(connection.ask, [("INCR", "a")])
+            await member.receive_some()
+        connection.close("is not used any more")
+        with pytest.raises(trio.BrokenResourceError):
+            await member.receive_some()
+
+
+async def test_an_error_beside_a_cancellation_is_not_raised_in_a_group():
+    async def fail():
+        with trio.CancelScope() as caller:
+            async with background_tasks() as nursery:
+                nursery.start_soon(trio.sleep_forever)
+                caller.cancel()
+                raise Lost("a:1", "closed the connection", [])
+
+    with pytest.raises(Lost):
+        await fail()

@@ -70,6 +70,17 @@ with raftkv.connect_sync(addresses, exactly_once=True) as client:
     assert client.call("INCR", "n") == 3, "the child has used a session of its own"
 """
 
+CHILDREN_OF_A_KEPT_CLIENT = """
+client = raftkv.connect_sync(addresses, exactly_once=True)
+for count, child_calls in enumerate([True, True, False], 1):  # the first fork precedes the first call
+    if os.fork() == 0:
+        assert not child_calls or client.call("INCR", "children") == count
+        client.close()
+        sys.exit()
+    assert os.wait()[1] == 0
+    assert client.call("INCR", "parent") == count
+"""
+
 ASYNC_CHILD_IS_REFUSED = """
 def in_child(client):
     [error] = asyncio.run(client.call_many([["PING"]]))
@@ -107,6 +118,7 @@ PROGRAMS = {
     "exit with an open cluster": EXIT_WITH_OPEN_CLUSTER,
     "asyncio ends with open clients": ASYNCIO_ENDS_WITH_OPEN_CLIENTS,
     "a child reconnects": CHILD_RECONNECTS,
+    "children of a kept client": CHILDREN_OF_A_KEPT_CLIENT,
     "an async child is refused": ASYNC_CHILD_IS_REFUSED,
     "a child keeps nothing of a member": CHILD_KEEPS_NOTHING_OF_A_MEMBER,
 }

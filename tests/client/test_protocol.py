@@ -129,3 +129,11 @@ def test_a_member_that_is_killed_in_the_middle_of_its_reply_leaves_the_outcome_u
         pytest.raises(OutcomeUnknown, match="closed the connection"),
     ):
         connection.call("SET", "a", "1")
+
+
+def test_a_write_that_has_moved_is_not_also_sent_to_the_old_leader():
+    protocol = ClientProtocol("old:1", as_text=False)
+    write = protocol.send([("INCR", "a")], is_repeatable=False)
+    protocol.abandon("is replaced")
+    assert isinstance(write.failure, NotSent)
+    assert protocol.take_output() == b""

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 import raftkv
-from raftkv.client import pool as pool_module
+from raftkv.client import dialler
 from raftkv.net import dialling
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime import joining
@@ -96,7 +96,7 @@ async def test_members_connect(tmp_path: Path) -> None:
 
 @pytest.mark.long
 async def test_a_client_connects_and_a_member_joins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pool_module, "CONNECT_S_MAX", LIMIT_S)
+    monkeypatch.setattr(dialler, "CONNECT_S_MAX", LIMIT_S)
     monkeypatch.setattr(joining, "ANSWER_S_MAX", LIMIT_S)
     ports = free_ports(2)
     async with raftkv.open_server(data=tmp_path / "1", peer_port=ports[0]) as one:
