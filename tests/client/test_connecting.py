@@ -106,13 +106,13 @@ async def test_a_restarted_proxy_is_used_before_the_other_dials_time_out(idle_cl
             assert await client.call(*GET) == 2
 
 
-@pytest.mark.parametrize("redirects", [False, True])
-async def test_a_slow_leader_is_found(idle_clock, members, redirects):
+@pytest.mark.parametrize(("redirects", "exactly_once"), [(False, False), (True, False), (True, True)])
+async def test_a_slow_leader_is_found(idle_clock, members, redirects, exactly_once):
     leader, follower, _ = members
     leader.login_delay_s = 1.5
     if redirects:
         follower.answer = in_turn(Error(f"MOVED 1 {leader.address}"))
-    async with raftkv.connect([follower.address], retry_for_ms=0) as client:
+    async with raftkv.connect([follower.address], retry_for_ms=0, exactly_once=exactly_once) as client:
         assert await client.call(*INCR) == (1 if redirects else 2)
         await trio.sleep(1.5)
         assert (await client.call(*INCR), client.leader) == (1, leader.address)
