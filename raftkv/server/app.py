@@ -45,6 +45,7 @@ from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.server.settings_reloading import reload
 from raftkv.server.supervisor import NORMAL
 from raftkv.settings import Settings
+from raftkv.storage.files import permission_advice
 
 SWITCH_INTERVAL_S = 0.0005
 """How long the event loop may keep the interpreter lock while the disk thread is back from a sync and needs the lock.
@@ -134,10 +135,10 @@ def _exit_code(error: ConfigError | Fatal | OSError, log: Any) -> int:
         return 2
     reason = str(error)
     if isinstance(error, OSError) and error.filename:
-        reason = (
-            f"{error.filename} cannot be used: {error.strerror}. What to do: choose another directory (node.data_dir),"
-            " or let the user of this process write there"
-        )
+        to_do = "choose another directory (node.data_dir), or let the user of this process write there"
+        if isinstance(error, PermissionError):
+            to_do = permission_advice(str(error.filename)) or to_do
+        reason = f"{error.filename} cannot be used: {error.strerror}. What to do: {to_do}"
     log.critical("stopped", family=type(error).__name__, reason=reason)
     return 3
 

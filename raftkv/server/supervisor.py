@@ -54,7 +54,7 @@ from raftkv.server.planning import auto_plan
 from raftkv.server.subclass_warnings import subclass_warnings
 from raftkv.settings import FIRST_GROUP, SupervisionSettings
 from raftkv.storage.directory import DirectoryLock
-from raftkv.storage.files import Files
+from raftkv.storage.files import Files, storage_failed
 from raftkv.web.loading import health_checks
 
 NORMAL: Final = "normal"
@@ -175,10 +175,14 @@ class Supervisor:
         plan = self._plan
         with ExitStack() as stack:
             if plan.waits and (plan.is_auto or plan.settings.cluster.group != FIRST_GROUP):
-                Files().make_directory(plan.settings.node.data_dir)
-                lock = DirectoryLock(Files(), plan.settings.node.data_dir)
-                stack.callback(lock.release)
-                lock.write_process_id(dsync=False)
+                data_dir = plan.settings.node.data_dir
+                try:
+                    Files().make_directory(data_dir)
+                    lock = DirectoryLock(Files(), data_dir)
+                    stack.callback(lock.release)
+                    lock.write_process_id(dsync=False)
+                except OSError as error:
+                    raise storage_failed(str(error.filename or data_dir), 0, "locking the directory", error) from error
             yield
 
     async def _wait_while_held(self) -> None:
