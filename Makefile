@@ -79,7 +79,7 @@ PLATFORMS ?= linux/amd64,linux/arm64
 .PHONY: help env compiler programs programs-long run quick test test-standalone smoke test-long test-timed test-pure \
 	test-deep test-monitoring test-full-disks test-kubernetes faults fuzz coverage applications differential hostile \
 	hostile-long sanitize try-pythons try-lowest lint verify fix docs package wheels image chart check-tag push bench sim \
-	sim-long clean test-desktop test-hypothesis constraints
+	sim-long clean test-desktop test-hypothesis constraints test-containers
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
@@ -177,6 +177,14 @@ test-kubernetes: programs env ## as root: start a Kubernetes without Docker, and
 		for commit in $$commits; do tests/kubernetes/lab image $$commit raftkv:$$commit || exit; done && \
 		tests/kubernetes/lab run "$(VENV)/bin/python" -m tests.kubernetes $(ARGS)
 
+# DOCKER=podman chooses the lab even if a Docker engine runs.
+test-containers: override VENV := $(VENV)-containers
+test-containers: programs ## build both images, and run them and the manual's Compose files; needs Docker, or root and Podman
+	@$(CACHED) .ci/make-env "$(PYTHON)" "$(VENV)" dev tests/containers/requirements.txt
+	@if [ "$(DOCKER)" != docker ] || ! docker info >/dev/null 2>&1; then \
+		$(PROVIDE) compose && tests/containers/lab prepare && set -- tests/containers/lab run || exit; \
+	fi; "$$@" $(PYTEST) tests/containers $(ARGS)
+
 # A failed test must not hide the report.
 coverage: programs env ## run all tests, or some, and list the lines and branches of raftkv that no test reaches
 	@$(COVERAGE) erase
@@ -264,8 +272,9 @@ wheels: ## make portable wheels in dist/wheels/ with cibuildwheel; on Linux, thi
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check cibuildwheel==4.4.0
 	@"$(VENV)/bin/python" -m cibuildwheel --output-dir "$(DIST)/wheels" $(ARGS)
 
-image: ## build the container image: make image IMAGE=registry.example.com/raftkv
+image: ## build both container images: make image IMAGE=registry.example.com/raftkv
 	$(DOCKER) build --tag "$(IMAGE):$(VERSION)" --file deploy/Dockerfile .
+	$(DOCKER) build --tag "$(IMAGE):$(VERSION)-redis" --target redis --file deploy/Dockerfile .
 
 chart: ## package the Helm chart in dist/chart/
 	@$(PROVIDE) helm
@@ -274,10 +283,12 @@ chart: ## package the Helm chart in dist/chart/
 check-tag:
 	@[ "$$TAG" = "v$(VERSION)" ] || { echo "error: the tag of this version must be v$(VERSION), not '$$TAG'" >&2; exit 1; }
 
-push: ## build and publish the image and the chart: make push REGISTRY=registry.example.com/team
+push: ## build and publish both images and the chart: make push REGISTRY=registry.example.com/team
 	@[ -n "$(REGISTRY)" ] || { echo "error: nothing was published. Run: make push REGISTRY=HOST/NAMESPACE" >&2; exit 1; }
 	@$(MAKE) --no-print-directory chart
 	$(DOCKER) buildx build --platform "$(PLATFORMS)" --tag "$(REGISTRY)/raftkv:$(VERSION)" --file deploy/Dockerfile --push .
+	$(DOCKER) buildx build --platform "$(PLATFORMS)" --tag "$(REGISTRY)/raftkv:$(VERSION)-redis" --target redis \
+		--file deploy/Dockerfile --push .
 	helm push "$(DIST)/chart/raftkv-$(VERSION).tgz" "oci://$(REGISTRY)/charts"
 
 bench: compiler env ## measure raftkv beside Redis and etcd; to publish the result: make bench ARGS=--update-docs
@@ -296,5 +307,5 @@ sim-long: env ## simulate many clusters, also sharded ones: make sim-long SEED=1
 		"raftkv.testing --seed $$((4000000 + $(SEED) % 997000)) --seeds $$((($(SEEDS) + 7) / 8)) $(ARGS)"
 
 clean: ## remove the environment and all caches; keeps the data
-	@rm -rf "$(VENV)" "$(VENV)-applications" "$(VENV)-docs" "$(VENV)-package" .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
+	@rm -rf "$(VENV)" "$(VENV)"-{applications,containers,docs,package} .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage* build dist
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +

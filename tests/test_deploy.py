@@ -1,5 +1,5 @@
 """The files in deploy/ fit the program. No container and no systemd runs here: the settings are read as a member reads
-them, and the image's entry point runs as a process."""
+them, and the image's entry point runs as a process. `make test-containers` has real containers."""
 
 from __future__ import annotations
 

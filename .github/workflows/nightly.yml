@@ -39,3 +39,13 @@ jobs:
       - run: make test-deep
         env:
           DEEP_PART: ${{ matrix.part }}
+
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # one test builds the image of a release
+      - uses: ./.github/actions/setup
+      - run: make test-containers

@@ -1,0 +1,1 @@
+"""The images and the manual's Compose files, in real containers. Only `make test-containers` runs these tests."""
