@@ -39,6 +39,8 @@ class LastSnapshot:
         await self._until(lambda: node.leads_and_is_ready)  # just after a start, it does not know what is committed
         replica.snapshots.stop_proposing()
         await self._until(lambda: replica.applied == node.log.last_index)
+        if not self.is_only_member:  # the replay may have added shards
+            raise NotDone("the cluster has other members")
         if reason := self._obstacle() or await take_now(replica, replica.applied, self._wake):
             raise NotDone(f"there is no snapshot, because {reason}")
         return snapshot_paths(Files(), self._frontend.settings.node.data_dir)[0]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os.path
 import secrets
+import shlex
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
@@ -85,8 +86,8 @@ class FirstImport:
         if os.path.ismount(self._data_dir) or not all(name.endswith((LOCK, TEMPORARY, ".wal")) for name in names):
             raise YourFault(
                 f"{self._source.path} cannot be imported into {self._data_dir}, which is a mount point or has other"
-                f" files. Nothing was changed. What to do: set node.data_dir to a new directory, such as"
-                f" {self._data_dir}/member"
+                f" files. Nothing was changed. What to do: start in {self._persistence.dir} without --dir, and with"
+                f" --node-data-dir {shlex.quote(f'{self._data_dir}/member')}"
             )
 
     @contextmanager

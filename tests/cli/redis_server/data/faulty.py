@@ -4,6 +4,7 @@ kind: "kill" kills the server before a file operation. "full" lets it fail, and 
 at: the number of this operation. Those of the private member count, too.
 only: a regular expression. Only the operations count whose name and arguments it finds.
 memory_bytes, free_bytes: what the machine seems to have.
+pauses: once the private member runs, log its address, and wait for SIGUSR1.
 """
 
 import errno
@@ -19,7 +20,7 @@ NEED_SPACE = ("open", "mkdir", "rename", "link", "pwritev", "fdatasync")
 OTHERS = ("unlink", "rmdir", "fsync", "ftruncate")
 
 
-def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0):
+def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0, pauses=False):
     server, count = os.getpid(), multiprocessing.RawValue("i")
 
     def faulty(name, real):
@@ -42,6 +43,21 @@ def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0):
         mock.patch(f"raftkv.{module}.available_bytes", return_value=memory_bytes).start()
     if free_bytes:
         mock.patch("raftkv.storage.files.Files.free_and_total_bytes", return_value=(free_bytes, 1 << 30)).start()
+    if pauses:
+        pause_import()
+
+
+def pause_import():
+    from raftkv.cli.redis_server.data.first_import import FirstImport
+
+    async def paused_load(self, content, member):
+        [child] = multiprocessing.active_children()
+        print(json.dumps({"event": "paused", "address": member.address, "pid": child.pid}), flush=True)
+        signal.sigwait([signal.SIGUSR1])
+        return await load(self, content, member)
+
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    load, FirstImport._load = FirstImport._load, paused_load
 
 
 if __name__ == "__main__":

@@ -1,8 +1,10 @@
 """What a start and a stop do with Redis's files. Each printed remedy is followed."""
 
+import os
 import re
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 
@@ -11,9 +13,11 @@ import pytest
 from raftkv.datadir import origin
 from raftkv.storage.files import Files
 from tests.cli.redis_server.data.volume import dump_of
+from tests.integration.cluster import Client, ReplyError
 from tests.redis_machine.rdb.made import string
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
+from tests.support.raftkv_server import ServerProcess
 from tests.support.redis_server import encode_command
 from tests.support.waiting import wait_until
 
@@ -172,6 +176,48 @@ def test_bad_input_changes_nothing(volume, dump, content, flags, problem):
     dump.write_bytes(content)
     assert problem in volume.server(*flags).refusal()
     assert volume.names() == ["dump.rdb"]
+
+
+@long
+@pytest.mark.usefixtures("dump")
+def test_an_import_replaces_no_directory_with_other_files(volume):
+    (volume / "member/lost+found").mkdir(parents=True)
+    flags = shlex.split(volume.server().refusal().partition("without --dir, and with")[2])
+    with ServerProcess(volume.path, *flags) as server:
+        assert server.ask("GET owner") == b"redis"
+
+
+@long
+@pytest.mark.usefixtures("dump")
+class TestDuringTheImport:
+    @pytest.fixture
+    def server(self, volume):
+        paused = volume.server(pauses=True)
+        wait_until("it is paused", lambda: paused.events("paused"))
+        return paused
+
+    def test_the_member_is_private_and_ends_with_the_server(self, server):
+        port = int(server.events("paused")[0]["address"].removeprefix("127.0.0.1:"))
+        with pytest.raises(ConnectionRefusedError):
+            server("PING")
+        with Client(port) as client:
+            with pytest.raises(ReplyError, match="NOAUTH"):
+                client("DBSIZE")
+            server.kill()
+            with pytest.raises(ConnectionError):
+                client.receive()
+
+    def test_a_running_redis_is_noticed(self, volume, server, dump):
+        dump.write_bytes(dump_of(owner=b"newer"))
+        server.process.send_signal(signal.SIGUSR1)
+        assert "Stop Redis first" in server.refusal()
+        assert volume.names() == ["dump.rdb"]
+
+    def test_a_killed_member_is_noticed(self, volume, server):
+        os.kill(server.events("paused")[0]["pid"], signal.SIGKILL)
+        server.process.send_signal(signal.SIGUSR1)
+        assert "needs more memory" in server.refusal(code=3)
+        assert volume.names() == ["dump.rdb"]
 
 
 @long
