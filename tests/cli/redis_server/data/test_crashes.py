@@ -12,6 +12,7 @@ from tests.cli.redis_server.data.faulty import HAS_STRUCK
 from tests.cli.redis_server.data.volume import Volume, dump_of
 from tests.integration.cluster import ReplyError
 from tests.support.redis_server import encode_command
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -50,7 +51,8 @@ def test_the_next_start_succeeds_by_itself(volume, tmp_path, start, kind, only):
 def survives_fault(volume, **fault):
     """Return False if the run has ended before the fault."""
     faulty, counts = volume.server(*FLAGS, **fault), {11}
-    if faulty.serves():
+    wait_until("the member begins or ends", lambda: '"serving"' in faulty.output or faulty.process.poll() is not None)
+    if faulty.process.poll() is None:  # on a full disk, it waits for space
         counts = {11, 12}
         with suppress(OSError, ReplyError):
             counts = {faulty("INCR", "count")}
