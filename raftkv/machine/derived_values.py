@@ -70,7 +70,7 @@ class _Function:
 
     def flows(self, bases: list[_Function]) -> Iterator[_Flow]:
         """`bases`: the constructors that follow this one in the MRO."""
-        if not is_user_module(self._function.__module__):
+        if not is_user_module(self._function.__module__ or ""):
             yield _Flow(set(map(self.variable, self._parameters)), {ANYTHING})
             return
         if self._definition is None:
