@@ -30,6 +30,9 @@ MSET_KEYS_MAX: Final = 4000
 _KEYS_MIN: Final = 10
 """Fewer keys are not worth a bulk command."""
 
+_BULK_BYTES_MAX: Final = 2 * BATCH_BYTES_MAX
+_QUERY_BUFFER, _SCRIPT_STEPS = b"client-query-buffer-limit", b"script-steps-max"
+
 _EXISTS: Final = re.compile("BUSYKEY |ERR Library '.*' already exists")
 """The errors for keys and function libraries that exist."""
 
@@ -50,8 +53,8 @@ class KeyBatch:
         self.database, self.type_name = database, type_name
         self.commands: list[Arguments] = []
         self.names: list[bytes] = []
-        self._fits_mset = example[0] == b"SET" and b"PXAT" not in example[3:]
-        self._commands_max = MSET_KEYS_MAX if self._fits_mset else BATCH_COMMANDS_MAX
+        self.fits_mset = example[0] == b"SET" and b"PXAT" not in example[3:]
+        self._commands_max = MSET_KEYS_MAX if self.fits_mset else BATCH_COMMANDS_MAX
         self._value_index = 3 if example[0] == b"RESTORE" else 2 if example[0] == b"SET" else -1
         self._bytes = 0
 
@@ -60,15 +63,26 @@ class KeyBatch:
         self.names.append(name)
         self.commands.append(args)
         self._bytes += len(name) + len(args[self._value_index])
+        return self._is_full()
+
+    def add_strings(self, names: list[bytes], texts: list[bytes]) -> bool:
+        """Like `add` for each of these strings. The batch `fits_mset`, and is not empty."""
+        options = self.commands[0][3:]
+        self.names += names
+        self.commands += [[b"SET", name, text, *options] for name, text in zip(names, texts, strict=True)]
+        self._bytes += sum(map(len, names)) + sum(map(len, texts))
+        return self._is_full()
+
+    def _is_full(self) -> bool:
         return self._bytes >= BATCH_BYTES_MAX or len(self.names) >= self._commands_max
 
     def bulk_command(self) -> Arguments | None:
         """None: there are few keys, or a huge value could bring a script to its limits."""
         commands = self.commands
-        if len(commands) < _KEYS_MIN or self._bytes > 2 * BATCH_BYTES_MAX:
+        if len(commands) < _KEYS_MIN or self._bytes > _BULK_BYTES_MAX:
             return None
         name, _, _, *options = commands[0]
-        if self._fits_mset:
+        if self.fits_mset:
             return [b"MSETNX" if b"NX" in options else b"MSET", *_arguments_at(commands, 1, 2)]
         if name == b"SET":
             return _as_script(commands, 2, 4)
@@ -80,8 +94,10 @@ class BatchSender:
 
     def __init__(self, carrier: Carrier, position: Position, *, replace: bool) -> None:
         self._carrier, self._position, self._replace = carrier, position, replace
-        self._is_accepted = {b"MSET": True, b"MSETNX": True}
-        """By the name of a bulk command. One that was refused is not tried again."""
+        self._usable: set[bytes] | None = None
+        """The bulk commands that the cluster's settings allow. None: they are not known yet."""
+
+        self._refused: set[bytes] = set()
 
     async def send(self, batch: KeyBatch) -> list[tuple[bytes, CommandError | None]]:
         """Return the name and the error of each key that was not created. None: it exists. Raises as `carry`."""
@@ -107,7 +123,7 @@ class BatchSender:
         with suppress(SpansShards):  # the database was sharded after the import began
             [outcome] = await self._carrier.carry([ImportCommand(batch.database, args, self._position)])
         if outcome is None or isinstance(outcome, CommandError):
-            self._is_accepted[args[0]] = False
+            self._refused.add(args[0])
         return outcome
 
     async def _may_use(self, name: bytes, database: int) -> bool:
@@ -115,17 +131,18 @@ class BatchSender:
             return False  # after a lost reply, the change stream would get the keys twice
         if name != b"MSET" and database in self._carrier.layout.spread:
             return False  # across shards, the command would run on copies of its keys
-        if name not in self._is_accepted:
-            self._is_accepted[name] = await self._scripts_run_to_completion()
-        return self._is_accepted[name]
+        if self._usable is None:
+            self._usable = await self._ask_usable()
+        return name in self._usable - self._refused
 
-    async def _scripts_run_to_completion(self) -> bool:
-        """A fixed limit of steps could stop a script halfway, which alerts the operator. Old releases have one."""
-        try:
-            [settings] = await self._carrier.ask(("CONFIG", "GET", "script-steps-max"))
-        except CommandError:
-            return False
-        return bool(settings == {b"script-steps-max": b"0"})
+    async def _ask_usable(self) -> set[bytes]:
+        settings: dict[bytes, bytes] = {}
+        with suppress(CommandError):
+            [settings] = await self._carrier.ask(("CONFIG", "GET", _QUERY_BUFFER, _SCRIPT_STEPS))
+        if _QUERY_BUFFER in settings and int(settings[_QUERY_BUFFER]) < 2 * _BULK_BYTES_MAX:
+            return set()  # the member would close the connection instead of refusing the command
+        # A fixed limit of steps could stop a script halfway, which alerts the operator. Old releases have one.
+        return {b"MSET", b"MSETNX", b"EVAL"} if settings.get(_SCRIPT_STEPS) == b"0" else {b"MSET", b"MSETNX"}
 
 
 def _unconfirmed(outcome: Outcome, count: int) -> Sequence[int]:

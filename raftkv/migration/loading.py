@@ -100,6 +100,7 @@ class Loader:
         self._registry = file.registry
         self._deadline_of, self._position = deadline_of, position
         self._sender = BatchSender(carrier, position, replace=replace)
+        self._has_all_slots = slots == range(SLOTS)
         self._reserved_names = {STATE_KEY, carrier.stream}
         self._open_batches: dict[tuple[str, int], KeyBatch] = {}
         """The batches of the current database, by type and number of arguments, which determine the options."""
@@ -192,7 +193,18 @@ class Loader:
         kind = type_name, len(args)
         if (batch := self._open_batches.get(kind)) is None:
             batch = self._open_batches[kind] = KeyBatch(database, type_name, args)
-        return self._open_batches.pop(kind) if batch.add(name, args) else None
+        is_full = batch.add(name, args)
+        if batch.fits_mset and self._has_all_slots and not is_full:
+            is_full = self._add_following_strings(batch)
+        return self._open_batches.pop(kind) if is_full else None
+
+    def _add_following_strings(self, batch: KeyBatch) -> bool:
+        """A shortcut for the keys that `_take_key` would add unchanged. Return whether the batch is full."""
+        names, texts = self._file.take_plain_strings(stop_before=self._reserved_names)
+        if not names:
+            return False
+        self.report.slots.update(map(hash_slot, names))
+        return batch.add_strings(names, texts)
 
     def _type_name(self, key: Key) -> str:
         return self._registry.rdb_types[key.value.type_number].name

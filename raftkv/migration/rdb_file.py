@@ -20,7 +20,7 @@ The file is mapped into memory. So it may be larger than the memory, and a long 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple, Self, cast
 
@@ -80,6 +80,12 @@ _INDEXES_MODULE, _NO_INDEXES = "ft_index0", b"\x02\x00"
 
 _SHORT_STRING_BYTES: Final = 64
 """The first byte of a shorter string is its length."""
+
+_SMALL_STRING_HEADS: Final = frozenset((*range(0x80), 0xC0, 0xC1, 0xC2))
+"""The first bytes of uncompressed strings below 16 KiB, and of integers."""
+
+_RUN_BYTES: Final = 8 * 1024
+"""About how much `take_plain_strings` reads at a time."""
 
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
@@ -252,6 +258,22 @@ class RdbFile:
                 raise self._damaged(where + problem) from error
             at = self._record_at
             yield Unknown(b"", f"record of the type {self.data[at]} in an unknown form (at byte {at})")
+
+    def take_plain_strings(self, stop_before: Container[bytes | None]) -> tuple[list[bytes], list[bytes]]:
+        """Read some small strings without a TTL that follow the key which `records` has just yielded, and return their
+        names and values. `records` continues behind them, and reports any damage. Hot: no `Key` is built."""
+        data, at, names, texts = self.data, self.at, [], []
+        limit = at + _RUN_BYTES
+        with suppress(IndexError, Malformed):
+            while at < limit and data[at] == type_numbers.STRING:
+                name, start = string_at(data, at + 1)
+                if data[start] not in _SMALL_STRING_HEADS or name in stop_before:
+                    break
+                text, at = string_at(data, start)
+                names.append(name)
+                texts.append(text)
+        self.at = at
+        return names, texts
 
     def _records(self) -> Iterator[Record]:
         data, database, deadline_ms = self.data, 0, None

@@ -8,7 +8,7 @@ import trio
 
 from raftkv.errors import CommandError
 from raftkv.migration import bulk
-from raftkv.migration.carrier import UNANSWERED, SpansShards
+from raftkv.migration.carrier import STATE_KEY, UNANSWERED, SpansShards
 from raftkv.migration.importing import import_rdb_files
 from raftkv.migration.layout import Layout
 from raftkv.migration.loading import EXISTS
@@ -113,6 +113,7 @@ def test_a_lost_reply_loses_no_key(path, replace):
         ({"layout": Layout(spread=frozenset({0, 5}))}, True, {b"MSET"}),
         ({"stream": b"changes"}, True, set()),
         ({"settings": {b"script-steps-max": b"1000"}}, False, {b"MSETNX"}),
+        ({"settings": {b"client-query-buffer-limit": b"65536"}}, False, set()),
     ],
 )
 def test_clusters_that_get_single_commands(path, cluster, replace, used):
@@ -120,6 +121,19 @@ def test_clusters_that_get_single_commands(path, cluster, replace, used):
     vars(carrier).update(cluster)
     assert imported(carrier, path, replace) == imported_singly(path, replace)
     assert BULK_COMMANDS.intersection(names_of(carrier.steps)) == used
+
+
+@pytest.mark.parametrize("replace", [False, True])
+@pytest.mark.parametrize("end", [b"", b"\0\1k\x3fcut off"], ids=["whole", "damaged"])
+def test_runs_of_strings_are_read_like_single_keys(tmp_path, monkeypatch, replace, end):
+    values = [*(string(b"x" * size) for size in (0, 63, 64, 9000, 1, 16384)), b"\xc1\0\xff", b"\xc3\2\1\0x"]
+    run = [key(name, payload(0, value)) for name, value in zip(NAMES, values * 3, strict=False)]
+    run[2:2] = [key(STATE_KEY, payload(0, string(b"reserved")))]
+    run[10:10] = [b"\xfc" + struct.pack("<q", LATE_MS)]
+    path = store(tmp_path, rdb(10, *run, b"\xfe\5", *run, end))
+    found = imported(MachineCarrier(), path, replace)
+    monkeypatch.setattr(RdbFile, "take_plain_strings", lambda *_, **__: ([], []))
+    assert found == imported_singly(path, replace)
 
 
 def check_import_into(member, path):
