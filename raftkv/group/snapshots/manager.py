@@ -16,6 +16,7 @@ import errno
 import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from typing import Final
 
 from raftkv.errors import Fatal, StorageCorrupt, Unsupported
 from raftkv.group.events import KeysChanged
@@ -32,6 +33,9 @@ from raftkv.machine.meter import SNAPSHOT_SLICE
 from raftkv.raft.membership import decode_membership
 from raftkv.raft.messages import SnapshotChunk, SnapshotReply
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotReader, SnapshotStore
+
+STOPPING_SLICES: Final = 16
+"""Slices per turn in a member that stops. No client waits for it, and a turn costs about as much as a slice."""
 
 
 class Snapshots(Part):
@@ -143,12 +147,15 @@ class Snapshots(Part):
         return bool(self.is_due or taker.in_flight or taker.wanted or self.sender.transfers or self.receiver.reception)
 
     def work(self) -> bool:
-        """Make one slice of the snapshot that is being taken, or begin one that is due."""
+        """Continue the snapshot that is being taken, or begin one that is due."""
         state, taker = self.group.state, self.taker
         if taker.has_more:
-            began_ns = state.meter.begin_long()
-            taker.step()
-            state.meter.note(SNAPSHOT_SLICE, began_ns)
+            slices = STOPPING_SLICES if self.group.is_stopping else 1
+            while slices and taker.has_more:
+                began_ns = state.meter.begin_long()
+                taker.step()
+                state.meter.note(SNAPSHOT_SLICE, began_ns)
+                slices -= 1
         elif (self.is_due or taker.wanted) and self.end_other_walk is None and state.applied and self._may_begin():
             self.is_due = False
             self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
