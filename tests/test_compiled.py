@@ -510,8 +510,17 @@ NEAR_LIMITS = st.builds(
 @given(st.binary(max_size=70) | NEAR_LIMITS | st.text("0123456789-+ a", max_size=12).map(str.encode))
 @example(b"a" * 63)
 @example(b"a" * 64)
+@example(b"a" * 16383)
+@example(b"a" * 16384)
 def test_strings_of_payloads(text: bytes) -> None:
     check("encoded_string", text)
+
+
+def test_integers_at_the_limits_of_their_rdb_encodings() -> None:
+    limits = [sign * 2**bits for sign in (1, -1) for bits in (0, 7, 12, 15, 31, 63)]
+    for text in (b"", b"-", b"-0", *(b"%d" % (limit + step) for limit in limits for step in (-1, 0, 1))):
+        check("encoded_string", text)
+        check("pack", [text])
 
 
 RUNS = st.one_of(

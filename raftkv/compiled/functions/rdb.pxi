@@ -3,37 +3,40 @@
 cdef enum:
     LISTPACK_HEADER_BYTES = 6
     SHORT = 64
+    MEDIUM = 1 << 14
     COUNT_MAX = 0xFFFF
 
 
 def encoded_string(text):
-    cdef unsigned char out[SHORT]
-    cdef Py_ssize_t at, size
+    cdef unsigned char head[5]
+    cdef Py_ssize_t at, size, head_bytes
     cdef int64_t number
-    if type(text) is not bytes or not 0 < PyBytes_Size(text) < SHORT:
+    if type(text) is not bytes or PyBytes_Size(text) >= MEDIUM:
         return python["encoded_string"](text)
-    size = PyBytes_Size(text)
-    if <unsigned char>PyBytes_AsString(text)[0] > c'9':
-        out[0] = size
-        memcpy(out + 1, PyBytes_AsString(text), size)
-    else:
-        number = _natural(text)
-        if not 0 <= number < 1LL << 31:
-            return python["encoded_string"](text)
-        size = 1 if number < 1 << 7 else 2 if number < 1 << 15 else 4
-        out[0] = 0xC0 + size // 2
+    if _parse_integer(text, &number) and -(1LL << 31) <= number < 1LL << 31:
+        size = 1 if -(1 << 7) <= number < 1 << 7 else 2 if -(1 << 15) <= number < 1 << 15 else 4
+        head[0] = 0xC0 + size // 2
         for at in range(size):
-            out[1 + at] = number >> 8 * at & 255
-    return PyBytes_FromStringAndSize(<char *>out, 1 + size)
+            head[1 + at] = <uint64_t>number >> 8 * at & 255
+        return PyBytes_FromStringAndSize(<char *>head, 1 + size)
+    size = PyBytes_Size(text)
+    if size < SHORT:
+        head[0], head_bytes = size, 1
+    else:
+        head[0], head[1], head_bytes = 0x40 | size >> 8, size & 255, 2
+    encoded = PyBytes_FromStringAndSize(NULL, head_bytes + size)
+    memcpy(PyBytes_AsString(encoded), head, head_bytes)
+    memcpy(PyBytes_AsString(encoded) + head_bytes, PyBytes_AsString(text), size)
+    return encoded
 
 
 cdef Py_ssize_t _element_bytes(bytes element):
-    """Return the size of the encoded element, if it is a short text without a digit at its start, or an integer below
-    128. Otherwise return -1."""
-    cdef Py_ssize_t size = PyBytes_Size(element)
-    if 0 < size < SHORT and <unsigned char>PyBytes_AsString(element)[0] > c'9':
-        return size + 2
-    return 2 if 0 <= _natural(element) < 128 else -1
+    """Return the size of the encoded element, if it is a short text that is no integer, or an integer from 0 to 127.
+    Otherwise return -1."""
+    cdef int64_t number
+    if _parse_integer(element, &number):
+        return 2 if 0 <= number < 128 else -1
+    return PyBytes_Size(element) + 2 if PyBytes_Size(element) < SHORT else -1
 
 
 def pack(elements):
@@ -85,7 +88,8 @@ def unpack(data, elements_max=float("inf")):
     cdef list elements = []
     if type(data) is not bytes or end < at:
         return python["unpack"](data, elements_max)
-    read, back_length = (python["unpack"].__globals__[name] for name in ("_element", "_back_length"))
+    helpers = python["unpack"].__globals__
+    read, back_length = helpers["_element"], helpers["_back_length"]
     content = <const unsigned char *>PyBytes_AsString(data)
     room = min(elements_max, end)
     while at < end and room > 0:
