@@ -74,13 +74,13 @@ class ServerProcess:
                 self._child.kill()
             self._child.wait()
 
-    def stop(self) -> None:
+    def stop(self, timeout_s: float = STOP_WAIT_S) -> None:
         """Send SIGTERM, and SIGKILL when the process does not end in time."""
         if self._child is None or self._child.poll() is not None:
             return
         self._child.terminate()
         try:
-            self._child.wait(STOP_WAIT_S)
+            self._child.wait(timeout_s)
         except subprocess.TimeoutExpired:
             self.kill()
 
