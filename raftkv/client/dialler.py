@@ -140,8 +140,10 @@ class ClientDialler:
 
     async def ask_status(self, connection: Connection) -> MemberStatus | None:
         """Read a member's status, and learn its addresses. None: as in `NewConnection`. Raises NotSent, Lost."""
-        [reply] = await connection.ask([STATUS])
-        await trio.lowlevel.checkpoint_if_cancelled()  # a failover may have come together with the reply
+        try:
+            [reply] = await connection.ask([STATUS])
+        finally:  # a failover may have come together with the reply, or may itself have closed the connection
+            await trio.lowlevel.checkpoint_if_cancelled()
         return self._accept(connection.address, reply) if isinstance(reply, dict) else None
 
     async def _connect(self, address: str) -> Connection:

@@ -118,6 +118,22 @@ async def test_a_slow_leader_is_found(idle_clock, members, redirects, exactly_on
         assert (await client.call(*INCR), client.leader) == (1, leader.address)
 
 
+async def test_a_cancelled_status_request_keeps_the_new_connection(idle_clock, members):
+    """A failover, or the end of the dial to the leader, can come at any step of that request. Each step is tried many
+    times, because trio's scheduler is random."""
+    async with raftkv.connect([members[0].address]) as client:
+        pool = client._pool
+        for checkpoints in [0, 1, 2, 3] * 10:
+            new = await client._dialler.open(members[0].address)
+            pool.on_failure(await pool.connection())
+            pool._connecting.start()
+            for _ in range(checkpoints):
+                await trio.lowlevel.checkpoint()
+            pool.fail_over(*new)
+            await trio.testing.wait_all_tasks_blocked()
+            assert await pool.connection() is new.connection
+
+
 async def test_the_pool_grows_to_its_size(idle_clock, members):
     async with raftkv.connect([members[1].address], pool_size=3) as client:
         for _ in range(4):
