@@ -18,6 +18,7 @@ PROBLEM_OF = {
     "data_differs": "history_differs",
     "effect_failed": "effect_stuck",
     "log_not_repaired": "log_damaged",
+    "redis_file_failed": "member_down",  # only a member that stops logs it
     "scrub_found_damage": "disk_damaged",
     "state_differs": "diverged",
     **dict.fromkeys(("dies_at_entry", "entry_stuck", "cluster_down", "handshake_failed"), "member_down"),
