@@ -46,11 +46,11 @@ LINES = {
     "shard list": ("degraded", SAME, SAME),
     "member list": ("{peer_address}", SAME, SAME),
     "member verify": ("their data is equal", NO_SHARD, SAME),
-    "backup {files}/new.raftkv": ("^(?!.*Warning).*new.raftkv", NO_SHARD, SAME),
-    "export {files}/new.rdb": ("^(?!.*Warning).*new.rdb", NO_SHARD, SAME),
+    "backup '{files}/new.raftkv'": ("^(?!.*Warning).*new.raftkv", NO_SHARD, SAME),
+    "export '{files}/new.rdb'": ("^(?!.*Warning).*new.rdb", NO_SHARD, SAME),
     "import redis://127.0.0.1:{redis} --replace --until-synced": ("import is complete", NO_SHARD, SAME),
-    "import {files}/old.rdb --replace": ("1 imported", NO_SHARD, SAME),
-    "restore {files}/old.raftkv --keys * --replace": ("1 imported", NO_SHARD, SAME),
+    "import '{files}/old.rdb' --replace": ("1 imported", NO_SHARD, SAME),
+    "restore '{files}/old.raftkv' --keys * --replace": ("1 imported", NO_SHARD, SAME),
     "upgrade finalize --yes": ("nothing is pending", SAME, SAME),
     "member demote {peer}": ("is a learner", SAME, SAME),
     "member promote {peer}": ("is a voter", SAME, SAME),
@@ -100,9 +100,9 @@ def old_files(tmp_path_factory):
     with Cluster(directory, 1) as cluster:
         member = cluster.wait_leader()
         call(member, "SET", "imported", 1)
-        through(member, f"export {directory}/old.rdb")
+        through(member, f"export '{directory}/old.rdb'")
         call(member, "RENAME", "imported", "restored")
-        through(member, f"backup {directory}/old.raftkv")
+        through(member, f"backup '{directory}/old.raftkv'")
     return directory
 
 
@@ -185,7 +185,7 @@ def test_the_outbox_needs_the_leader_and_says_how_to_get_it(tmp_path):
 
 def test_an_import_stays_at_the_given_member(files):
     with ForwardedCluster(files, (2,)) as both, both.twin_untouched():
-        through(both.member("follower"), f"import {files}/old.rdb --replace")
+        through(both.member("follower"), f"import '{files}/old.rdb' --replace")
         assert call(both.member("leader"), "KEYS", "*") == [b"imported"]
 
 
@@ -250,11 +250,11 @@ def test_a_joining_member_checks_the_addresses_that_it_learns(tmp_path):
 
 
 def move_data_through(member, files):
-    through(member, f"import {files}/old.rdb --replace")
-    through(member, f"restore {files}/old.raftkv --keys * --replace")
-    assert "Warning" not in through(member, f"backup {files}/new.raftkv --force")
+    through(member, f"import '{files}/old.rdb' --replace")
+    through(member, f"restore '{files}/old.raftkv' --keys * --replace")
+    assert "Warning" not in through(member, f"backup '{files}/new.raftkv' --force")
     assert values_in(files / "new.raftkv").keys() == {b"imported", b"restored"}
-    assert "Warning" not in through(member, f"export {files}/new.rdb --force")
+    assert "Warning" not in through(member, f"export '{files}/new.rdb' --force")
     assert b"restored" in (files / "new.rdb").read_bytes()
 
 
@@ -304,7 +304,7 @@ def test_a_backup_at_a_follower_has_all_acknowledged_writes_or_says_why_not(tmp_
         follower, other = (each for each in cluster if each is not leader)
         call(leader, "ACL", "SETUSER", *shipped[1:], "nopass")
         monkeypatch.setenv("RAFTKV_CLIENT_USER", "backup")
-        backup = f"backup {tmp_path}/copy --force"
+        backup = f"backup '{tmp_path}/copy' --force"
 
         follower.pause()
         for number in range(30):
@@ -331,5 +331,5 @@ def test_keys_come_back_from_the_archive_through_a_follower(tmp_path):
         call(leader, "SET", "key", "kept")
         call(leader, "FLUSHALL")
         follower = next(each for each in cluster if each is not leader)
-        through(follower, f"restore {tmp_path}/archive --before FLUSHALL --keys *")
+        through(follower, f"restore '{tmp_path}/archive' --before FLUSHALL --keys *")
         assert call(leader, "GET", "key") == b"kept"

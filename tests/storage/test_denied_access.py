@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shlex
 
 import pytest
 
@@ -15,7 +16,7 @@ def test_the_owner_and_the_user_are_named(name, tmp_path, monkeypatch):
     owner = os.geteuid()
     monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
     text = str(storage_failed(str(tmp_path / name), 0, "opening the log", DENIED))
-    assert f"{tmp_path} belongs to user {owner}, but raftkv runs as user {owner + 1}." in text
+    assert f"{shlex.quote(str(tmp_path))} belongs to user {owner}, but raftkv runs as user {owner + 1}." in text
     assert "check the disk" not in text
 
 
