@@ -117,6 +117,12 @@ class Member:
 
     now_ms = staticmethod(clock.now_ms)
 
+    @property
+    def is_only_member(self) -> bool:
+        """Whether the whole cluster consists of this member."""
+        node = self.replica.node
+        return bool(self.cluster_id) and node.members == {node.id} and not self.replica.groups.are_several
+
     def date_us(self) -> int:
         """The Unix time in microseconds, by this member's clock. When the other members show that this clock is wrong,
         the wall-clock time is corrected."""

@@ -77,7 +77,7 @@ from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
-from raftkv.server.given_password import restore_password
+from raftkv.server.given_password import restore_password, will_need_password
 from raftkv.server.last_snapshot import AtStop, LastSnapshot
 from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
@@ -368,9 +368,7 @@ class Incarnation:
         self.replica.apply()  # the first entries have the history, which this member must know before it meets others
         machine = self._machine
         self.frontend.client_address = advertised_address(
-            self.frontend.settings,
-            plan.identity.peer_address,
-            needs_password=not self.frontend.users.default.admits_all,
+            self.frontend.settings, plan.identity.peer_address, needs_password=will_need_password(self.frontend)
         )
         identity = msgspec.structs.replace(
             plan.identity,

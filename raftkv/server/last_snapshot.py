@@ -30,8 +30,7 @@ class LastSnapshot:
     @property
     def is_only_member(self) -> bool:
         """Otherwise the others may go on writing."""
-        node = self._replica.node
-        return node.members == {node.id} and not self._replica.groups.are_several
+        return self._frontend.is_only_member
 
     async def take(self) -> str:
         """Return the path of a snapshot with every acknowledged write. Raises NotDone."""

@@ -124,6 +124,18 @@ def test_the_given_password_holds_again_for_the_first_client(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("stored", "given", "host"), [("", "secret", b"db.invalid"), ("secret", "", b"127.0.0.1")])
+def test_the_given_password_decides_what_is_advertised_in_protected_mode(tmp_path, stored, given, host):
+    (peer_port,) = free_ports(1)
+    flags = ["--bind", "0.0.0.0", "--peer-port", peer_port, "--peer-advertise", f"db.invalid:{peer_port}"]
+    flags += ["--peer-trust-network", "yes"]
+    with ServerProcess(tmp_path, *flags) as server:
+        assert server.ask("config set requirepass other", f'config set requirepass "{stored}"') == OK
+    with ServerProcess(tmp_path, *flags, "--requirepass", given) as server:
+        assert server.ask("auth default secret", "sentinel get-master-addr-by-name mymaster")[0] == host
+
+
+@pytest.mark.long
 @pytest.mark.deep
 def test_no_client_gets_in_while_a_long_script_is_replayed(tmp_path):
     with ServerProcess(tmp_path, "--script-steps-max", "1000000000") as server:
