@@ -10,15 +10,17 @@ import typing
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from types import NoneType, UnionType
-from typing import Any, Final, Literal
+from types import FunctionType, NoneType, UnionType
+from typing import Any, Final, Literal, NamedTuple
 
 from raftkv.commands.command import Kind
+from raftkv.machine.bytecode import is_passed_on, names_in
 from raftkv.machine.declared.decorators import CommandMark, EffectMark, declared_migrations, marked_methods
 from raftkv.machine.declared.machine import Machine
 from raftkv.machine.derived_values import ANYTHING, derived_from
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.used_names import methods_of, names_reached
+from raftkv.machine.used_names import Methods, functions_reached, methods_of, names_reached
+from raftkv.machine.user_code import is_user_module
 
 _LOCAL_WORDS: Final = frozenset({"fd", "key", "passcode", "password", "pid", "pin", "port", "salt", "secret", "token"})
 _LOCAL_NAMES: Final = frozenset({"id", "member", "member_id", "node", "node_id"})
@@ -44,6 +46,31 @@ def has_local_name(option: str) -> bool:
 def is_unused_by_writes(kind: type, option: str) -> bool:
     """Whether an option is used, and only by reads, effects, local callbacks and their helpers. A value that `__init__`
     derives from the option counts as the option."""
+    uses = _uses_of(kind)
+    values = derived_from(kind, option, uses.callable_by_writes)
+    return bool(values & uses.outside_log) and not values & uses.by_writes and ANYTHING not in values
+
+
+def may_writes_hide_uses(kind: type) -> bool:
+    """Whether a write can read attributes that it does not name, as in `getattr(self, name)` or `policy.due(self)`.
+
+    That is no reason to replicate an option of an effect, which may be secret or differ between members.
+    """
+    codes = [each.__code__ for each in _uses_of(kind).write_functions if is_user_module(each.__module__ or "")]
+    return any(is_passed_on(code, "self") or "__dict__" in names_in(code) for code in codes)
+
+
+class _Uses(NamedTuple):
+    """What the code of a machine uses. `outside_log` and `by_writes` are names of attributes and global variables."""
+
+    outside_log: set[str]
+    by_writes: set[str]
+    write_functions: set[FunctionType]
+    callable_by_writes: Methods
+
+
+@lru_cache
+def _uses_of(kind: type) -> _Uses:
     marks = {name: mark for name, (mark, _) in marked_methods(kind).items()}
     local = (_LOCAL_METHODS - marks.keys()) | {name for name, mark in marks.items() if isinstance(mark, EffectMark)}
     reads = {name for name, mark in marks.items() if isinstance(mark, CommandMark) and mark.kind is not Kind.WRITE}
@@ -53,10 +80,9 @@ def is_unused_by_writes(kind: type, option: str) -> bool:
 
     helpers = used_outside - marks.keys() - _callbacks(kind)
     callable_by_writes = {name: each for name, each in methods.items() if name not in local}
-    used_by_writes = names_reached(methods.keys() - outside_log - helpers, callable_by_writes)
-
-    values = derived_from(kind, option, callable_by_writes)
-    return bool(values & used_outside) and not values & used_by_writes and ANYTHING not in values
+    write_functions = functions_reached(methods.keys() - outside_log - helpers, callable_by_writes)
+    used_by_writes = {name for each in write_functions for name in names_in(each.__code__)}
+    return _Uses(used_outside, used_by_writes, write_functions, callable_by_writes)
 
 
 def _callbacks(kind: type) -> set[str]:

@@ -35,18 +35,21 @@ def methods_of(kind: type) -> Methods:
 
 def names_reached(callers: Iterable[str], methods: Methods) -> set[str]:
     """Return the names that the methods `callers` use, also through other methods and global functions."""
-    names: set[str] = set()
+    return {name for function in functions_reached(callers, methods) for name in names_in(function.__code__)}
+
+
+def functions_reached(callers: Iterable[str], methods: Methods) -> set[FunctionType]:
+    """Return the methods `callers`, and the methods and global functions that they may call."""
     pending = {function for name in callers for function in methods.get(name, ())}
     seen = set()
     while pending:
         function = pending.pop()
         seen.add(function)
         used = set(names_in(function.__code__))
-        names |= used
         pending.update(each for name in used for each in methods.get(name, ()))
         pending.update(functions_named(used, function), _enclosed_functions(function))
         pending -= seen
-    return names
+    return seen
 
 
 def functions_named(names: set[str], caller: FunctionType) -> list[FunctionType]:

@@ -131,6 +131,15 @@ USED_INDIRECTLY = [
     "version = 2\n@raftkv.migrate(version=2)\ndef shared(self): print(self._minutes)",
 ]
 
+HIDDEN_USES = [
+    "def _indirect(self, unit='minutes'): return getattr(self, f'_{unit}')",
+    "def _indirect(self): return [getattr(self, each) for each in TABLE]",
+    "def _indirect(self): return vars(self)['_minutes']",
+    "def _indirect(self): return self.__dict__['_minutes']",
+    "def _indirect(self): return '{0._minutes}'.format(self)",
+    "def _indirect(self): return self._policy.due_of(self)",
+]
+
 
 def recorded(machine):
     options = Options(machine)
@@ -161,6 +170,24 @@ def test_it_is_replicated_if_a_write_uses_a_derived_value(holds, statements, has
 @pytest.mark.parametrize("method", USED_INDIRECTLY)
 def test_it_is_replicated_if_a_write_uses_it_indirectly(holds, method):
     assert recorded(holds(STORED, method)) == ["limit", "minutes"]
+
+
+@pytest.mark.parametrize("method", HIDDEN_USES)
+def test_a_write_that_may_hide_a_use_causes_a_warning(holds, method):
+    assert Options(holds(STORED, method)).undecided == ["minutes"]
+    assert Options(holds(STORED, method + "\nreplicated_options = ('limit',)")).undecided == []
+
+
+@pytest.mark.parametrize(
+    "method",
+    [
+        "def shared(self): return self._mailer.send(self)",
+        "def _indirect(self): return super()._set([self._ms for _ in TABLE])",
+        "@staticmethod\ndef _indirect(value): return checked(value)",
+    ],
+)
+def test_other_code_causes_no_warning(holds, method):
+    assert Options(holds(STORED, method)).undecided == []
 
 
 @pytest.mark.parametrize("statements", CHECKED_OR_CONVERTED)
@@ -210,7 +237,7 @@ def test_the_code_of_the_redis_machine_uses_no_option_of_a_subclass():
         def run_effect(self, effect, effect_id):
             return self._worker
 
-    assert recorded(Mailer()) == []
+    assert recorded(Mailer()) == Options(Mailer()).undecided == []
 
 
 def test_a_text_from_which_a_value_for_writes_is_derived_causes_a_warning():
