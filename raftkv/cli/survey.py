@@ -71,8 +71,6 @@ def unasked(answers: Answers) -> list[str]:
     """Client addresses of members that the answers name, and that have not answered themselves."""
     statuses = statuses_in(answers.values())
     answered = {status.id for status in statuses}
-    members = [member for status in statuses for group in status.groups.values() for member in group.members]
-    peers = [peer for status in statuses for peer in status.peers]
+    members = [member for status in statuses for member in status.other_members.values()]
     named = {member.id: member.client_address for member in members if member.client_address}
-    named |= {peer.id: peer.client_address for peer in peers if peer.client_address}
     return [address for number, address in named.items() if number not in answered and address not in answers]

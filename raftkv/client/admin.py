@@ -7,6 +7,9 @@ having closed its connections.
 A command names the state to reach ("member 4 is a voter"), so it is idempotent. It is repeated after a reply that says
 to try again, and at another member when the first one is lost. That happens: a member that is removed stops.
 
+Callers combine the replies of several connections to one address. A load balancer may give each to another member, so
+the client returns to the member that it has found there, for as long as that can be reached.
+
 This client blocks. Code with trio uses its parts `status.py`, `identity.py` and `retries.py`, with connections of its
 own.
 """
@@ -15,14 +18,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
 from raftkv.client.blocking import BlockingConnection
-from raftkv.client.identity import AddressBook, require_same_cluster, require_shard, unreachable_shard
+from raftkv.client.identity import AddressBook, is_other_cluster, require_same_cluster, require_shard, unreachable_shard
 from raftkv.client.protocol import Moved, NotSent, Unreachable, reason_of
 from raftkv.client.retries import SYSTEM_CLOCK, MemberRotation, ToolClock
 from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, read_status
@@ -39,9 +42,13 @@ RETRY_S: Final = 0.2
 REACH_S: Final = 2.0
 """How long a member may take for a reply that needs no waiting, such as its status."""
 
+REDIALS_PER_MEMBER: Final = 5
+"""With this many connections, a load balancer that chooses at random misses a member in less than 1 % of all cases."""
+
 _LISTINGS: Final = {"RAFT.GROUP": "raftkv status", "RAFT.UPGRADE": "raftkv status", "RAFT.OUTBOX": "raftkv outbox"}
 
 OnStatus = Callable[[MemberStatus], None]
+_Dialled = tuple[BlockingConnection, MemberStatus]
 
 
 class AdminClient:
@@ -74,7 +81,7 @@ class AdminClient:
     # ---- single attempts
 
     def connect(self, timeout_s: float | None = None, *, as_text: bool = True) -> BlockingConnection:
-        if self.address in self._book.given:
+        if self.address in self._book.given and self._book.found_at(self.address) is None:
             return BlockingConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
         return self.connect_with_status(timeout_s, as_text=as_text)[0]
 
@@ -82,7 +89,38 @@ class AdminClient:
         self, timeout_s: float | None = None, *, as_text: bool = True, only_status: bool = False
     ) -> tuple[BlockingConnection, MemberStatus]:
         """`only_status`: see `require_same_cluster`."""
-        address, named_by = self.address, self._book.named_by(self.address)
+        dial = partial(self._dial, timeout_s=timeout_s, as_text=as_text, only_status=only_status)
+        connection, status = dial(self.address)
+        before = self._book.found_at(self.address)
+        if before is not None and before.id != status.id and not is_other_cluster(before, status):
+            with ExitStack() as cleanup:
+                cleanup.callback(connection.close)
+                if same := self._return_to(before.id, status, dial):
+                    connection, status = same
+                else:
+                    cleanup.pop_all()
+        self._book.note(self.address, status)
+        return connection, status
+
+    def _return_to(self, member_id: int, other: MemberStatus, dial: Callable[[str], _Dialled]) -> _Dialled | None:
+        """Connect to a member in whose place the `other` one has answered. None: it is down or out of reach."""
+        members = other.other_members
+        member = members.get(member_id)
+        if member is None or not member.connected or not member.client_address:
+            return None
+        self._book.learn(member.client_address, other)
+        redials = [self.address] * REDIALS_PER_MEMBER * (len(members) + 1)
+        for addresses in redials, [member.client_address]:
+            with suppress(RaftkvError):  # a frozen member must not cost a timeout for each redial
+                for address in addresses:
+                    connection, status = dial(address)
+                    if status.id == member_id:
+                        return connection, status
+                    connection.close()
+        return None
+
+    def _dial(self, address: str, *, timeout_s: float | None, as_text: bool, only_status: bool) -> _Dialled:
+        named_by = self._book.named_by(address)
         with ExitStack() as cleanup:
             try:
                 connection = BlockingConnection(address, timeout_s or REACH_S, self._password, as_text=as_text)
@@ -97,7 +135,6 @@ class AdminClient:
             else:
                 status = require_same_cluster(address, named_by, reply, only_status=only_status)
             cleanup.pop_all()
-        self._book.note(address, status)
         return connection, status
 
     def call(self, *args: str) -> Any:

@@ -127,6 +127,10 @@ class AddressBook:
             raise WrongCluster(address, "no member of this cluster has named this address")
         return status
 
+    def found_at(self, address: str) -> MemberStatus | None:
+        """Return the last status that was noted for a given address."""
+        return self._found_at_given.get(address)
+
     def note(self, address: str, status: MemberStatus) -> None:
         """Learn the client addresses of all shards from the status of the member at `address`."""
         if address in self.given:

@@ -167,6 +167,13 @@ class MemberStatus(msgspec.Struct, frozen=True):
         return {group.number: group for group in self.listed_groups or ()}
 
     @property
+    def other_members(self) -> dict[int, ListedMember | ListedPeer]:
+        """Of all groups, by their IDs."""
+        of_groups = [member for group in self.groups.values() for member in group.members]
+        listed: list[ListedMember | ListedPeer] = [*of_groups, *self.peers]
+        return {member.id: member for member in listed if member.id != self.id}
+
+    @property
     def peer_addresses(self) -> dict[int, str]:
         """Of the other members of the group."""
         return {peer.id: peer.address for peer in self.peers}
