@@ -11,6 +11,7 @@ from raftkv.health.report import read_info
 from tests.integration.cluster import Cluster, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.site import Section
+from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -51,6 +52,8 @@ def test_a_cluster_is_restored_shard_by_shard(tmp_path):
     with GroupedCluster(tmp_path / "old", (1, 1), *flags) as old, old.members[1].client(PATIENCE_S) as client:
         old.move_slots(2, 8192, 16383)
         client("MSET", *(each for key in keys for each in (key, key)))
+        for member in old:
+            wait_archived(member)  # the target must follow each shard's first backup
         until_s = int(time.time()) + 1
 
         def is_archived(member):
