@@ -27,6 +27,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
@@ -36,6 +37,7 @@ ROOT = Path(__file__).parents[2]
 TEMPLATES = 3
 _REQUEST_BYTES_MAX = 1 << 17
 _NUMBER = struct.Struct("<q")
+_STARTING_TEMPLATE = threading.Lock()
 
 
 class ForkedProcess:
@@ -55,7 +57,8 @@ class ForkedProcess:
             "directory": str(checkout or Path.cwd()),
             "open_files": resource.getrlimit(resource.RLIMIT_NOFILE),
         }
-        template = _template(number % TEMPLATES, checkout or ROOT)
+        with _STARTING_TEMPLATE:
+            template = _template(number % TEMPLATES, checkout or ROOT)
         socket.send_fds(template, [json.dumps(request).encode()], [output.fileno(), status])
         os.close(status)
         self.returncode: int | None = None

@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import socket
 import sys
+import threading
 from collections.abc import Iterator
 from functools import cache
 
@@ -18,6 +19,8 @@ _PORTS = range(11_000, 32_000)
 before the member starts."""
 
 _COUNT = 1000
+_CLAIMING = threading.Lock()
+"""`cache` alone lets several threads claim ports, and then drops all claims but one."""
 
 
 @cache
@@ -40,7 +43,8 @@ def _own_ports() -> tuple[socket.socket, Iterator[int]]:
 
 def free_ports(count: int) -> list[int]:
     """Return ports that nobody uses."""
-    _, ports = _own_ports()
+    with _CLAIMING:
+        _, ports = _own_ports()
     found: list[int] = []
     while len(found) < count:
         port = next(ports)
