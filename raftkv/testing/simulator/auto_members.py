@@ -187,8 +187,7 @@ class AutoMembers(Observer):
         return leader if leader is not None and leader.leads and leader.is_responsive else None
 
     def _committed(self) -> Membership:
-        entry = next((e for e in reversed(self._observed.committed) if e.kind == EntryKind.MEMBERSHIP), None)
-        return self._observed.founders if entry is None else decode_membership(entry.data)
+        return self._observed.committed_memberships[-1]
 
     # ---- checks
 

@@ -15,8 +15,7 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import OK, Reply
 from raftkv.errors import StorageCorrupt
 from raftkv.group.system.machine_record import SET_VERSION
-from raftkv.raft.membership import Membership, decode_membership
-from raftkv.raft.messages import EntryKind
+from raftkv.raft.membership import Membership
 from raftkv.raft.state import FORGOTTEN
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.auto_members import AutoMembers
@@ -60,8 +59,7 @@ class _Operator:
             self._schedule.after(0, self._check)  # what this step commits is known at its end
 
     def _check(self) -> None:
-        committed = [e.data for e in self._observed.committed if e.kind == EntryKind.MEMBERSHIP]
-        if not any(self._is_done_in(each) for each in (self._observed.founders, *map(decode_membership, committed))):
+        if not any(map(self._is_done_in, self._observed.committed_memberships)):
             raise RuleBroken(
                 "a change that is answered is committed",
                 f"{self._argv} was answered OK, but no committed membership fits",

@@ -36,7 +36,13 @@ class ObservedCluster(Observer):
         """Every membership that any member ever had in its log."""
         self.members: dict[int, SimulatedMember] = {}
         self.committed: list[Entry] = []
+        self.committed_memberships = [founders]
         self.leaders: dict[int, int] = {}
+
+    def note_committed(self, entry: Entry) -> None:
+        self.committed.append(entry)
+        if entry.kind == EntryKind.MEMBERSHIP:
+            self.committed_memberships.append(decode_membership(entry.data))
 
     def on_write(self, member: SimulatedMember, write: Write) -> None:  # noqa: ARG002
         written = (decode_membership(entry.data) for entry in write.entries if entry.kind == EntryKind.MEMBERSHIP)

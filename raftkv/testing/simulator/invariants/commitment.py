@@ -50,4 +50,4 @@ class Commitment(Invariant):
             f"member {member.id} commits entry {index} of term {entry.term}, but only members {sorted(holders)} have it"
             " on disk",
         )
-        committed.append(entry)
+        self.observed.note_committed(entry)
