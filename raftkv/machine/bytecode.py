@@ -45,7 +45,8 @@ def only_stored_in(code: CodeType, parameter: str) -> str | None:
 
 def is_passed_on(code: CodeType, parameter: str) -> bool:
     """Whether the code uses a parameter for more than its attributes."""
-    for instruction, following in pairwise(_instructions(code)):
+    instructions = (each for each in _instructions(code) if each.opname != "COPY")  # as in `self.count += 1`
+    for instruction, following in pairwise(instructions):
         loaded = _loaded(instruction, code)
         if parameter in (loaded[:-1] if following.opname.endswith(("_ATTR", "_METHOD")) else loaded):
             return True

@@ -56,7 +56,8 @@ def may_writes_hide_uses(kind: type) -> bool:
 
     That is no reason to replicate an option of an effect, which may be secret or differ between members.
     """
-    codes = [each.__code__ for each in _uses_of(kind).write_functions if is_user_module(each.__module__ or "")]
+    functions = [each for each in _uses_of(kind).write_functions if is_user_module(each.__module__ or "")]
+    codes = [each.__code__ for each in functions if each.__name__ != "__init__"]  # its `self` is another object
     return any(is_passed_on(code, "self") or "__dict__" in names_in(code) for code in codes)
 
 

@@ -13,7 +13,7 @@ from raftkv.machine.register import RegisterMachine
 from raftkv.redis.machine import RedisMachine
 
 PROGRAM = """
-import functools, logging, math, raftkv
+import dataclasses, functools, logging, math, raftkv
 from json import dumps
 
 log, TABLE, SCALE = logging.getLogger(), dict(), 1
@@ -31,6 +31,10 @@ def fill(table, value):
 
 def unwrapped(function):
     return lambda self: function(self)
+
+@dataclasses.dataclass(frozen=True)
+class Row:
+    number: int
 
 class Policy:
     def __init__(self, machine):
@@ -182,6 +186,8 @@ def test_a_write_that_may_hide_a_use_causes_a_warning(holds, method):
     "method",
     [
         "def shared(self): return self._mailer.send(self)",
+        "def _indirect(self): self.count += 1",
+        "def _indirect(self): return Row(1)",
         "def _indirect(self): return super()._set([self._ms for _ in TABLE])",
         "@staticmethod\ndef _indirect(value): return checked(value)",
     ],
