@@ -6,6 +6,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -254,14 +255,15 @@ class SystemState:
         """The state as it is at the first `next`: the head, then slices of the users, the sessions and the outbox."""
         walk = self.sessions.walk()
         try:
-            outbox = list(self.outbox.waiting.items())
+            # Making all pairs of a full outbox at once would stall the member.
+            outbox = zip(list(self.outbox.waiting), list(self.outbox.waiting.values()), strict=True)
             users = list(self.users.texts.items())
             yield [self._head()]
             for at in range(0, len(users), USERS_SLICE):
                 yield users[at : at + USERS_SLICE]
             yield from walk.slices()
-            for at in range(0, len(outbox), OUTBOX_SLICE):
-                yield outbox[at : at + OUTBOX_SLICE]
+            while effects := list(islice(outbox, OUTBOX_SLICE)):
+                yield effects
         finally:
             walk.close()
 
