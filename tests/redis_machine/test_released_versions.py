@@ -87,6 +87,7 @@ COMMANDS_OF_VERSION: Final = {
     15: {},
     16: {},
     17: {},
+    18: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 

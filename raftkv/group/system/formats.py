@@ -15,7 +15,8 @@ FORMAT_0_9: Final = 4
 FORMAT_0_10: Final = 5
 FORMAT_0_11: Final = 6
 FORMAT_0_12: Final = 7
-NEWEST_FORMAT: Final = FORMAT_0_12
+FORMAT_0_13: Final = 8
+NEWEST_FORMAT: Final = FORMAT_0_13
 
 
 def needs_finalization(feature: str) -> str:

@@ -157,5 +157,5 @@ MODEL_REPLIES_SINCE: Final = 17
 BITFIELD_NEW_SINCE: Final = 17
 """BITFIELD has the event `new` even if all its writes overflow."""
 
-NEWEST: Final = 17
-"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 and 0.11.0 also have 17."""
+NEWEST: Final = 18
+"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 to 0.12.0 also have 17."""
