@@ -51,7 +51,8 @@ SUFFIX = ".wal"
 
 
 class ScannedBatch(msgspec.Struct, frozen=True, gc=False):
-    """A valid batch. `buf` is its whole segment: the offsets in `frames` count from the start of the segment."""
+    """A valid batch. `buf` is its whole segment: the offsets in `frames` count from the start of the segment.
+    It can be read only until the scan leaves that segment."""
 
     segment: Segment
     buf: memoryview
@@ -152,6 +153,7 @@ class LogScan:
         if is_newest:
             self.torn = check_tail(segment, buf, self.sequence)
             self.last_batch, self.last_offset = buf[offset : segment.end], offset
+        view.release()  # the caller's last batch would keep this segment in memory beside the next one
 
     def _check_header(self, path: str, number: int, buf: bytes) -> Segment:
         header, seed = decode_segment_header(path, buf)

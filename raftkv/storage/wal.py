@@ -60,8 +60,9 @@ from raftkv.storage.spare_files import SpareFiles
 
 SEGMENT_BYTES = 64 << 20
 FIRST_SEGMENT_BYTES = 4 << 20
-"""The first segment is small, so that little data takes little space. Each next one has twice the size, up to
-`segment_bytes`."""
+SEGMENTS_PER_LOG = 4
+"""Space is reserved and freed by whole segments, and opening the log reads each one into memory. So a new segment has a
+quarter of the log's length: at least as much as the first one, and at most `segment_bytes`."""
 
 PAGE_BYTES = 4096
 BATCHES_PER_ZEROS = 64
@@ -106,11 +107,13 @@ class Wal(LogStore):
         files: Files | None = None,
         on_event: OnEvent | None = None,
         prepare_ahead: bool = True,
+        check: Callable[[LogReplay], None] = lambda _log: None,
     ) -> Wal:
         """Open the log in `directory`. Creates the directory if it is missing.
 
         fsync: without it, the log survives a crash of the process, but not a crash of the machine. prepare_ahead:
         without it there are no helper threads. A segment is created when it is needed, and removed at once.
+        check: gets the log before any of its files is changed, and may refuse it by raising.
 
         Raises StorageCorrupt if the log must not be used: it is damaged, incomplete, or belongs to another
         member. Raises StorageFailed if the operating system refuses a call.
@@ -120,7 +123,7 @@ class Wal(LogStore):
         wal._on_event = on_event or wal._on_event
         wal._spare_files = SpareFiles(wal._files, directory, fsync=fsync, ahead=prepare_ahead)
         try:
-            wal._open()
+            wal._open(check)
         except OSError as error:
             wal.close()
             raise storage_failed(str(error.filename or directory), 0, "opening the log", error) from error
@@ -181,17 +184,18 @@ class Wal(LogStore):
 
     # ---- open
 
-    def _open(self) -> None:
+    def _open(self, check: Callable[[LogReplay], None]) -> None:
         self._files.make_directory(self._directory)
         self._lock = DirectoryLock(self._files, self._directory)
         has_dsync = self._lock.write_process_id(dsync=self._fsync)
         if self._fsync:
             self._write = self._files.pwritev_dsync if has_dsync else self._write_then_sync
+        scan = LogScan(self._files, self._directory, self._owner)
+        replay = LogReplay(scan)
+        check(replay)
         for name in self._files.list(self._directory):
             if name.endswith(TEMPORARY):
                 self._files.unlink(f"{self._directory}/{name}")
-        scan = LogScan(self._files, self._directory, self._owner)
-        replay = LogReplay(scan)
         index = self._index = replay.index
         self._sequence = scan.sequence
         self._oldest = scan.oldest
@@ -376,7 +380,8 @@ class Wal(LogStore):
         self._prepare_next()
 
     def _next_size(self) -> int:
-        return min(self._segment_bytes, max(FIRST_SEGMENT_BYTES, 2 * self._live.size))
+        share = sum(segment.end for segment in self.segments()) // SEGMENTS_PER_LOG
+        return min(self._segment_bytes, max(FIRST_SEGMENT_BYTES, share - share % PAGE_BYTES))
 
     def _prepare_next(self) -> None:
         """Have the next segment prepared once this one is half full. A member that only starts needs no new one."""

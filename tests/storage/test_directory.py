@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import threading
+import tracemalloc
 from collections.abc import Sequence
 from pathlib import Path
 from queue import SimpleQueue
@@ -98,13 +99,39 @@ def test_a_large_batch_gets_a_segment_of_its_own(tmp_path: Path) -> None:
     assert [len(found.data) for found in reopened(tmp_path)[1]] == [3000, 3000, 9000, 3000]
 
 
-def test_segments_grow_up_to_the_configured_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_segments_follow_the_length_of_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal_module, "FIRST_SEGMENT_BYTES", 4096)
     wal = open_wal(tmp_path, segment_bytes=12_000)
-    for index in range(1, 20):
-        wal.append([one(index, data=b"x" * 2000)])
+    for index in range(1, 80):
+        wal.append([one(index, data=b"x" * 1000)])
+    sizes = [os.path.getsize(path) for path in segments(tmp_path)]
+    assert sizes == sorted(sizes)
+    assert sizes[7] == 4096
+    assert {*sizes} == {4096, 8192, 12_000}
+
+    wal.append([Write(None, [], (79, 1))])
     wal.close()
-    assert [os.path.getsize(path) for path in segments(tmp_path)][:4] == [4096, 8192, 12_000, 12_000]
+    wal = open_wal(tmp_path, segment_bytes=12_000)
+    for index in range(80, 95):
+        wal.append([one(index, data=b"x" * 1000)])
+    wal.close()
+    assert os.path.getsize(segments(tmp_path)[-1]) == 4096
+
+
+def test_opening_holds_one_segment_in_memory(tmp_path: Path) -> None:
+    size = 4 << 20
+    wal = open_wal(tmp_path, segment_bytes=size)
+    for index in range(1, 25):
+        wal.append([one(index, data=b"x" * (size // 20))])
+    wal.close()
+    assert len(segments(tmp_path)) == 2
+    tracemalloc.start()
+    try:
+        open_wal(tmp_path, segment_bytes=size).close()
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert size < peak < 2 * size
 
 
 def test_the_newest_segment_counts_even_if_the_identity_does_not_name_it(tmp_path: Path) -> None:
