@@ -628,7 +628,7 @@ class StorageSettings:
     )
     segment_bytes: int = _setting(
         64 * MIB,
-        "Size of a log segment file. Segments are preallocated.",
+        "Maximum size of a log segment file. Segments are preallocated, with a quarter of the log's size, or 4 MiB.",
         "bytes",
         ge=64 * KIB,
         le=4 * GIB,
@@ -667,8 +667,8 @@ class SnapshotSection:
     log_bytes_max: int = _setting(
         0,
         "Take a snapshot when the log has grown by this much. Slow entries count as at least 4 MiB per second of"
-        " execution. A lower value shortens restarts and saves disk space, but costs CPU time and I/O. 0: the size of"
-        " the last snapshot, but at least 256 MiB; exactly 256 MiB when disk space is low.",
+        " execution. 0: the size of the last snapshot, but at least 256 MiB; exactly 256 MiB when disk space is low."
+        " Setting either threshold disables early snapshots, which keep restarts short.",
         "bytes",
         ge=0,
     )

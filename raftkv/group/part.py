@@ -113,6 +113,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         )
 
     @property
+    def is_replaying(self) -> bool:
+        """Whether committed entries that this member had at its start are still to be applied."""
+        return self.state.applied < min(self.stored_index, self.node.log.commit)
+
+    @property
     def is_outdated(self) -> bool:
         """Whether this member's state may be seconds old."""
         return self.is_catching_up or not self.gets_entries

@@ -25,6 +25,11 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
     """How much of a snapshot goes into one message. A heartbeat may have to wait until such a message is sent. Users
     cannot change this."""
 
+    early_bytes_min: int = 4 * 1024 * 1024
+    early_pause_factor: int = 100
+    """An early snapshot needs this much log, and a pause of so many times the duration of the last snapshot
+    (`snapshots/log_length.py`). Users cannot change these."""
+
 
 class MoveLimits(msgspec.Struct, frozen=True):
     """For `sharding/moves/mover.py`. Users cannot change these.

@@ -57,6 +57,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         may use its vote if it has one.
     disk_stalled_ms, commits_stalled_ms: see `parts/stalls.py`.
     backlog_ms, stays_behind: see `parts/backlog.py`.
+    is_replaying: see `ReplicaContext.is_replaying`.
     has_outdated_users: commands have failed for want of a change of users that is still not applied here.
     has_compared: whether this member has compared its change digests with the others since its start.
     is_outvoted, divergence: whether they differ from those of a majority, and where they differ from any.
@@ -96,6 +97,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     commits_stalled_ms: int = 0
     backlog_ms: int = 0
     stays_behind: bool = False
+    is_replaying: bool = False
     has_outdated_users: bool = False
     has_compared: bool = True
     is_outvoted: bool = False

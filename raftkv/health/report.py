@@ -243,7 +243,7 @@ def _resources(info: Info, machine: str) -> Resources:
         disk_reserve_bytes=_number(info, "disk_reserve_bytes") or 0,
         disk_is_full=info.get("disk_is_full") == "1",
         archive=archive_in(info),
-        snapshot_failed=info.get("rdb_last_bgsave_status") == "err",
+        snapshot_failed=info.get("snapshot_last_status", info.get("rdb_last_bgsave_status")) == "err",
         disk_damage_found=_number(info, "disk_damage_found") or 0,
         log_is_damaged=info.get("log_is_damaged") == "1",
         log_repair_obstacle=info.get("log_repair_obstacle", ""),

@@ -44,6 +44,7 @@ class EarlySnapshots:
         self._settings = member.settings.snapshot
         self._seen_index = self._due_ms = 0
         self._is_custom = is_custom(member.replica.machine)
+        self._snapshots.code_obstacle = lambda: self.obstacle
 
     @property
     def _user_index(self) -> int:

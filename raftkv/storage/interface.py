@@ -20,7 +20,7 @@ the snapshot, then writes the snapshot position to the log.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Protocol
 
 import msgspec
@@ -269,8 +269,8 @@ class SnapshotStore(Protocol):
     def receive(self, index: int, term: int, size_bytes: int) -> IncomingSnapshot:
         """Begin to receive the snapshot of this entry, a file of `size_bytes`. Raises OSError."""
 
-    def prune(self, keep: int) -> None:
-        """Remove all but the newest `keep` snapshots, and never the newest one.
+    def prune(self, keep: int, pinned: Container[int] = ()) -> None:
+        """Remove all but the newest `keep` snapshots and those at the `pinned` entries, and never the newest one.
 
         Raises OSError: then some of the old ones are still there.
         """

@@ -8,7 +8,7 @@ file differ, and it does not check the cluster and the state machine.
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import groupby
 
 import msgspec
@@ -134,9 +134,10 @@ class MemorySnapshotStore(SnapshotStore):
         self.raise_error_if_set()
         return _Receiver(self, (index, term), size_bytes)
 
-    def prune(self, keep: int) -> None:
+    def prune(self, keep: int, pinned: Container[int] = ()) -> None:
         for info in self.list()[max(keep, 1) :]:
-            del self.files[info]
+            if info.meta.index not in pinned:
+                del self.files[info]
 
     def put(self, meta: SnapshotMeta, data: bytes) -> SnapshotInfo:
         """Add a finished snapshot. It replaces one of the same entry."""

@@ -24,7 +24,7 @@ import contextlib
 import errno
 import itertools
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from contextlib import closing
 
 from raftkv.storage.directory import TEMPORARY, Owner, check_owner
@@ -128,8 +128,8 @@ class SnapshotFiles(SnapshotStore):
     def receive(self, index: int, term: int, size_bytes: int) -> IncomingSnapshot:
         return _Receiver(self, (index, term), size_bytes, self._new_file((index, term)))
 
-    def prune(self, keep: int) -> None:
-        old = self._infos[max(keep, 1) :]
+    def prune(self, keep: int, pinned: Container[int] = ()) -> None:
+        old = [info for info in self._infos[max(keep, 1) :] if info.meta.index not in pinned]
         if old:
             # The name of the newest snapshot may not be on disk yet, if the sync after its rename has failed. An older
             # one must not go before.

@@ -11,7 +11,14 @@ from raftkv.group.settings import GroupSettings, group_settings
 from raftkv.raft.settings import RaftSettings
 from raftkv.settings import DEFAULTS, FRAME_SLACK_BYTES, SETTINGS, Setting
 
-FIXED = {"removal_notice_ms_max", "send_chunk_bytes", "apply_commands_max", "moves"}
+FIXED = {
+    "removal_notice_ms_max",
+    "send_chunk_bytes",
+    "early_bytes_min",
+    "early_pause_factor",
+    "apply_commands_max",
+    "moves",
+}
 """No setting changes these fields."""
 
 

@@ -89,6 +89,13 @@ def test_a_received_snapshot_equals_the_sent_one(store: SnapshotStore, tmp_path:
     assert content(store, received) == slices_of(10)
 
 
+def test_pruning_keeps_pinned_snapshots_beside_the_newest(store: SnapshotStore) -> None:
+    for index in (10, 20, 30, 40):
+        take(store, index)
+    store.prune(1, pinned={20})
+    assert positions(store) == [(40, 1), (20, 1)]
+
+
 def test_pruning_keeps_the_newest_snapshot_and_does_not_disturb_readers(store: SnapshotStore) -> None:
     store.prune(1)
     for index in (10, 20, 30, 40):

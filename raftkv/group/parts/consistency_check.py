@@ -7,9 +7,9 @@
     each member   stops if a majority has another hash than this member (`MajorityCheck`)
 
 The hash is a sum over the parts of the state. So it does not depend on the order of keys, which is different on a
-restored member. A member that is taking a snapshot cannot walk over its state twice at the same time, and answers
-"busy". So does a member whose machine raises an exception; its log says why. A member that gets the mark in a snapshot,
-or applies it once more after a restart, sends nothing.
+restored member. A member cannot walk over its state twice at the same time. So it gives up an early snapshot, and
+answers "busy" during any other. So does a member whose machine raises an exception; its log says why. A member that
+gets the mark in a snapshot, or applies it once more after a restart, sends nothing.
 
 A member with the wrong state must stop, because clients read from it. Each member finds that out for itself: no member
 can end another one, and each hash counts for its sender only. If no hash has a majority, for instance with two members
@@ -264,7 +264,7 @@ class ConsistencyChecker(Part):
         if is_marked and term == group.node.term and index > group.stored_index:
             self._chain = group.state.changes.value
             self.wake()
-            self._tell(StateDigest(term, index, b"") if self._snapshots.is_taking else self.hasher.begin(term, index))
+            self._tell(self.hasher.begin(term, index) if self._snapshots.make_way() else StateDigest(term, index, b""))
 
     def _tell(self, digest: StateDigest | None) -> None:
         """Send this member's hash to all members, if it is complete."""

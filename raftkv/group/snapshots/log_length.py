@@ -3,6 +3,9 @@
 **A snapshot is due** when the log has grown by the size of the last one. So each byte of writes causes about one byte
 of snapshots, however much data there is. A limit that an operator has set counts as it is.
 
+**An early snapshot** is taken whenever that is cheap (`EarlyRule`). With little data, the minimum of the limits would
+otherwise decide how long a restart takes.
+
 **Entries before the newest snapshot stay** while another member or the archive lacks them. So a member that was away
 for a restart needs no snapshot. Nobody who stays away may fill the disk, so only the newest of these entries stay.
 
@@ -37,6 +40,8 @@ ARCHIVE_BYTES_MIN: Final = 64 << 20
 
 MARKS: Final = 64
 
+EARLY_PAUSE_MS_MIN: Final = 1000
+
 
 class Length(NamedTuple):
     """The length of a part of the log, or a limit for it."""
@@ -55,11 +60,15 @@ class Length(NamedTuple):
 
 
 class LogLimits(NamedTuple):
-    """due: the log since the last snapshot that makes the next one due. The others: the longest log that is kept."""
+    """due: the log since the last snapshot that makes the next one due.
+    for_members, for_archive: the longest log that is kept.
+    has_room: whether the disk can take the next snapshot without filling up.
+    """
 
     due: Length
     for_members: Length
     for_archive: Length
+    has_room: bool
 
 
 def limits_for(settings: SnapshotSettings, snapshot_bytes: int, grown_bytes: int, room_bytes: int) -> LogLimits:
@@ -73,13 +82,37 @@ def limits_for(settings: SnapshotSettings, snapshot_bytes: int, grown_bytes: int
         )
 
     left_bytes = room_bytes - (snapshot_bytes + grown_bytes)  # after the next snapshot, if all writes have added data
-    is_scarce = left_bytes < LOG_BYTES_MIN
+    has_room, is_scarce = left_bytes > 0, left_bytes < LOG_BYTES_MIN
     archive_bytes = KEPT_LIMITS * limit(0 if is_scarce else snapshot_bytes).size_bytes
     return LogLimits(
-        due=limit(snapshot_bytes if left_bytes > 0 else 0),
+        due=limit(snapshot_bytes if has_room else 0),
         for_members=Length(0, 0) if is_scarce else limit(snapshot_bytes, KEPT_LIMITS),
         for_archive=Length(sys.maxsize, max(ARCHIVE_BYTES_MIN, archive_bytes)),
+        has_room=has_room,
     )
+
+
+class EarlyRule:
+    """A snapshot is cheap if it writes no more than the log has, and follows a long pause after the last one."""
+
+    def __init__(self, settings: SnapshotSettings, now_ms: int) -> None:
+        self._settings = settings
+        self._began_ms = now_ms
+        self._not_before_ms = now_ms + EARLY_PAUSE_MS_MIN
+
+    def on_begun(self, now_ms: int) -> None:
+        self._began_ms = now_ms
+
+    def on_ended(self, now_ms: int) -> None:
+        pause_ms = self._settings.early_pause_factor * (now_ms - self._began_ms)
+        self._not_before_ms = now_ms + max(EARLY_PAUSE_MS_MIN, pause_ms)
+
+    def is_cheap(self, snapshot_bytes: int, grown_bytes: int, now_ms: int) -> bool:
+        """`limits_for` explains the sizes."""
+        settings = self._settings
+        if settings.log_bytes_max or settings.log_entries_max:
+            return False
+        return now_ms >= self._not_before_ms and grown_bytes >= max(settings.early_bytes_min, snapshot_bytes)
 
 
 class KeptEntries:

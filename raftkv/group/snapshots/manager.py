@@ -23,7 +23,7 @@ from raftkv.group.events import KeysChanged
 from raftkv.group.health import HealthExchange
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.snapshots.file_jobs import Job
-from raftkv.group.snapshots.log_length import KeptEntries, Length, LogLimits, limits_for
+from raftkv.group.snapshots.log_length import EarlyRule, KeptEntries, Length, LogLimits, limits_for
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender
 from raftkv.group.snapshots.slices import all_slices
@@ -51,6 +51,9 @@ class Snapshots(Part):
 
         self.refusal = ""
         """Why no snapshot may be taken now, if that is so (`changes/`)."""
+
+        self.code_obstacle: Callable[[], str] = lambda: ""
+        """Returns why user code allows no early snapshot now (`runtime/early_snapshots.py`)."""
 
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
@@ -92,6 +95,10 @@ class Snapshots(Part):
         self._covered_before = self._covered
         """The same for the snapshot before. It counts again if the newest one fails."""
 
+        self._early = EarlyRule(settings, group.node.now_ms)
+        self._is_early = False
+        """Whether the last snapshot was begun only because it was cheap."""
+
         self._kept = KeptEntries(self._covered[0] + 1)  # nobody knows how long the log before the snapshot is
 
     # ---- what commands may ask for
@@ -124,12 +131,20 @@ class Snapshots(Part):
             self._on_damaged(error)
             raise OSError(errno.EIO, str(error)) from error
 
+    def pin(self, index: int) -> None:
+        """Keep the snapshot at this entry for somebody who will copy it (`pins.py`)."""
+        self.taker.pin(index, self.group.node.now_ms)
+        self.wake()
+
     # ---- taking
 
     @property
     def limits(self) -> LogLimits:
-        snapshot_bytes = 0 if self.newest is None else self.newest.size_bytes
-        return limits_for(self.settings, snapshot_bytes, self._grown.size_bytes, self.room_bytes)
+        return limits_for(self.settings, self._newest_bytes, self._grown.size_bytes, self.room_bytes)
+
+    @property
+    def _newest_bytes(self) -> int:
+        return 0 if self.newest is None else self.newest.size_bytes
 
     @property
     def _grown(self) -> Length:
@@ -137,6 +152,8 @@ class Snapshots(Part):
         return Length.between(self._covered, self.group.state.extent)
 
     def on_tick(self, tick: Tick) -> None:
+        if self.taker.pins.indexes:
+            self.taker.release_pins(tick.now_ms, has_room=self.limits.has_room)
         self.is_due = self._may_begin()
         if self.is_due or self.taker.wanted:
             self.wake()
@@ -170,8 +187,41 @@ class Snapshots(Part):
         if not self._supported and self.taker.wanted:
             self.taker.wanted = False
             self._served = self._requested
-        full = self._grown.reaches(self.limits.due)
-        return (full or self.taker.wanted) and self._supported and self.taker.may_begin(self.group.node.now_ms)
+        has_reason = self._is_needed or self._is_cheap
+        return has_reason and self._supported and self.taker.may_begin(self.group.node.now_ms)
+
+    @property
+    def _is_needed(self) -> bool:
+        return self.taker.wanted or self._grown.reaches(self.limits.due)
+
+    @property
+    def _is_cheap(self) -> bool:
+        group = self.group
+        if not self._early.is_cheap(self._newest_bytes, self._grown.size_bytes, group.node.now_ms):
+            return False
+        # The remedy for a wrong state is a replay from an older snapshot.
+        may_be_wrong = group.doubts_state or self.keeps_log or bool(self.code_obstacle())
+        is_busy = group.is_replaying or group.is_stopping or self.end_other_walk is not None
+        return self.limits.has_room and not (may_be_wrong or is_busy or self.last_failed)
+
+    @property
+    def _is_dispensable(self) -> bool:
+        """Whether the snapshot in progress is an early one for which nobody waits."""
+        return self._is_early and self._served >= self._serving
+
+    def make_way(self) -> bool:
+        """Return whether another part may walk over the state now. An early snapshot is given up for that."""
+        take = self.taker.in_flight
+        if take is None:
+            return True
+        if self._is_dispensable and not take.made_all:
+            self._abandon()
+        return self._is_dispensable
+
+    def _abandon(self) -> None:
+        self._covered = self._covered_before
+        self._early.on_ended(self.group.node.now_ms)
+        self.taker.abandon()
 
     def request(self, applied: int) -> int:
         """Have a snapshot taken that contains entry `applied`. Returns a number for `outcome_of`."""
@@ -196,8 +246,7 @@ class Snapshots(Part):
             self._serving = self._requested
         else:
             if self.taker.in_flight:
-                self._covered = self._covered_before
-                self.taker.abandon()
+                self._abandon()
             self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
             self.wake()
         return self._requested
@@ -228,6 +277,8 @@ class Snapshots(Part):
     def _begin(self, meta: SnapshotMeta) -> None:
         """Begin a snapshot of the present state. `meta` describes the state."""
         state = self.group.state
+        self._is_early = not self._is_needed
+        self._early.on_begun(self.group.node.now_ms)
         try:
             slices = all_slices(state.system_machine.snapshot(), state.machine.snapshot())
         except Unsupported as error:
@@ -252,6 +303,7 @@ class Snapshots(Part):
         self.newest = info
         self._served, self._outcome = self._serving, info.meta.index
         self.taken += 1
+        self._early.on_ended(self.group.node.now_ms)
         self._cut_log()
 
     def _on_failed(self, error: Exception) -> None:
@@ -305,7 +357,9 @@ class Snapshots(Part):
 
     def interrupt(self, reason: str = "the options of the state machine have changed") -> None:
         """End the snapshot or digest in progress, because the state is wrong or is about to be reloaded."""
-        if self.taker.in_flight:
+        if self.taker.in_flight and self._is_dispensable:
+            self._abandon()
+        elif self.taker.in_flight:
             self.taker.fail(InterruptedError(reason))
         if self.end_other_walk is not None:
             self.end_other_walk()

@@ -18,6 +18,7 @@ from typing import Final
 
 from raftkv.errors import Fatal
 from raftkv.group.snapshots.file_jobs import FileJobs, Job, ignore
+from raftkv.group.snapshots.pins import Pins
 from raftkv.group.snapshots.slices import Slices
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore, SnapshotWriter
 
@@ -62,6 +63,7 @@ class SnapshotTaker:
         self.replaces_all = False
         """Whether the next snapshot replaces all others, because one of them is damaged."""
 
+        self.pins = Pins(keep)
         self.last_failed = False
         self._store = store
         self._keep = keep
@@ -117,8 +119,25 @@ class SnapshotTaker:
 
     def prune(self) -> None:
         """Remove old snapshots, because there is a new one."""
-        keep, self.replaces_all = 1 if self.replaces_all else self._keep, False
-        self.jobs.append(Job("prune", lambda: self._store.prune(keep), ignore, ignore))
+        if self.replaces_all:
+            self.pins.clear()
+        self._keep_only(1 if self.replaces_all else self._keep)
+        self.replaces_all = False
+
+    def pin(self, index: int, now_ms: int) -> None:
+        self.pins.add(index, now_ms)
+        self._keep_only(self._keep)  # it may have displaced another pin
+
+    def release_pins(self, now_ms: int, *, has_room: bool) -> None:
+        """Remove old snapshots whose pins have expired, or whose room the disk needs."""
+        if not has_room:
+            self.pins.clear()
+        if self.pins.expire(now_ms) or not has_room:
+            self._keep_only(self._keep)
+
+    def _keep_only(self, keep: int) -> None:
+        pinned = self.pins.indexes
+        self.jobs.append(Job("prune", lambda: self._store.prune(keep, pinned), ignore, ignore))
 
     def abandon(self) -> None:
         """Give up, because another snapshot has made this one useless."""
