@@ -35,7 +35,7 @@ from raftkv.redis.engine.versions import REDIS_7_4_SINCE
 from raftkv.runtime.logs import set_level
 from raftkv.runtime.member import Member
 from raftkv.runtime.passwords import PasswordCheck, is_hash
-from raftkv.settings import BY_NAME
+from raftkv.settings import BY_NAME, RedisConf
 from raftkv.storage.files import Files
 
 FILE: Final = "SETTINGS"
@@ -96,8 +96,8 @@ class SharedSettings:
         ever changed users in this cluster."""
 
         self.may_found_users = True
-        self.is_restoring_password = self.own.redis_conf.has_password
-        """While this is true, the member accepts no clients (`server/given_password.py`)."""
+        self.delays_clients = self.own.redis_conf != RedisConf()
+        """While this is true, the member accepts no clients (`server/first_clients.py`)."""
 
         self._compared = dict(self.own.redis_conf.replicated)
         """The cluster's values of the state machine's settings that this member was given, as last seen."""
@@ -261,7 +261,7 @@ class SharedSettings:
         """Warn if this member's own file has another password than the cluster. If it is the same password, the member
         remembers it, so that no client has to wait for a slow check."""
         own, shared = self.own.client.requirepass, self._member.settings.client.requirepass
-        if not self._own_password_is_unchecked or self.is_restoring_password:
+        if not self._own_password_is_unchecked or self.delays_clients:
             return
         is_right = own == shared or not own or self.passwords.is_right(own.encode("utf-8", "surrogateescape"), shared)
         if is_right is not None:

@@ -20,29 +20,24 @@ from raftkv.runtime.passwords import fits, for_log
 from raftkv.runtime.shared_settings import PASSWORD
 from raftkv.runtime.threads import in_thread
 
-POLL_INTERVAL_S: Final = 0.01
 RETRY_INTERVAL_S: Final = 1.0
 
 
 def will_need_password(frontend: Frontend) -> bool:
     """Whether the first clients of this member will have to authenticate."""
-    if frontend.shared.is_restoring_password and frontend.is_only_member:
+    if frontend.settings.redis_conf.has_password and frontend.is_only_member:
         return bool(frontend.shared.own.client.requirepass)
     return not frontend.users.default.admits_all
 
 
 async def restore_password(frontend: Frontend, wake: Callable[[], None]) -> None:
-    """Return when clients may connect. `wake` makes the member take a turn."""
-    shared = frontend.shared
-    while frontend.is_only_member and not shared.has_caught_up:  # noqa: ASYNC110 (no event says so)
-        await trio.sleep(POLL_INTERVAL_S)
+    """Call this after the replay of the log. `wake` makes the member take a turn."""
     while frontend.is_only_member and not await _holds(frontend):
         if error := await _set_password(frontend, wake):
             frontend.log.warning("password_not_restored", reason=f"clients wait until the next attempt: {error}")
             await trio.sleep(RETRY_INTERVAL_S)
         else:
             frontend.log.warning("password_restored", reason="the given requirepass has replaced the stored password")
-    shared.is_restoring_password = False
 
 
 async def _holds(frontend: Frontend) -> bool:

@@ -77,7 +77,8 @@ from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
-from raftkv.server.given_password import restore_password, will_need_password
+from raftkv.server.first_clients import prepare_for_clients
+from raftkv.server.given_password import will_need_password
 from raftkv.server.last_snapshot import AtStop, LastSnapshot
 from raftkv.server.long_scripts import LongScripts
 from raftkv.settings import Settings
@@ -96,6 +97,8 @@ from raftkv.web.loading import health_checks
 
 DEATHS_MIN = 3
 """After this many incarnations in a row that ended at the same log entry, the entry is probably the cause."""
+
+_ROUTINE_EVENTS = ("wal_segment", "wal_segment_removed")
 
 
 class Held(Exception):
@@ -151,7 +154,7 @@ def open_stores(plan: MemberPlan, machine_name: str) -> tuple[LogStore, Snapshot
         machine=machine_name,
         fsync=settings.storage.fsync == "always",
         segment_bytes=segment_bytes,
-        on_event=lambda event, fields: (log.info if event == "wal_segment" else log.warning)(event, **fields),
+        on_event=lambda event, fields: (log.debug if event in _ROUTINE_EVENTS else log.warning)(event, **fields),
     )
     try:
         identity = plan.identity
@@ -409,6 +412,8 @@ class Incarnation:
                 nursery.start_soon(self._ask_to_be_added)
             elif plan.settings.cluster.join and not plan.is_auto and node.members == {plan.identity.member_id}:
                 nursery.start_soon(self._check_cluster)
+            if self._needs_new_address() and not self.frontend.is_joining:
+                nursery.start_soon(self._ask_to_be_added)
             if plan.is_auto and not plan.waits:
                 histories = self.frontend.histories
                 nursery.start_soon(keep_place, plan.settings, node, plan.identity.cluster_id, histories, plan.log)
@@ -418,9 +423,9 @@ class Incarnation:
 
     async def _open_to_clients(self, ports: Listeners, nursery: trio.Nursery) -> None:
         log = self._plan.log
-        if self.frontend.shared.is_restoring_password:
+        if self.frontend.shared.delays_clients:
             with health_checks(ports.http(), "this member is replaying its log", log):
-                await restore_password(self.frontend, self.calls.wake)
+                await prepare_for_clients(self.frontend, self.calls.wake)
         if listeners := ports.http():
             console = Console(self.frontend, self.client_port.accept_from_inside)
             nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
@@ -466,6 +471,13 @@ class Incarnation:
         is_new = bool(settings.cluster.join) and own_id not in self.replica.node.membership.members
         was_joining = bool(data_directory.members_to_join(Files(), settings.node.data_dir))
         return (is_new or was_joining) and not self._plan.waits
+
+    def _needs_new_address(self) -> bool:
+        """Whether this member has founded its cluster without a fixed peer port, and expects other members. If it lost
+        its data, its successor would not be recognized by the address, and would become one more voter."""
+        node = self.replica.node
+        lacks_port = node.id in node.membership.voters and node.membership.addresses[node.id].endswith(":0")
+        return lacks_port and bool(self._plan.settings.cluster.join) and not self._plan.waits
 
     async def _ask_to_be_added(self) -> None:
         plan, settings = self._plan, self._plan.settings

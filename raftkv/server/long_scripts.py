@@ -90,7 +90,7 @@ class LongScripts:
 
     def _answer_probes(self, script: RunningScript) -> None:
         frontend = self._frontend
-        if frontend.shared.is_restoring_password:
+        if frontend.shared.delays_clients:
             return
         if self._held is None:
             self._held = HeldClients(self._ports.clients(), clients_max(frontend.settings) - len(frontend.clients))

@@ -45,6 +45,6 @@ async def announce_readiness(server: EmbeddedServer, log: Any) -> None:  # noqa:
 
 def _is_ready(server: EmbeddedServer) -> bool:
     member = server._supervisor.member
-    if member is None or member.frontend.shared.is_restoring_password:
+    if member is None or member.frontend.shared.delays_clients:
         return False
     return member.frontend.shared.has_caught_up and why_unready(member.frontend) is None
