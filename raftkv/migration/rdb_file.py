@@ -193,13 +193,19 @@ class RdbFile:
         return len(self.data)
 
     @property
-    def written_by(self) -> Literal["raftkv", "valkey", "redis"]:
-        """The server that the leading auxiliary fields name. Before version 9, Valkey writes the header of Redis."""
-        names, reader = set(), FieldReader(self.data, at=_HEADER_BYTES)
+    def auxiliary_fields(self) -> dict[bytes, bytes]:
+        """Those at the start of the file, by name."""
+        fields, reader = {}, FieldReader(self.data, at=_HEADER_BYTES)
         with suppress(IndexError, Malformed):  # `verify` reports damage
             while reader.byte() == _AUXILIARY:
-                names.add(reader.string())
-                reader.string()
+                name = reader.string()
+                fields[name] = reader.string()
+        return fields
+
+    @property
+    def written_by(self) -> Literal["raftkv", "valkey", "redis"]:
+        """The server that the auxiliary fields name. Before version 9, Valkey writes the header of Redis."""
+        names = self.auxiliary_fields
         if EXPORT_MARK in names:
             return "raftkv"
         return "valkey" if self._is_of_valkey or b"valkey-ver" in names else "redis"

@@ -125,8 +125,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
         self.changes_part = KeyChanges(self)
         self.__make_inspection()
         self._meter = Meter()
-        self._unsaved = 0
-        """How many commands the entries have had since the last snapshot began."""
+        self.__changes = self.__saved_changes = 0
+        """The number of commands in entries: in all, and until the last snapshot began. A restore counts as one."""
 
         self.keyspace = Keyspace(databases, registry)
         self.evictor = KeyEvictor(self.keyspace)
@@ -216,7 +216,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         budget = self.keyspace.budget
         if budget.units > budget.defer_after:  # by an earlier part of this entry
             return [DEFERRED] * len(commands)
-        self._unsaved += len(commands)
+        self.__changes += len(commands)
         observers = self.__observe(commands, context.time_ms, is_entry=True)
         if context.waiters:
             replies = _run_and_serve(handlers, self.keyspace, commands, context)
@@ -329,7 +329,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         return digests_of(self.keyspace)
 
     def snapshot(self) -> Iterator[bytes]:
-        self._unsaved = 0
+        self.__saved_changes = self.__changes
         return slices_of(self.keyspace)
 
     def restore(self, slices: Iterator[bytes]) -> None:
@@ -344,7 +344,7 @@ class RedisMachine(StateMachine, Waiting, Changes):
         old.databases = old.with_hidden = []  # a reference cycle
         check_no_keys(self.keyspace, self.inspection_part.extensions.missing)
         check_values(self.keyspace, self.inspection_part.extensions.value_types.values())
-        self._unsaved = 0
+        self.__changes = self.__saved_changes = self.__changes + 1
 
     def count_types(self, items_max: int) -> Mapping[str, int]:
         """Half of the keys are the oldest ones, and half the newest ones."""
@@ -369,7 +369,10 @@ class RedisMachine(StateMachine, Waiting, Changes):
                 "used_memory_scripts_eval": str(scripts.scripts_bytes),
                 "used_memory_functions": str(scripts.libraries_bytes),
             },
-            "Persistence": {"rdb_changes_since_last_save": str(self._unsaved)},
+            "Persistence": {
+                "rdb_changes_since_last_save": str(self.__changes - self.__saved_changes),
+                "changes_since_start": str(self.__changes),
+            },
             "Keyspace": {f"db{number}": _sizes(database) for number, database in databases if database.values},
             "Stats": {
                 "expired_subkeys": str(self._meter.expired_fields),
