@@ -153,6 +153,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     backlog_ms: int = 0
     stays_behind: bool = False
     fields: dict[str, Any] = {}
+    replaying: bool = False
 
     @property
     def is_leader(self) -> bool:
