@@ -4,6 +4,7 @@
 explains them.
 """
 
+import ast
 import contextlib
 import io
 import os
@@ -46,9 +47,11 @@ def test_a_wrong_trace_is_corrected():
     assert with_present_traces("```pycon\n>>> 1 + 1\n3\n```") == "```pycon\n>>> 1 + 1\n2\n```"
 
 
-def test_each_excerpt_is_in_the_file_whose_link_precedes_it():
+def test_each_excerpt_is_in_the_function_that_the_page_names():
     page = TOUR.read_text("utf-8")
-    excerpts = re.findall(r"(?s)\]\(([^)]+\.py)\)\)?:\n\n```py\n(.*?)```", page)
+    excerpts = re.findall(r"(?s)`(\w+)` in \[\S+\]\(([^)]+\.py)\)\):\n\n```py\n(.*?)```", page)
     assert len(excerpts) == page.count("```py\n") > 0
-    for path, excerpt in excerpts:
-        assert " ".join(excerpt.split()) in " ".join((TOUR.parent / path).read_text("utf-8").split()), path
+    for name, path, excerpt in excerpts:
+        source = (TOUR.parent / path).read_text("utf-8")
+        [definition] = [node for node in ast.walk(ast.parse(source)) if getattr(node, "name", "") == name]
+        assert " ".join(excerpt.split()) in " ".join(ast.get_source_segment(source, definition).split()), path
