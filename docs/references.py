@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import itertools
 import typing
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,11 @@ from raftkv.settings import SETTINGS, Setting, Settings
 
 DIRECTORY = Path(__file__).parent / "reference"
 NOTICE = "<!-- `make fix` generates this page. Edit its source instead: see docs/references.py. -->"
+COMMON_USES_MIN = 3
+"""An option that this many commands share is described once."""
+
+Option = tuple[str, str]
+"""Its syntax, such as "--at HOST:PORT", and its meaning."""
 
 
 def settings() -> Iterator[str]:
@@ -59,21 +65,44 @@ def setting_facts(setting: Setting) -> Iterator[str]:
 def cli() -> Iterator[str]:
     yield "# Command line"
     yield "Each command's `--help` prints its part. The flags of `raftkv serve` are under [Settings](settings.md)."
-    yield from cli_command(get_command(app), "raftkv", None)
+    contexts = list(cli_contexts(get_command(app), "raftkv", None))
+    uses = Counter(option for context in contexts for option in cli_options(context))
+    common = [option for option, count in uses.most_common() if count >= COMMON_USES_MIN and option[0].startswith("--")]
+    yield "## Common options"
+    yield "\n".join(map(option_line, common))
+    for context in contexts:
+        yield from cli_command(context, common)
 
 
-def cli_command(command: Any, name: str, parent: Any) -> Iterator[str]:
+def cli_contexts(command: Any, name: str, parent: Any) -> Iterator[Any]:
+    """Yield the context of a command, and those of all its subcommands."""
     context = command.context_class(command, info_name=name, parent=parent)
-    yield f"## {context.command_path}"
-    yield fenced(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
-    for paragraph in inspect.cleandoc(command.help).split("\n\n"):
-        is_example = paragraph.startswith("\b")
-        yield fenced(paragraph.lstrip("\b\n")) if is_example else escaped(paragraph)
-    records = filter(None, (parameter.get_help_record(context) for parameter in command.params))
-    yield "\n".join(f"- `{option}`: {escaped(meaning)}" for option, meaning in records)
+    yield context
     if hasattr(command, "commands"):
         for child in command.list_commands(context):
-            yield from cli_command(command.commands[child], child, context)
+            yield from cli_contexts(command.commands[child], child, context)
+
+
+def cli_options(context: Any) -> list[Option]:
+    return [option for parameter in context.command.params if (option := parameter.get_help_record(context))]
+
+
+def option_line(option: Option) -> str:
+    syntax, meaning = option
+    return f"- `{syntax}`: {escaped(meaning)}"
+
+
+def cli_command(context: Any, common: list[Option]) -> Iterator[str]:
+    yield f"## {context.command_path}"
+    yield fenced(" ".join([context.command_path, *context.command.collect_usage_pieces(context)]))
+    for paragraph in inspect.cleandoc(context.command.help).split("\n\n"):
+        is_example = paragraph.startswith("\b")
+        yield fenced(paragraph.lstrip("\b\n")) if is_example else escaped(paragraph)
+    options = cli_options(context)
+    lines = [option_line(option) for option in options if option not in common]
+    if flags := [f"`{option[0].split()[0]}`" for option in common if option in options]:
+        lines.append(f"- [Common options](#common-options): {', '.join(flags)}")
+    yield "\n".join(lines)
 
 
 def commands() -> Iterator[str]:
