@@ -65,20 +65,28 @@ def find(settings: Settings, new_secret: Callable[[], str], log: Any, files: Fil
         return named
     path = _path_for_user()
     try:
+        return _of_user(files, path, new_secret)
+    except ConfigError as error:
+        if len(settings.cluster.members) > 1 or settings.cluster.join:
+            raise
+        # A single member shares the secret with nobody. In a container, the disk may be read-only or have fixed modes,
+        # and Kubernetes' fsGroup makes all files writable for the group at each mount.
+        reason = error.__cause__.strerror if isinstance(error.__cause__, OSError) else error.reason
+        log.warning("no_secret_for_others", path=path, reason=reason, to_let_members_join=WHAT_TO_SET)
+        return Secret(new_secret().encode())
+
+
+def _of_user(files: Files, path: str, new_secret: Callable[[], str]) -> Secret:
+    """Load the secret that the members of this user share, and create it if necessary. Raises ConfigError."""
+    try:
         if not os.path.isabs(path):
             raise FileNotFoundError(errno.ENOENT, "this user has no home directory", path)
         make(files, path, new_secret)
     except FileExistsError:
         pass
     except OSError as error:
-        cluster = settings.cluster
-        if len(cluster.members) > 1 or cluster.join:
-            reason = f"the members of this user cannot share a secret in {path} ({error.strerror}): {WHAT_TO_SET}"
-            raise ConfigError("settings", "peer.secret_file", "", reason) from error
-        # A single member shares the secret with nobody. This happens in a container with a read-only disk, for
-        # instance.
-        log.warning("no_secret_for_others", path=path, reason=error.strerror, to_let_members_join=WHAT_TO_SET)
-        return Secret(new_secret().encode())
+        reason = f"the members of this user cannot share a secret in {path} ({error.strerror}): {WHAT_TO_SET}"
+        raise ConfigError("settings", "peer.secret_file", "", reason) from error
     return Secret(_load(files, "peer.secret_file", path))
 
 

@@ -98,6 +98,19 @@ def test_a_home_directory_that_cannot_be_written() -> None:
         find(ReadOnly(), cluster__join="127.0.0.1:7001")
 
 
+@pytest.mark.parametrize("mode", [0o660, 0o777])
+def test_a_single_member_starts_without_a_secret_that_others_can_change(state: Path, mode: int) -> None:
+    exposed, log = find(), Log()
+    state.chmod(mode)
+    own = secret.find(settings(), new_secret, log)
+    assert own is not None
+    assert not are_equal(own, exposed)
+    assert log.warnings == ["no_secret_for_others"]
+    for values in ({"cluster__join": "127.0.0.1:7001"}, {"peer__secret_file": str(state)}):
+        with pytest.raises(ConfigError, match="other users can read or change it"):
+            find(None, **values)
+
+
 @pytest.mark.parametrize(
     "values",
     [

@@ -1,8 +1,8 @@
 """The temporary member into which Redis's files are imported. Only its last snapshot is kept.
 
 It is another process, so that it and the importer can use two cores. It is forked, so that they share the memory and
-the start-up time of the program. Nobody else knows its password or its peer secret. It has no memory limit, no
-notifications and no archive, and does not sync its log.
+the start-up time of the program. Nobody else knows its password. It has no memory limit, no notifications and no
+archive, and does not sync its log.
 """
 
 from __future__ import annotations
@@ -18,14 +18,12 @@ from multiprocessing.connection import Connection
 from typing import Any, Final
 
 from raftkv import config
-from raftkv.datadir import secret
 from raftkv.errors import NotDone
 from raftkv.runtime import clock
 from raftkv.server import app
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.last_snapshot import LastSnapshot
 from raftkv.settings import RedisConf, Settings
-from raftkv.storage.files import Files
 
 _CLIENT_VARIABLES: Final = ("RAFTKV_CLIENT_USER", "RAFTKV_TLS_CLIENTS")
 """The importer's connections follow these, but they are meant for the real member."""
@@ -45,7 +43,6 @@ class PrivateMember:
     @contextmanager
     def running(self) -> Iterator[None]:
         """Raises NotDone if the member does not start."""
-        secret.make(Files(), self._settings.peer.secret_file, clock.new_secret)
         with self._writer:
             self._process.start()
         variables = {name: os.environ.pop(name) for name in _CLIENT_VARIABLES if name in os.environ}
@@ -97,7 +94,6 @@ def _private_settings(settings: Settings, directory: str, password: str) -> Sett
         "client.port": 0,
         "client.requirepass": password,
         "peer.port": 0,
-        "peer.secret_file": f"{directory}/secret",
         "cluster.upgrade": settings.cluster.upgrade,
         "storage.fsync": "off",
         "storage.reserve_bytes": settings.storage.reserve_bytes,
