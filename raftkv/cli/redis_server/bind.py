@@ -13,12 +13,21 @@ _WILDCARDS: Final = {"*": "0.0.0.0", "::*": "::"}
 
 def hosts_of(text: str) -> tuple[str, tuple[str, ...]]:
     """Return `client.host` and `RedisConf.more_hosts`. Raises BadValue."""
-    # `client.host` must exist, so prefer a required address, and then IPv4.
-    given = sorted(text.split(), key=lambda each: (each.startswith(OPTIONAL_HOST), ":" in each))
-    hosts = [each.removeprefix(OPTIONAL_HOST) for each in given]
-    hosts = [_WILDCARDS.get(host, host) for host in hosts]
+    given = sorted(text.split(), key=_rank)
+    hosts = [_host(each) for each in given]
     if set(hosts) == set(_WILDCARDS.values()):
         return "*", ()
-    if len(hosts) == 1 or (hosts and all(map(is_on_this_machine, hosts))):
+    if hosts and all(map(is_on_this_machine, hosts[1:])):
         return hosts[0], tuple(given[1:])
-    raise BadValue("give a wildcard, one address, or several loopback addresses")
+    raise BadValue("give both wildcards, or one address or wildcard and any loopback addresses")
+
+
+def _host(address: str) -> str:
+    host = address.removeprefix(OPTIONAL_HOST)
+    return _WILDCARDS.get(host, host)
+
+
+def _rank(address: str) -> tuple[bool, bool, bool]:
+    """The lowest becomes `client.host`. Protected mode looks only there, so an address that other machines can reach
+    comes first. It must exist, so a required address comes next, and then IPv4."""
+    return is_on_this_machine(_host(address)), address.startswith(OPTIONAL_HOST), ":" in address

@@ -18,7 +18,7 @@ from raftkv import config
 from raftkv.cli.redis_server.bind import hosts_of
 from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT
 from raftkv.cli.redis_server.directives import BadDirective, Directive
-from raftkv.cli.redis_server.refusals import UNSUPPORTED
+from raftkv.cli.redis_server.refusals import UNSUPPORTED, check_user
 from raftkv.datadir.redis_files.cleanup import SET_ASIDE_DIRECTORY
 from raftkv.errors import ConfigError
 from raftkv.frontend.handlers.config import ConfigChange
@@ -59,11 +59,13 @@ class ServerConfiguration:
 
     without_effect: the directives that change nothing here, although their values are not Redis's defaults.
     maxmemory: the limit as it was given, without `PROCESS_BYTES`. 0: none was.
+    has_dir: whether `dir` was given.
     """
 
     settings: Settings
     without_effect: list[str]
     maxmemory: int
+    has_dir: bool
 
     def value_of(self, name: str) -> str:
         """Return the value of a directive that is no setting of raftkv, such as `dir`, `save` or `dbfilename`."""
@@ -87,6 +89,7 @@ class _Translation:
 
     def __init__(self) -> None:
         self._change = ConfigChange()
+        self._users: list[Directive] = []
         self._last: dict[str, Directive] = {}
         """The name of a setting, or of a directive without one -> the directive that counts."""
 
@@ -95,6 +98,10 @@ class _Translation:
         name = directive.name
         if name in UNSUPPORTED:
             self._last[name] = directive
+        elif name == "user" and directive.text():
+            self._users.append(directive)
+        elif name == "user":  # --user "" overrides the lines of a file
+            self._users.clear()
         elif name == "dir":
             self._last[name] = directive
             self._change.unused[name] = os.path.realpath(directive.text())
@@ -137,6 +144,8 @@ class _Translation:
         if maxmemory:
             texts["redis.memory_bytes_max"] = str(min(maxmemory + PROCESS_BYTES, INTEGER_MAX))
         settings = self._load(texts, env)
+        for user in self._users:
+            check_user(user, settings.client.requirepass)
         is_given = PASSWORD in texts or bool(settings.client.requirepass)
         redis_conf = RedisConf(
             unused=unused,
@@ -144,7 +153,8 @@ class _Translation:
             more_hosts=more_hosts,
             has_password=is_given and settings.client.user in ("", "default"),  # otherwise it is another user's
         )
-        return ServerConfiguration(replace(settings, redis_conf=redis_conf), self._without_effect(), maxmemory)
+        settings = replace(settings, redis_conf=redis_conf)
+        return ServerConfiguration(settings, self._without_effect(), maxmemory, has_dir="dir" in self._last)
 
     def _counting(self, name: str) -> Directive | None:
         """Return the directive with Redis's `name`, unless raftkv's own name of the setting overrides it."""

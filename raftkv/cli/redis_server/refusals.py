@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
+import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from raftkv.cli.redis_server.directives import Directive
 from raftkv.frontend.handlers.unused_names import PROMISES
 
 
@@ -50,5 +53,19 @@ UNSUPPORTED: Final[Mapping[str, MissingFeature]] = {
         "TLS uses the ordinary port. Remove this directive, and set port and tls-clients required", ("0",)
     ),
     "unixsocket": MissingFeature("raftkv has no Unix socket. Remove this directive, and connect to the port", ("",)),
-    "user": _USERS,
 }
+
+_REWRITTEN_USER: Final = re.compile(
+    r"default on (sanitize-payload )?(?P<password>nopass|#[0-9a-f]{64}) (sanitize-payload )?~\* &\* (alldbs )?\+@all"
+)
+"""The line that CONFIG REWRITE adds, as each version of Redis and Valkey spells it."""
+
+
+def check_user(directive: Directive, requirepass: str) -> None:
+    """Raise BadDirective unless this `user` line only repeats `requirepass`."""
+    line = _REWRITTEN_USER.fullmatch(directive.text())
+    if line is None:
+        raise directive.wrong(_USERS.reason)
+    digest = hashlib.sha256(requirepass.encode("utf-8", "surrogateescape")).hexdigest()
+    if line["password"] != (f"#{digest}" if requirepass else "nopass"):
+        raise directive.wrong("contradicts requirepass. Remove this line, and give any password with requirepass")

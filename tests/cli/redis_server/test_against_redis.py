@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
@@ -11,6 +12,7 @@ import pytest
 
 from raftkv.cli.redis_server.configuration import translate
 from raftkv.cli.redis_server.directives import BadDirective, DirectiveReader
+from raftkv.commands.replies import OK, Error
 from tests.support import programs
 from tests.support.ports import free_ports
 from tests.support.raftkv_server import READY, ServerProcess
@@ -37,8 +39,9 @@ VALUES = {
 """Some are invalid, and others become invalid without quotes."""
 
 
-def values_in_real_server(kind, arguments):
-    """Return the values of CONFIG GET *, or None if the server refuses the arguments."""
+@contextmanager
+def real_server(kind, arguments):
+    """Yield a connection, or None if the server refuses the arguments."""
     [port] = free_ports(1)
     file_count = bool(arguments) and not arguments[0].startswith("-")
     program = server_program(kind, programs.directory().parent)
@@ -46,13 +49,22 @@ def values_in_real_server(kind, arguments):
     env = os.environ | {"LC_ALL": "C"}
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=env) as process:
         try:
-            if not any(READY.encode() in line for line in process.stdout):
-                return None
-            with RespConnection(port) as connection:
-                words = [word.decode() for word in connection.call(b"config", b"get", b"*")]
-            return dict(zip(words[::2], words[1::2], strict=True))
+            if any(READY.encode() in line for line in process.stdout):
+                with RespConnection(port) as connection:
+                    yield connection
+            else:
+                yield None
         finally:
             process.kill()
+
+
+def values_in_real_server(kind, arguments):
+    """Return the values of CONFIG GET *, or None if the server refuses the arguments."""
+    with real_server(kind, arguments) as connection:
+        if connection is None:
+            return None
+        words = [word.decode() for word in connection.call(b"config", b"get", b"*")]
+    return dict(zip(words[::2], words[1::2], strict=True))
 
 
 def random_line(random, names):
@@ -117,3 +129,29 @@ def test_every_name_is_accepted_with_its_default_or_refused_with_a_reason(kind, 
         different = {name for name, value in defaults.items() if server.ask(f"config get {name}")[1] != value.encode()}
         assert different == {"port", "proto-max-bulk-len", "tls-protocols"}
         assert bool(server.events("directives_without_effect")) == (kind == "valkey"), "it has other defaults"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("password", ["", "größe 1"])
+@pytest.mark.parametrize("kind", ["redis-server", *NEWER_SERVERS])
+def test_a_rewritten_file_starts_unless_it_has_acl_rules(kind, password, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("redis.conf").write_text(f'requirepass "{password}"' if password else "", "utf-8")
+    for _ in range(2):  # a server that has loaded the line may spell it differently
+        with real_server(kind, ["redis.conf"]) as connection:
+            connection.call(b"auth", password.encode())
+            assert connection.call(b"config", b"rewrite") == OK
+        assert "\nuser default on" in Path("redis.conf").read_text("utf-8")
+        with ServerProcess(tmp_path, file="redis.conf") as server:
+            server.wait_until_ready()
+            assert isinstance(server.ask("get a"), Error) == bool(password)
+            assert server.ask(f'auth "{password}"', "set a 1") == OK
+            server.process.terminate()
+            assert server.process.wait() == 0
+
+    with real_server(kind, ["redis.conf"]) as connection:
+        connection.call(b"auth", password.encode())
+        assert connection.call(b"acl", b"setuser", b"default", b"-flushall") == OK
+        assert connection.call(b"config", b"rewrite") == OK
+    with pytest.raises(BadDirective, match="ACL SETUSER"):
+        translate(DirectiveReader(["redis.conf"]).read(), {})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shlex
 from pathlib import Path
@@ -76,6 +77,57 @@ def test_a_directive_gives_its_setting(line, name, value):
     assert BY_NAME[name].get(configured(line).settings) == value
 
 
+@pytest.mark.parametrize(
+    ("bind", "host", "more_hosts"),
+    [
+        ("0.0.0.0 -::1", "0.0.0.0", ("-::1",)),
+        ("::1 *", "0.0.0.0", ("::1",)),
+        ("127.0.0.1 -::*", "::", ("127.0.0.1",)),
+        ("127.0.0.1 10.0.0.1 -::1", "10.0.0.1", ("127.0.0.1", "-::1")),
+    ],
+)
+def test_protected_mode_sees_the_address_that_other_machines_can_reach(bind, host, more_hosts):
+    settings = configured(f"--bind {bind}").settings
+    assert (settings.client.host, settings.redis_conf.more_hosts) == (host, more_hosts)
+
+
+HASH = "#" + hashlib.sha256(b"secret").hexdigest()
+
+
+@pytest.mark.parametrize(
+    ("rules", "password"),
+    [
+        ("nopass ~* &*", ""),
+        (f"{HASH} ~* &*", "secret"),
+        ("nopass sanitize-payload ~* &*", ""),
+        (f"sanitize-payload {HASH} ~* &* alldbs", "secret"),
+    ],
+)
+def test_a_user_line_may_repeat_requirepass(rules, password):
+    line = f"--user default on {rules} +@all --requirepass"
+    assert configured(f"{line} '{password}'").settings.client.requirepass == password
+    for other in {"", "secret", "other"} - {password}:
+        assert "contradicts requirepass" in refusal(f"{line} '{other}'")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "app on nopass ~* &* +@all",
+        "default off nopass ~* &* +@all",
+        "default on ~* &* +@all",
+        f"default on {HASH} #{'0' * 64} ~* &* +@all",
+        "default on nopass ~app:* &* +@all",
+        "default on nopass ~* +@all",
+        "default on nopass ~* &* db=0 +@all",
+        "default on nopass ~* &* +@all -flushall",
+    ],
+)
+def test_a_user_line_with_another_meaning_is_refused(line):
+    assert "ACL SETUSER" in refusal(f"--user {line} --user default on nopass ~* &* +@all")
+    assert configured(f"--user {line} --user ''").settings == configured().settings
+
+
 def test_only_a_given_password_of_the_default_user_is_restored():
     lines = ["--requirepass a", "--requirepass ''", "", "--requirepass a --client-user joiner"]
     assert [configured(line).settings.redis_conf.has_password for line in lines] == [True, True, False, False]
@@ -130,8 +182,8 @@ def test_only_values_other_than_redis_defaults_are_listed_as_without_effect():
         ("daemonize yes", "--daemonize no"),
         ("supervised systemd", "--supervised no"),
         ("supervised upstart", "--supervised no"),
-        ("bind 127.0.0.1 10.0.0.1", "one address"),
-        ("bind 0.0.0.0 ::1", "one address"),
+        ("bind 127.0.0.1 10.0.0.1 10.0.0.2", "one address"),
+        ("bind 10.0.0.1 ::", "one address"),
         ('bind ""', "one address"),
         ("dir missing", "Create it"),
         ('dir ""', "Create it"),
