@@ -43,7 +43,7 @@ ENV RAFTKV_CLIENT_PROTECTED_MODE=false
 FROM base AS redis
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends redis-tools \
-    && rm -rf /var/lib/apt/lists/* \
+    && rm -rf /var/lib/apt/lists/* /var/lib/redis \
     && userdel redis \
     && for name in redis valkey; do \
         groupadd --system --non-unique --gid 999 $name \
@@ -54,6 +54,8 @@ RUN apt-get update \
 # With `sh -c "redis-server ..."`, dash would stay the first process, and the server would never get SIGTERM. bash
 # replaces itself with the server, as the shell of Redis's Alpine image does.
 RUN ln -sf bash /bin/sh
+# With this file, raftkv-server looks for the volumes of other images (raftkv/cli/redis_server/other_images.py).
+RUN touch /etc/raftkv-image
 COPY deploy/docker-entrypoint.sh /usr/local/bin/
 RUN chmod 755 /usr/local/bin/docker-entrypoint.sh
 COPY --from=build /install /usr/local
