@@ -315,6 +315,8 @@ class RedisMachine(StateMachine, Waiting, Changes):
             digest.update(msgspec.msgpack.encode(self.keyspace.stream_setting))
         if self.keyspace.extension_settings:
             digest.update(msgspec.msgpack.encode(self.keyspace.extension_settings))
+        if self.keyspace.script_time_us:
+            digest.update(msgspec.msgpack.encode(self.keyspace.script_time_us))
         for script in self.keyspace.scripts.stored():
             digest.update(msgspec.msgpack.encode(script))
         keyspace = self.keyspace

@@ -138,6 +138,12 @@ class Scripts(msgspec.Struct, array_like=True, tag="scripts"):
     scripts: list[StoredScript]
 
 
+class ScriptTime(msgspec.Struct, array_like=True, tag="script time"):
+    """`Keyspace.script_time_us`, unless it is 0, as it is before SCRIPT_TIME_SINCE."""
+
+    time_us: int
+
+
 class StoredCatalog(msgspec.Struct, array_like=True, tag="catalog"):
     database: int
     entries: CatalogEntries
@@ -156,6 +162,7 @@ Record = (
     | WatchedKeys
     | Delivery
     | Scripts
+    | ScriptTime
     | StoredCatalog
     | ShortStrings
     | ValuePieces
@@ -199,7 +206,7 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     """Yield the slices of a snapshot of the state at the first `next`. Only one snapshot or digest at a time can read a
     keyspace."""
     head, keys = (
-        _encode([_head(keyspace), *_settings(keyspace)]),
+        _encode([_head(keyspace), *_optional_records(keyspace)]),
         sum(len(database.values) for database in keyspace.with_hidden),
     )
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
@@ -218,7 +225,7 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
 
 def digests_of(keyspace: Keyspace) -> Iterator[int]:
     """Yield numbers whose sum stands for the state at the first `next` (`StateMachine.digests`)."""
-    head = sum(part_hash(_encode(record)) for record in (_head(keyspace), *_settings(keyspace)))
+    head = sum(part_hash(_encode(record)) for record in (_head(keyspace), *_optional_records(keyspace)))
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     catalogs = catalog_records(keyspace)
     deliveries = _delivery_records(keyspace)
@@ -238,10 +245,12 @@ def _head(keyspace: Keyspace) -> SnapshotHead:
     )
 
 
-def _settings(keyspace: Keyspace) -> list[Record]:
+def _optional_records(keyspace: Keyspace) -> list[Record]:
     records: list[Record] = [] if keyspace.stream_setting == StreamSetting() else [keyspace.stream_setting]
     if keyspace.extension_settings:
         records.append(ExtensionSettings(keyspace.extension_settings))
+    if keyspace.script_time_us:
+        records.append(ScriptTime(keyspace.script_time_us))
     return records
 
 
@@ -483,6 +492,8 @@ class _Reader:
             self._space.stream_setting = record
         elif isinstance(record, ExtensionSettings):
             self._space.extension_settings = record.values
+        elif isinstance(record, ScriptTime):
+            self._space.script_time_us = record.time_us
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Delivery):

@@ -138,6 +138,7 @@ class Keyspace:
     script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
     script_pattern: the glob pattern that the running script has matched last, or b"". None: no script is running.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
+    script_time_us: the first microsecond of running time that a script may still get (`scripting/clock.py`).
     scripts: the scripts and function libraries that clients have loaded.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
         the state.
@@ -189,6 +190,7 @@ class Keyspace:
         "script_pattern",
         "script_seed",
         "script_steps",
+        "script_time_us",
         "script_writes",
         "scripts",
         "spread",
@@ -246,6 +248,7 @@ class Keyspace:
         self.script_keys: set[tuple[int, bytes]] = set()
         self.script_pattern: bytes | None = None
         self.script_seed = 0
+        self.script_time_us = 0
         self.script_steps = 0
         self.is_scripting = False
         self._reading_random = Random(0)

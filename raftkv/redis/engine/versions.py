@@ -157,5 +157,8 @@ MODEL_REPLIES_SINCE: Final = 17
 BITFIELD_NEW_SINCE: Final = 17
 """BITFIELD has the event `new` even if all its writes overflow."""
 
+SCRIPT_TIME_SINCE: Final = 18
+"""Each script that may write gets another microsecond from TIME (`scripting/clock.py`)."""
+
 NEWEST: Final = 18
 """Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 to 0.12.0 also have 17."""

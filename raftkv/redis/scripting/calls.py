@@ -25,6 +25,7 @@ from raftkv.redis.engine.values import Collection, Packed
 from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_7_4_LUA_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.scripting import server_commands
+from raftkv.redis.scripting.clock import script_time
 
 UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
 WRONG_ARITY: Final = Error("ERR Wrong number of args calling Redis command from script")
@@ -203,12 +204,6 @@ def _refuse(_db: Database, _argv: list[bytes]) -> Reply:
     return NOT_ALLOWED
 
 
-def _time(db: Database, _argv: list[bytes]) -> Reply:
-    """TIME: the time of the entry. It stands still while a script runs."""
-    seconds, milliseconds = divmod(db.keyspace.clock_ms + db.keyspace.date_ahead_ms, 1000)
-    return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
-
-
 def _ping(_db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 2:
         return Error("ERR wrong number of arguments for 'ping' command")
@@ -276,7 +271,7 @@ def _specs_for_rights() -> dict[bytes, Command]:
 
 
 _OWN: Final = {
-    b"time": ScriptCommand(_time, 1),
+    b"time": ScriptCommand(script_time, 1),
     b"ping": ScriptCommand(_ping, -1),
     b"echo": ScriptCommand(_echo, 2),
     b"publish": ScriptCommand(_publish, 3, writes=True),

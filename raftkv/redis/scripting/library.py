@@ -111,6 +111,7 @@ class Caller:
     reach: the keys that the script may use in a spread database. None: the database is whole.
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
+    time_us: the running time that TIME has given the script. None: it has not asked.
     """
 
     __slots__ = (
@@ -133,6 +134,7 @@ class Caller:
         "rights",
         "runtime",
         "specs",
+        "time_us",
     )
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
@@ -144,6 +146,7 @@ class Caller:
         self.earnings: Earnings | None = None
         self.last_command: list[bytes] | None = None
         self.has_written = False
+        self.time_us: int | None = None
         self.is_at_replica = False
         self.covers_shard = False
         self.is_read_only = False

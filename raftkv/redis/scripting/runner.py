@@ -140,6 +140,7 @@ class Runner:
         is_unrestricted = may_write and caller.rights is None and not memory_is_full
         caller.allowed = caller.commands if is_unrestricted else _NOTHING
         caller.resp3 = caller.has_written = False
+        caller.time_us = None
         try:
             limits.begin(keyspace, script.name, keys, arguments, is_read)
         except Refused as refused:
