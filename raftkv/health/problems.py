@@ -90,6 +90,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         "Check the missing members and the network, and start those that are down. If their data is lost, {recovery}",
     ),
     "no_leader": (CRITICAL, "If no election succeeds within seconds, check the peer network and the members' logs"),
+    "replaying": (CRITICAL, "Wait, because it ends by itself, and a restart would begin it again"),
     "results_differ": (CRITICAL, _KEEP_ONE),
     "outvoted": (
         CRITICAL,
@@ -142,7 +143,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "disk_low": (WARNING, _MAKE_DISK_SPACE),
     "apply_backlog": (WARNING, f"Reduce their load, or the writes: see {_TROUBLESHOOTING}#slow-member"),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
-    "snapshot_failed": (WARNING, "Find the reason in their logs, and check their disks"),
+    "snapshot_failed": (WARNING, "Find the reason in their logs, check their disks, and send each one SAVE"),
     "wrong_clock": (WARNING, "Synchronize the clocks with NTP"),
     "settings_not_reloaded": (WARNING, "Correct the error in their logs, and send SIGHUP again. A restart would fail"),
     "certificate_refused": (WARNING, "Find the reason in their logs, and replace the certificate files"),
@@ -308,6 +309,14 @@ def _scripts(scripts: Collection[RunningScript], groups: Groups) -> Iterator[Pro
             severity, next_step = WARNING, long_scripts.WAIT_FOR_SCRIPT
         text = f"{name} {long_scripts.described(own, _named(members))}"
         yield Problem("script_running", severity, number, members, text, next_step)
+
+
+def _replay(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """A follower that replays its log forwards commands to the leader."""
+    if (leader := group.leader_report) is not None and leader.entries_to_replay:
+        left = counted(leader.entries_to_replay, "entry", "entries", grouped=True)
+        text = f"is replaying its log at the leader, {{}}, with {left} left, so its commands wait or fail"
+        yield from _at_members("replaying", group, text, [leader.id])
 
 
 def _commits(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -634,6 +643,7 @@ _RULES: Final = (
     _histories,
     _availability,
     _voters,
+    _replay,
     _commits,
     _ownership,
     _memory,

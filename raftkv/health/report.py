@@ -150,6 +150,7 @@ class MemberReport(msgspec.Struct, frozen=True):
     peer_host: str = ""
     backlog_ms: int = 0
     stays_behind: bool = False
+    entries_to_replay: int = 0
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -190,6 +191,7 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         commits_stalled_ms=status.commits_stalled_ms,
         backlog_ms=status.backlog_ms,
         stays_behind=status.stays_behind,
+        entries_to_replay=status.commit - status.applied if status.replaying else 0,
         caught_up=status.caught_up,
         link_failures=status.link_failures,
         expects_peers=status.expects_peers,

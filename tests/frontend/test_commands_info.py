@@ -344,6 +344,7 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"commits_stalled_ms": 0,
         b"backlog_ms": 0,
         b"stays_behind": 0,
+        b"replaying": 0,
         b"first": 1,
         b"quorum": 2,
         b"cluster_id": three.frontend.cluster_id.encode(),

@@ -46,6 +46,7 @@ def status_of(frontend: Frontend) -> Reply:
         b"commits_stalled_ms": status.commits_stalled_ms,
         b"backlog_ms": status.backlog_ms,
         b"stays_behind": int(status.stays_behind),
+        b"replaying": int(status.is_replaying),
         b"first": status.first,
         b"quorum": status.quorum,
         b"cluster_id": frontend.cluster_id,

@@ -121,5 +121,8 @@ def _report(member: SimulatedMember) -> MemberReport:
         commits_stalled_ms=status.commits_stalled_ms,
         backlog_ms=status.backlog_ms,
         stays_behind=status.stays_behind,
+        commit=status.commit,
+        applied=status.applied,
+        replaying=status.is_replaying,
     )
     return report_of(reply, {"disk_is_full": str(int(not status.has_disk_room))})
