@@ -816,7 +816,7 @@ def restore(
     ] = "",
     peer_port: Annotated[
         int,
-        typer.Option(min=1, max=65535, metavar="PORT", help="Without --members: peer port of the member."),
+        typer.Option(min=0, max=65535, metavar="PORT", help="Without --members: peer port of the member. 0: any."),
     ] = 8001,
     cluster_id: Annotated[
         str,

@@ -134,7 +134,7 @@ def _start_line(member_id: int, data: Path, table: dict[int, str], flags: list[s
     client_port = [] if int(peer_port) <= 1000 else ["--port", str(int(peer_port) - 1000)]
     words = ["raftkv", "serve", "--id", str(member_id), "--data", str(data), *client_port, "--peer-port", peer_port]
     members = ",".join(f"{each}={address}" for each, address in sorted(table.items()))
-    line = shlex.join([*words, "--members", members, *flags])
+    line = shlex.join([*words, *(["--members", members] if int(peer_port) else []), *flags])
     if host == "127.0.0.1":
         return line
     return f"{line}\nadd the other settings of this machine, such as --client-host, --peer-host and --peer-secret-file"

@@ -58,6 +58,12 @@ def raise_open_files_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
 
 
+def limit_heap(size_bytes: int) -> None:
+    """Let allocations beyond this size raise MemoryError, if the system can do so and has no lower limit."""
+    with suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_DATA, (size_bytes, size_bytes))
+
+
 def release_free_pages() -> None:
     if hasattr(_libc, "malloc_trim"):  # only glibc has it, and needs it
         _libc.malloc_trim(ctypes.c_size_t(0))

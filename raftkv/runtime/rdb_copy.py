@@ -1,5 +1,4 @@
-"""A copy of all data as an RDB file, for ``redis-cli --rdb``. Another process makes it from a snapshot, so that clients
-need not wait.
+"""A copy of all data as an RDB file, for ``redis-cli --rdb``.
 
 The copy lies in the data directory, in a file without a name. So nothing remains if the member or the process ends.
 """
@@ -7,17 +6,14 @@ The copy lies in the data directory, in a file without a name. So nothing remain
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from typing import Final
 
-from raftkv.errors import NotDone
+from raftkv.runtime.member import Member
+from raftkv.runtime.rdb_export import RdbExport
 from raftkv.storage.files import Files
 
 PIECE_BYTES: Final = 256 * 1024
-PRIORITY: Final = 10
-"""As ``nice -n 10``: the member goes first."""
 
 _FILE: Final = "copy.rdb"
 
@@ -25,39 +21,18 @@ _FILE: Final = "copy.rdb"
 class RdbCopy:
     """One copy. `owner`: who has asked for it."""
 
-    def __init__(self, owner: object, snapshot: str, directory: str, only_functions: bool) -> None:
-        """`snapshot`: path of the snapshot. `directory`: where the copy lies. Raises OSError."""
+    def __init__(self, owner: object, member: Member, only_functions: bool) -> None:
+        """Raises NotDone and OSError."""
         self.owner = owner
         self._files = Files()
-        path = os.path.join(directory, _FILE)
+        path = os.path.join(member.settings.node.data_dir, _FILE)
         self._file = self._files.create(path)
-        self._process: subprocess.Popen[bytes] | None = None
-        source = -1
         try:
             self._files.unlink(path)
-            source = self._files.open_read(snapshot)
-            command = [sys.executable, "-m", "raftkv", "export", "-", "--backup", "/dev/stdin"]
-            command += ["--functions"] if only_functions else []
-            process = subprocess.Popen(command, stdin=source, stdout=self._file, stderr=subprocess.PIPE)
-            self._process = process
-            os.setpriority(os.PRIO_PROCESS, process.pid, PRIORITY)
+            self.export = RdbExport(member, self._file, only_functions=only_functions)
         except BaseException:
-            self.close()
+            self._files.close(self._file)
             raise
-        finally:
-            if source >= 0:
-                self._files.close(source)
-
-    @property
-    def is_ready(self) -> bool:
-        """Raises NotDone if the copy has failed."""
-        process = self._process
-        if process is None or process.poll() is None:
-            return False
-        if process.returncode:
-            assert process.stderr is not None
-            raise NotDone(process.stderr.read().decode(errors="replace").strip())
-        return True
 
     @property
     def size_bytes(self) -> int:
@@ -72,10 +47,7 @@ class RdbCopy:
 
     def close(self) -> None:
         """End the process, and delete the file."""
-        process, self._process = self._process, None
-        if process is not None:
-            process.kill()
-            process.communicate()
+        self.export.close()
         file, self._file = self._file, -1
         if file >= 0:
             self._files.close(file)

@@ -42,6 +42,7 @@ from raftkv.server.forced_stop import ForcedStop
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.last_snapshot import AtStop
 from raftkv.server.machine_loading import SHIPPED, make_machine
+from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.server.settings_reloading import reload
 from raftkv.server.supervisor import NORMAL
 from raftkv.settings import Settings
@@ -62,6 +63,7 @@ def run(
     file: str = "",
     beside: Task | None = None,
     at_stop: AtStop | None = None,
+    hooks: ProgramHooks = NO_HOOKS,
 ) -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
     settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member.
@@ -69,15 +71,16 @@ def run(
     log = open_log(settings.log, settings.node.id)
     for reason in exposed_settings_file(file):
         log.warning("file_exposed", reason=reason)
-    serve = partial(_serve, settings, load or (lambda: settings), log, beside, at_stop)
-    return trio.run(_main, serve, log, strict_exception_groups=True)
+    serve = partial(_serve, settings, load or (lambda: settings), log, beside, at_stop, hooks)
+    return trio.run(_main, serve, log, hooks, strict_exception_groups=True)
 
 
-async def _main(serve: Callable[[], Awaitable[None]], log: Any) -> int:
+async def _main(serve: Callable[[], Awaitable[None]], log: Any, hooks: ProgramHooks) -> int:
     try:
         await serve()
     except (ConfigError, Fatal, OSError) as error:
         code = _exit_code(error, log)
+        hooks.on_failed(error)
     else:
         code = 0
         log.info("stopped", reason="as asked")
@@ -93,7 +96,12 @@ async def _main(serve: Callable[[], Awaitable[None]], log: Any) -> int:
 
 
 async def _serve(
-    settings: Settings, load: Callable[[], Settings], log: Any, beside: Task | None, at_stop: AtStop | None
+    settings: Settings,
+    load: Callable[[], Settings],
+    log: Any,
+    beside: Task | None,
+    at_stop: AtStop | None,
+    hooks: ProgramHooks,
 ) -> None:
     _tune_process()
     if trio_epoll_fd() is None:
@@ -114,6 +122,7 @@ async def _serve(
             lambda: collector.begin(make_machine(settings)),
             log=log,
             make_event_loop=lambda: EventLoop(between_turns=collector.collect_if_due),
+            hooks=hooks,
         ) as server:
             if beside is not None:
                 trio.lowlevel.spawn_system_task(beside, server, log)

@@ -48,6 +48,7 @@ from raftkv.server.file_modes import exposed_files
 from raftkv.server.handle import EmbeddedServer, stopped_error
 from raftkv.server.machine_loading import make_machine, ready
 from raftkv.server.planning import first_plan
+from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.server.supervisor import Supervisor
 from raftkv.settings import Settings, split_address
 from raftkv.web.loading import health_checks
@@ -157,7 +158,12 @@ def _named(settings: Settings, machine: object) -> Settings:
 
 @asynccontextmanager
 async def run_server(
-    settings: Settings, make: Callable[[], StateMachine], *, log: Any, make_event_loop: Callable[[], EventLoop]
+    settings: Settings,
+    make: Callable[[], StateMachine],
+    *,
+    log: Any,
+    make_event_loop: Callable[[], EventLoop],
+    hooks: ProgramHooks = NO_HOOKS,
 ) -> AsyncIterator[EmbeddedServer]:
     """Serve a member while the body runs. All members are started and stopped here."""
     for old_name, name in settings.replaced.items():
@@ -171,7 +177,7 @@ async def run_server(
     ports = await Listeners.listen(settings)
     try:
         with health_checks(ports.http(), "this member is looking for its cluster", log):
-            plan = await first_plan(settings, ports, log)
+            plan = await first_plan(settings, ports, log, hooks)
         server = EmbeddedServer(Supervisor(plan, ports, make, make_event_loop), ports)
         error: BaseException | None = None
         try:

@@ -21,7 +21,6 @@ import trio
 from raftkv import compiled
 from raftkv.datadir import data_directory, hold, origin
 from raftkv.datadir.auto_id import Stored
-from raftkv.datadir.redis_files.cleanup import clear_recorded_files
 from raftkv.datadir.skip_entry import describe_entry_at
 from raftkv.datadir.skipped_entries import SkippedEntries, how_to_skip
 from raftkv.errors import Removed, StateDiffers
@@ -73,6 +72,8 @@ from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.replay_log import ReplayLog
+from raftkv.runtime.saves import Saves
 from raftkv.runtime.source_check import SourceCheck
 from raftkv.runtime.threads import in_thread
 from raftkv.runtime.watchdog import Watchdog
@@ -81,6 +82,7 @@ from raftkv.server.first_clients import prepare_for_clients
 from raftkv.server.given_password import will_need_password
 from raftkv.server.last_snapshot import AtStop, LastSnapshot
 from raftkv.server.long_scripts import LongScripts
+from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.settings import Settings
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage import disk_space
@@ -119,6 +121,8 @@ class MemberPlan(msgspec.Struct, frozen=True):
     unusable: Stored | None = None
     """With `is_auto`: the data in the directory, if this member has taken a new number instead."""
 
+    hooks: ProgramHooks = NO_HOOKS
+
     @property
     def waits(self) -> bool:
         """Whether the member belongs to no cluster yet."""
@@ -155,6 +159,7 @@ def open_stores(plan: MemberPlan, machine_name: str) -> tuple[LogStore, Snapshot
         fsync=settings.storage.fsync == "always",
         segment_bytes=segment_bytes,
         on_event=lambda event, fields: (log.debug if event in _ROUTINE_EVENTS else log.warning)(event, **fields),
+        check=partial(plan.hooks.check_log, plan.identity),
     )
     try:
         identity = plan.identity
@@ -301,6 +306,7 @@ class Incarnation:
         if (code := self.frontend.user_code.code) is not None and not plan.waits:
             source = SourceCheck(self.frontend, code, self.applying.durable)
             self._early_snapshots = EarlySnapshots(self.frontend, source, self.calls.wake)
+        self._saves = self._make_saves()
         self._peers: Peers | None = None
         self._leaderless_ns: int | None = clock.now_ns()
         """Since when this member knows no leader. None: it knows one."""
@@ -310,12 +316,28 @@ class Incarnation:
         self._extensions_log = ExtensionsLog(self.replica.machine_view.extensions, plan.log)
         self._health_watch = HealthWatch(self.frontend)
         self._counter_log = CounterLog(self.replica, plan.log)
+        self._replay_log = ReplayLog(self.replica, plan.log, clock.now_ms())
         self._voters = self.replica.node.membership.voters
         self._difference: StateDifference | None = None
         self._is_held, self._hold_due_ms = False, 0
         self._must_end = trio.Event()
         self.role_changed = trio.Event()
         """Set, and replaced by a new event, when role, term or leader have changed."""
+
+    def _make_saves(self) -> Saves | None:
+        frontend, file = self.frontend, self._plan.hooks.dump_file
+        if file is None or self._plan.waits:
+            return None
+        saves = Saves(
+            frontend,
+            file,
+            points=lambda: frontend.unused_settings["save"],
+            is_copying=frontend.copies.is_copying,
+            code_obstacle=self._code_obstacle,
+            wake=self.calls.wake,
+        )
+        frontend.copies.use_saves(saves)
+        return saves
 
     def _open_applying(self, machine: StateMachine) -> Applying | None:
         """Return the file in which the replica notes the entry that it applies. If the last incarnations ended at the
@@ -357,7 +379,8 @@ class Incarnation:
     async def _serve(self, ports: Listeners) -> None:
         plan, node = self._plan, self.replica.node
         await self._check_replay(ports)
-        clear_recorded_files(Files(), plan.settings.node.data_dir, plan.log)
+        if not plan.waits:
+            plan.hooks.before_serving(self.frontend)
         plan.log.info(
             "waiting" if plan.waits else "serving",
             clients=plan.settings.client.address,
@@ -407,6 +430,8 @@ class Incarnation:
                 nursery.start_soon(LogRepair(self.frontend, self._store, self._code_obstacle, self.calls.wake).run)
             if self._backups is not None:
                 nursery.start_soon(self._backups.run)
+            if self._saves is not None:
+                nursery.start_soon(self._saves.run)
             if self._wants_to_be_added():
                 self.frontend.is_joining = True
                 nursery.start_soon(self._ask_to_be_added)
@@ -426,6 +451,7 @@ class Incarnation:
         if self.frontend.shared.delays_clients:
             with health_checks(ports.http(), "this member is replaying its log", log):
                 await prepare_for_clients(self.frontend, self.calls.wake)
+        self._tick_hooks()
         if listeners := ports.http():
             console = Console(self.frontend, self.client_port.accept_from_inside)
             nursery.start_soon(HttpPort(self.frontend, console).run, listeners)
@@ -441,6 +467,7 @@ class Incarnation:
             while self.replica.recorder.is_replaying:
                 await trio.lowlevel.checkpoint()
                 self.replica.applier.apply_committed()
+                self._replay_log.on_tick(clock.now_ms())
 
     def _code_obstacle(self) -> str:
         return "" if self._early_snapshots is None else self._early_snapshots.obstacle
@@ -499,7 +526,11 @@ class Incarnation:
     async def stop(self, at_stop: AtStop | None = None) -> None:
         """Do what a clean stop needs before the incarnation is cancelled."""
         with self._stopping:
+            if self._saves is not None:
+                self._saves.cancel()
             await self._drain()
+            if self._saves is not None:
+                await self._saves.wait_ended()
             if at_stop is not None and not self._plan.waits:
                 self._close_clients()
                 await at_stop(LastSnapshot(self.frontend, self.calls.wake, self._code_obstacle))
@@ -618,7 +649,12 @@ class Incarnation:
     def pause_ms(self) -> int:
         return self.frontend.pause_ms
 
+    def _tick_hooks(self) -> None:
+        if not self._plan.waits:
+            self._plan.hooks.on_tick(self.frontend)
+
     def on_tick(self) -> None:
+        self._tick_hooks()
         self.frontend.on_tick()
         if self._peers is not None:
             self._peers.on_tick()
@@ -630,6 +666,7 @@ class Incarnation:
             self.frontend.user_code.on_tick(self.frontend.now_ms())
         self._health_watch.on_tick()
         self._counter_log.on_tick(self.frontend.now_ms())
+        self._replay_log.on_tick(self.frontend.now_ms())
         node = self.replica.node
         if node.leader_id is None and node.now_ms >= self._hold_due_ms:
             self._hold_due_ms = node.now_ms + IDLE_TICK_INTERVAL_MS

@@ -25,12 +25,13 @@ from raftkv.runtime.joining import (
 )
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.server.incarnation import MemberPlan
+from raftkv.server.program import ProgramHooks
 from raftkv.settings import AUTO_ID, FIRST_GROUP, Settings
 from raftkv.storage.directory import DirectoryLock
 from raftkv.storage.files import Files
 
 
-async def first_plan(settings: Settings, ports: Listeners, log: Any) -> MemberPlan:
+async def first_plan(settings: Settings, ports: Listeners, log: Any, hooks: ProgramHooks) -> MemberPlan:
     files, is_auto = Files(), settings.node.id == AUTO_ID
     if not is_auto:
         data_directory.check_not_removed(files, settings.node.data_dir)
@@ -53,7 +54,7 @@ async def first_plan(settings: Settings, ports: Listeners, log: Any) -> MemberPl
         secret=secret,
     )
     settings = dataclasses.replace(settings, client=client)
-    plan = MemberPlan(settings, identity, clock.new_random(), certificates, log, is_auto)
+    plan = MemberPlan(settings, identity, clock.new_random(), certificates, log, is_auto, hooks=hooks)
     return auto_plan(plan, is_forced=settings.cluster.rebuild) if is_auto else plan.begun(began)
 
 

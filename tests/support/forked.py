@@ -15,6 +15,7 @@ of a set. So there are several templates, each with a hash seed of its own. Each
 from __future__ import annotations
 
 import atexit
+import contextlib
 import gc
 import json
 import os
@@ -86,7 +87,8 @@ class ForkedProcess:
 
     def send_signal(self, number: int) -> None:
         if self.poll() is None:
-            os.kill(self.pid, number)
+            with contextlib.suppress(ProcessLookupError):  # it has just ended
+                os.kill(self.pid, number)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)

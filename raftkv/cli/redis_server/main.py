@@ -69,5 +69,7 @@ def _serve(arguments: list[str]) -> int:
     log_differences(configuration)
     file = reader.file if os.path.isfile(reader.file) else ""  # a pipe cannot be read again
     settings = configuration.settings
-    with taking_over(Persistence.of(configuration.value_of), settings) as at_stop:
-        return app.run(settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, at_stop)
+    with taking_over(Persistence.of(configuration.value_of), settings) as hooks:
+        return app.run(
+            settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, hooks.at_stop, hooks
+        )

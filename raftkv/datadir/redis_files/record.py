@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.datadir.redis_files.guard import guards_in
 from raftkv.datadir.redis_files.rules import FileRecord
 from raftkv.storage.files import Files
 
@@ -48,9 +49,9 @@ def _with_paths(record: FileRecord, convert: Callable[[str], str]) -> FileRecord
 
 
 def is_present(files: Files, path: str) -> bool:
-    """Whether this is a file, or a directory that is not empty."""
+    """Whether this is a file, or a directory with more than the guard."""
     try:
-        return bool(files.list(path))
+        return len(files.list(path)) > len(guards_in(files, path))
     except NotADirectoryError:
         return True
 

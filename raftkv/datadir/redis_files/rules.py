@@ -1,7 +1,8 @@
-"""Decides what a start does with Redis's files. Two rules hold:
+"""Decides what a start does with Redis's files. Three rules hold:
 
-- No stale copy stays under Redis's names, where Redis or a backup script would take it for current.
-- Only the file of the member's own last stop is deleted. Any other is set aside, or stays and prevents the start.
+- The dump is the last save of this run. So a start leaves no file under Redis's names.
+- Redis refuses to start while the member may have newer data than Redis's files (`guard.py`).
+- No file that Redis has written is deleted. It is set aside, or stays and prevents the start.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class FoundFile(NamedTuple):
 class FileRecord(msgspec.Struct, frozen=True):
     """The checksums, by path, of the files that a member knows.
 
-    imported: all that were there at the import.
+    imported: all that were there at the import. One that cannot be moved stays here.
     written: the file of the last stop, if that has written one. None: no stop is recorded.
     """
 
@@ -50,14 +51,22 @@ class FileAction(Enum):
 
 
 def decide(
-    found: Sequence[FoundFile], record: FileRecord | None, *, appendonly: bool = False, founds_alone: bool = False
+    found: Sequence[FoundFile],
+    record: FileRecord | None,
+    *,
+    appendonly: bool = False,
+    founds_alone: bool = False,
+    has_guard: bool = False,
 ) -> dict[FoundFile, FileAction]:
     """Return the action for each file. Of two append-only files, the first one is preferred.
 
     record: None if there is no member's data. Only then do the other arguments matter.
     founds_alone: the member would found a cluster as its only member.
+    has_guard: a member has run here, and its directory is gone.
     """
     if record is None:
+        if not founds_alone and has_guard and all(file.is_export for file in found):
+            return dict.fromkeys(found, FileAction.SET_ASIDE)  # the cluster has the data of the lost member's save
         if not founds_alone:
             return dict.fromkeys(found, FileAction.REFUSE_NOT_ALONE)
         loadable = [file for file in found if appendonly or not file.is_append_only]

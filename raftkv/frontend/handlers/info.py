@@ -255,6 +255,7 @@ def _persistence(sources: InfoSources) -> Fields:
         "rdb_last_bgsave_time_sec": -1,
         "rdb_current_bgsave_time_sec": -1,
         "rdb_saves": snapshots.taken,
+        **(frontend.copies.saves.info() if frontend.copies.saves else {}),
         "aof_enabled": 1,
         "aof_rewrite_in_progress": 0,
         "aof_rewrite_scheduled": 0,

@@ -1,5 +1,6 @@
 """SAVE, BGSAVE, LASTSAVE and RAFT.SNAPSHOT: the snapshots of this member. They are taken in slices while clients are
-served. Even SAVE delays only its own client."""
+served. Even SAVE delays only its own client. Under ``raftkv-server``, a save also writes a dump
+(`runtime/saves.py`)."""
 
 from __future__ import annotations
 
@@ -35,12 +36,33 @@ def snapshot_at(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return Error("ERR only a cluster with several groups has moments; use RAFT.SNAPSHOT NOW")
     snapshots = replica.moment_snapshots
     planned = snapshots.plan(moment_us)
-    return client.answer_when(lambda: snapshots.outcome_of(planned) or NO_REPLY)
+    return client.answer_when(lambda: _pinned(client, snapshots.outcome_of(planned)) or NO_REPLY)
+
+
+def _pinned(client: ClientState, outcome: Reply) -> Reply:
+    """A backup reads its snapshot later, by the index in this reply."""
+    if isinstance(outcome, int):
+        client.frontend.replica.snapshots.pin(outcome)
+    return outcome
 
 
 @command("save", 1, "admin noscript no_async_loading no_multi")
 def save(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
-    return _when_taken(client, OK)
+    saves = client.frontend.copies.saves
+    if saves is None:
+        return _when_taken(client, OK)
+    requested = saves.request(is_background=False)
+
+    def poll() -> Reply | NoReply:
+        if requested.error is None:
+            return NO_REPLY
+        return _not_saved(requested.error) if requested.error else OK
+
+    return client.answer_when(poll)
+
+
+def _not_saved(reason: str) -> Error:
+    return Error(f"ERR the dump was not saved: {reason}")
 
 
 def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
@@ -51,27 +73,33 @@ def _when_taken(client: ClientState, reply: Reply = None) -> Reply | NoReply:
         outcome = snapshots.outcome_of(number)
         if outcome is None:
             return NO_REPLY
-        return snapshot_failed(outcome) if isinstance(outcome, str) else reply or outcome
+        return snapshot_failed(outcome) if isinstance(outcome, str) else reply or _pinned(client, outcome)
 
     return client.answer_when(poll)
 
 
 @command("bgsave", -1, "admin noscript no_async_loading")
 def bgsave(client: ClientState, argv: list[bytes]) -> Reply:
-    replica = client.frontend.replica
+    """Only another BGSAVE counts as in progress. A job cannot know when the member saves by itself."""
+    replica, copies = client.frontend.replica, client.frontend.copies
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not scheduled:
         return SYNTAX
-    is_taking = replica.snapshots.is_taking
+    saves = copies.saves
+    is_taking = saves.has_background_save if saves else replica.snapshots.outcome_of(copies.background_snapshot) is None
     if is_taking and not scheduled:
         return Error("ERR Background save already in progress")
-    replica.snapshots.request(replica.applied)
+    if saves is None:
+        copies.background_snapshot = replica.snapshots.request(replica.applied)
+    elif reason := saves.request(is_background=True).error or saves.file.obstacle:
+        return _not_saved(reason)
     return Simple("Background saving scheduled" if is_taking else "Background saving started")
 
 
 @command("lastsave", 1, "loading stale fast", acl="admin dangerous")
 def lastsave(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return last_save(client.frontend)
+    saves = client.frontend.copies.saves
+    return saves.file.saved_s if saves else last_save(client.frontend)
 
 
 def last_save(frontend: Frontend) -> int:

@@ -7,7 +7,6 @@ send. So it is refused before.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
 from typing import Final
 
 from raftkv.commands.failures import COPY_RUNNING
@@ -16,8 +15,9 @@ from raftkv.errors import NotDone
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
+from raftkv.runtime.current_snapshot import CurrentSnapshot
 from raftkv.runtime.rdb_copy import RdbCopy
-from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.runtime.rdb_export import SEVERAL_GROUPS
 
 command: Final = LocalSpecs("server")
 
@@ -27,10 +27,6 @@ _NO_REPLICAS: Final = Error(
 )
 _FROM_REPLICAS: Final = frozenset({b"listening-port", b"ip-address", b"ack"})
 """Options of REPLCONF that only replicas send."""
-
-_SEVERAL_GROUPS: Final = Error(
-    "ERR the cluster has several groups, and this member has the data of only one. For all data, use raftkv export"
-)
 
 
 @command("replconf", -1, "admin noscript loading stale allow_busy")
@@ -56,44 +52,36 @@ def psync(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 @command("sync", 1, "admin noscript no_async_loading no_multi")
 def sync(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
     """Take a snapshot, let another process make an RDB file of it, and send this file."""
-    if client.frontend.replica.groups.are_several and client not in client.frontend.copies.only_functions:
-        return _SEVERAL_GROUPS
-    snapshots = client.frontend.replica.snapshots
-    number = snapshots.request(client.frontend.replica.applied)
+    frontend = client.frontend
+    if frontend.replica.groups.are_several and client not in frontend.copies.only_functions:
+        return Error(f"ERR {SEVERAL_GROUPS}")
+    snapshot = CurrentSnapshot(frontend)
 
     def poll() -> Reply | NoReply:
-        copy = client.frontend.copies.copy
-        if copy is None:
-            outcome = snapshots.outcome_of(number)
-            return NO_REPLY if outcome is None else _begin(client, outcome)
-        if copy.owner is not client:
-            return COPY_RUNNING
         try:
-            if not copy.is_ready:
-                return NO_REPLY
-        except NotDone as error:
-            client.frontend.copies.end(client)
+            return _advance(client, snapshot)
+        except (NotDone, OSError) as error:
+            frontend.copies.end(client)
             return Error(f"ERR the copy has failed: {error}")
-        return client.answer_in_pieces(_reply(client, copy), copy.size_bytes)
 
     return client.answer_when(poll)
 
 
-def _begin(client: ClientState, snapshot: int | str) -> Reply | NoReply:
-    """Begin a copy. `snapshot`: the index of the snapshot, or why there is none."""
-    frontend = client.frontend
-    found = [info for info in frontend.replica.snapshots.stored if info.meta.index == snapshot]
-    try:
-        if not found:
-            return Error(f"ERR there is no snapshot: {snapshot}")
-        with closing(frontend.replica.snapshots.open(found[0])) as reader:
-            if not isinstance(reader, SnapshotFile):
-                return Error("ERR this member keeps its snapshots in memory")
-            only_functions = client in frontend.copies.only_functions
-            frontend.copies.copy = RdbCopy(client, reader.path, frontend.settings.node.data_dir, only_functions)
-    except OSError as error:
-        return Error(f"ERR the copy cannot begin: {error}")
-    return NO_REPLY
+def _advance(client: ClientState, snapshot: CurrentSnapshot) -> Reply | NoReply:
+    """Raises NotDone and OSError."""
+    copies = client.frontend.copies
+    copy = copies.copy
+    if copy is None:
+        if snapshot.poll() and not (copies.saves and copies.saves.is_exporting):
+            copies.copy = RdbCopy(client, client.frontend, client in copies.only_functions)
+        return NO_REPLY
+    if copy.owner is not client:
+        return COPY_RUNNING
+    if copy.export.is_running:
+        return NO_REPLY
+    for reason in filter(None, (snapshot.stale_reason, *copy.export.finish())):
+        client.frontend.log.warning("redis_file_limited", client=client.address, reason=reason)
+    return client.answer_in_pieces(_reply(client, copy), copy.size_bytes)
 
 
 def _reply(client: ClientState, copy: RdbCopy) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""The RDB file that a SYNC is making or sending. There is one at a time."""
+"""The RDB files of this member: the one that a SYNC is making or sending, and the saves of ``raftkv-server``."""
 
 from __future__ import annotations
 
@@ -7,15 +7,32 @@ from typing import Self
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.runtime.member import Member
 from raftkv.runtime.rdb_copy import RdbCopy
+from raftkv.runtime.saves import Saves
 
 
 class RdbCopies(FrontendPart[PartClient]):
-    """only_functions: the clients for which SYNC replies only the function libraries."""
+    """only_functions: the clients for which SYNC replies only the function libraries.
+    background_snapshot: the number of the snapshot request of the last BGSAVE, in a member without saves.
+    """
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)
         self.copy: RdbCopy | None = None
         self.only_functions: set[PartClient] = set()
+        self.background_snapshot = 0
+        self._saves: Saves | None = None
+
+    def use_saves(self, saves: Saves) -> None:
+        self._saves = saves
+
+    @property
+    def saves(self) -> Saves | None:
+        """None: this member writes no dumps. That of a sharded cluster would have only a part of the data."""
+        return None if self.member.replica.groups.are_several else self._saves
+
+    def is_copying(self) -> bool:
+        """Whether the child process of a SYNC runs."""
+        return self.copy is not None and self.copy.export.is_running
 
     def end(self, client: PartClient) -> None:
         """End the copy that was made for this client."""

@@ -1,12 +1,18 @@
-"""Gives the data back at a clean stop, as the file that Redis would load."""
+"""Gives the data back at a clean stop, as the file that Redis would load.
+
+1. Free Redis's names. This run's dump is deleted if the export replaces it, because the disk may not hold both.
+2. Record the stop. A dump that appears from then on was put there to be restored, even if the stop gets killed.
+3. Export, and remove the guard.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from typing import Any
 
-from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, UNFINISHED_EXPORT, Persistence
-from raftkv.datadir.redis_files.cleanup import set_aside
+from raftkv.cli.redis_server.data.dumps import MOUNTED, PUT_THERE, Dumps
+from raftkv.cli.redis_server.data.guarding import GuardFile
+from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persistence
 from raftkv.datadir.redis_files.record import checksum_of, store_record
 from raftkv.datadir.redis_files.rules import FileRecord
 from raftkv.errors import RaftkvError
@@ -16,58 +22,81 @@ from raftkv.server.last_snapshot import LastSnapshot
 from raftkv.storage.files import Files
 
 
-async def give_back(persistence: Persistence, data_dir: str, log: Any, snapshot: LastSnapshot) -> None:
-    """A failure is only logged, because the member's own data is intact."""
-    path, began_ms = persistence.export_path, clock.now_ms()
-    try:
-        await in_thread(_free_names, persistence, log)
-        if path is None or not snapshot.is_only_member:
-            await in_thread(store_record, Files(), data_dir, FileRecord(written={}))
-            reason = "the cluster has other members" if path else 'save is "", and appendonly is no'
-            log.info("redis_file_skipped", reason=reason)
-        else:
+class LastExport:
+    def __init__(self, persistence: Persistence, data_dir: str, dumps: Dumps, guard: GuardFile, log: Any) -> None:
+        self._persistence, self._data_dir, self._log, self._files = persistence, data_dir, log, Files()
+        self._dumps, self._guard = dumps, guard
+
+    async def run(self, snapshot: LastSnapshot) -> None:
+        """A failure is only logged, because the member's own data is intact."""
+        path, log, began_ms = self._persistence.export_path, self._log, clock.now_ms()
+        try:
+            if reason := self._obstacle(snapshot):
+                await self._record_stop()
+                log.info("redis_file_skipped", reason=reason)
+                return
+            await in_thread(self._delete_own_dump)
+            await self._record_stop()
             log.info("redis_file_writing", file=path)
-            keys = await in_thread(_write, await snapshot.take(), path, persistence, data_dir, log)
+            keys = await in_thread(self._write, await snapshot.take(), path)
+            self._guard.remove()
             log.info("redis_file_written", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
-    except Exception as error:
-        log.exception(
-            "redis_file_failed",
-            file=path,
-            reason=str(error),
-            to_do="the member has all data, but Redis would not. Remove the cause, and start and stop the member again",
-            exc_info=None if isinstance(error, OSError | RaftkvError) else error,
-        )
-
-
-def _free_names(persistence: Persistence, log: Any) -> None:
-    files = Files()
-    for path in persistence.present_paths(files):
-        reason = "it was put there while the member ran. To restore a dump, put it there after the stop"
-        log.warning("redis_file_set_aside", file=path, kept_as=set_aside(files, path), reason=reason)
-
-
-def _write(snapshot: str, path: str, persistence: Persistence, data_dir: str, log: Any) -> int:
-    """Return the number of keys."""
-    from raftkv.migration.exporting import export
-
-    files, unfinished = Files(), persistence.path(UNFINISHED_EXPORT)
-    try:
-        with open(files.create_anew(unfinished), "wb") as output:
-            keys = export(
-                snapshot,
-                output,
-                lambda _: None,
-                server="valkey" if FROM_VALKEY in files.list(data_dir) else "redis",
-                warn=lambda reason: log.warning("redis_file_limited", file=path, reason=reason),
+        except Exception as error:
+            log.exception(
+                "redis_file_failed",
+                file=path,
+                reason=str(error),
+                to_do="the member has all data, but Redis would not. Remove the cause, and start and stop the member"
+                " again",
+                exc_info=None if isinstance(error, OSError | RaftkvError) else error,
             )
-            output.flush()
-            files.fdatasync(output.fileno())
-        store_record(files, data_dir, FileRecord(written={path: checksum_of(files, unfinished)}))
-        _free_names(persistence, log)  # a file may have come during the export
-        files.rename(unfinished, path)
-    except BaseException:
-        with suppress(OSError):
-            files.unlink(unfinished)
-        raise
-    files.fsync_directory(persistence.dir)
-    return keys
+
+    def _obstacle(self, snapshot: LastSnapshot) -> str:
+        if self._persistence.export_path is None:
+            return 'save is "", and appendonly is no'
+        if not snapshot.is_only_member:
+            return "the cluster has other members"
+        return MOUNTED if self._persistence.export_path in self._dumps.mounted else ""
+
+    def _delete_own_dump(self) -> None:
+        if self._dumps.is_saved(self._dumps.path):
+            self._files.unlink(self._dumps.path)
+            self._files.fsync_directory(self._persistence.dir)
+
+    async def _record_stop(self) -> None:
+        await in_thread(self._free_names)
+        self._guard.update()  # it may have been set aside with other files of its directory
+        await in_thread(self._record, {})
+
+    def _record(self, written: dict[str, str]) -> None:
+        store_record(self._files, self._data_dir, FileRecord(self._dumps.mounted, written))
+
+    def _free_names(self) -> None:
+        for path in self._dumps.movable_paths():
+            self._dumps.set_aside(path, PUT_THERE)
+
+    def _write(self, snapshot: str, path: str) -> int:
+        """Return the number of keys."""
+        from raftkv.migration.exporting import export
+
+        files, unfinished = self._files, self._persistence.path(UNFINISHED_EXPORT)
+        try:
+            with open(files.create_anew(unfinished), "wb") as output:
+                keys = export(
+                    snapshot,
+                    output,
+                    lambda _: None,
+                    server=self._dumps.target_server(),
+                    warn=lambda reason: self._log.warning("redis_file_limited", file=path, reason=reason),
+                )
+                output.flush()
+                files.fdatasync(output.fileno())
+            self._record({path: checksum_of(files, unfinished)})
+            self._free_names()  # a file may have come during the export
+            files.rename(unfinished, path)
+        except BaseException:
+            with suppress(OSError):
+                files.unlink(unfinished)
+            raise
+        files.fsync_directory(self._persistence.dir)
+        return keys

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Self
 
+from raftkv.datadir.redis_files.guard import guards_in
 from raftkv.datadir.redis_files.record import is_present
 from raftkv.storage.files import Files
 
@@ -43,6 +44,9 @@ class Persistence:
 
     def present_paths(self, files: Files) -> list[str]:
         return [path for path in self.paths if is_present(files, path)]
+
+    def guard_paths(self, files: Files) -> list[str]:
+        return guards_in(files, self.path(self.appenddirname))
 
     @property
     def export_path(self) -> str | None:

@@ -1,29 +1,27 @@
 """What `raftkv-server` does with `dir` around the run of its member.
 
-The member itself removes the files that it has imported or written (datadir/redis_files/cleanup.py). The modules of the
-importer and the exporter take long to load, so a start without Redis's files does not load them.
+No file of Redis is moved or deleted until the member has opened its data (`hooks.py`). The modules of the importer and
+the exporter take long to load, so a start without Redis's files does not load them.
 """
 
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from functools import partial
 from typing import Any, Final
 
 from raftkv import forking
-from raftkv.cli.redis_server.data.last_export import give_back
+from raftkv.cli.redis_server.data.headers import date_of, is_backup
+from raftkv.cli.redis_server.data.hooks import RedisFileHooks
 from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persistence
-from raftkv.cli.redis_server.data.refusals import check_actions, check_names
+from raftkv.cli.redis_server.data.refusals import check_actions, check_names, missing_member, would_found_alone
 from raftkv.datadir import data_directory
-from raftkv.datadir.redis_files.cleanup import set_aside
 from raftkv.datadir.redis_files.record import checksum_of, load_record
 from raftkv.datadir.redis_files.rules import FileAction, FoundFile, decide
-from raftkv.errors import StorageCorrupt, StorageFailed, Unavailable, YourFault
+from raftkv.errors import StorageCorrupt, StorageFailed, Unavailable
 from raftkv.runtime.logs import open_log
-from raftkv.server.last_snapshot import AtStop
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import Settings
 from raftkv.storage.files import Files, permission_advice
 
 IMPORTING: Final = ".importing-"
@@ -31,8 +29,8 @@ IMPORTING: Final = ".importing-"
 
 
 @contextmanager
-def taking_over(persistence: Persistence, settings: Settings) -> Iterator[AtStop]:
-    """Lock `dir`, import Redis's data if the member has none, and yield the work for its clean stop. Call this before
+def taking_over(persistence: Persistence, settings: Settings) -> Iterator[RedisFileHooks]:
+    """Lock `dir`, import Redis's data if the member has none, and yield the hooks for its run. Call this before
     any thread starts. Raises YourFault, Unavailable and Fatal."""
     log = open_log(settings.log, settings.node.id)
     with ExitStack() as stack:
@@ -44,7 +42,7 @@ def taking_over(persistence: Persistence, settings: Settings) -> Iterator[AtStop
             advice = permission_advice(path) if isinstance(error, PermissionError) else ""
             to_do = advice or "What to do: check the disk (space, quota, permissions), and start again"
             raise StorageFailed(f"{path}: {error.strerror or error}. No data was lost. {to_do}") from error
-        yield partial(give_back, persistence, settings.node.data_dir, log)
+        yield RedisFileHooks(persistence, settings, log)
 
 
 @contextmanager
@@ -65,20 +63,34 @@ def _prepare_start(persistence: Persistence, settings: Settings, log: Any) -> No
     check_names(persistence, data_dir)
     _remove_unfinished(files, persistence, data_dir)
     found = [
-        FoundFile(path, checksum_of(files, path), path != persistence.path(persistence.dbfilename), _is_export(path))
+        FoundFile(path, checksum_of(files, path), path != persistence.path(persistence.dbfilename), is_backup(path))
         for path in persistence.present_paths(files)
     ]
     record = load_record(files, data_dir) if _has_member(files, data_dir) else None
-    actions = decide(found, record, appendonly=persistence.appendonly, founds_alone=_founds_alone(settings))
-    check_actions(actions, persistence, data_dir, founds_alone=_founds_alone(settings))
+    founds_alone, has_guard = would_found_alone(settings), bool(persistence.guard_paths(files))
+    actions = decide(found, record, appendonly=persistence.appendonly, founds_alone=founds_alone, has_guard=has_guard)
+    check_actions(actions, persistence, data_dir, founds_alone=founds_alone)
+    if record is None and has_guard:
+        if founds_alone and not found:
+            raise missing_member(persistence, data_dir)
+        _warn_of_missing_member(actions, log, founds_alone=founds_alone)
     for file, action in actions.items():
         if action is FileAction.IMPORT:
             from raftkv.cli.redis_server.data.first_import import FirstImport
 
             FirstImport(file, persistence, settings, log).run(actions, data_dir + IMPORTING)
-        elif record and action is FileAction.SET_ASIDE and record.imported.get(file.path) != file.checksum:
-            reason = "it is an export of raftkv, but not that of a clean stop, so it is not loaded"
-            log.warning("redis_file_set_aside", file=file.path, kept_as=set_aside(files, file.path), reason=reason)
+
+
+def _warn_of_missing_member(actions: Mapping[FoundFile, FileAction], log: Any, *, founds_alone: bool) -> None:
+    for file, action in actions.items():
+        if action is FileAction.IMPORT:
+            reason = f"the member's directory is gone. This file lacks any write after {date_of(file.path)}"
+            log.warning("import_warning", file=file.path, reason=reason)
+        elif not founds_alone:
+            reason = (
+                "the data comes from the cluster. To restore this file, start without cluster-join and other members"
+            )
+            log.warning("redis_file_ignored", file=file.path, reason=reason)
 
 
 def _remove_unfinished(files: Files, persistence: Persistence, data_dir: str) -> None:
@@ -91,23 +103,8 @@ def _remove_unfinished(files: Files, persistence: Persistence, data_dir: str) ->
         files.unlink(persistence.path(UNFINISHED_EXPORT))
 
 
-def _is_export(path: str) -> bool:
-    from raftkv.migration.rdb_file import RdbFile
-
-    try:
-        with RdbFile(path) as file:
-            return file.written_by == "raftkv"
-    except YourFault:
-        return False
-
-
 def _has_member(files: Files, data_dir: str) -> bool:
     try:
         return data_directory.has_data(files, data_dir)
     except StorageCorrupt:
         return True  # the member reports the damage
-
-
-def _founds_alone(settings: Settings) -> bool:
-    cluster = settings.cluster
-    return len(cluster.members) == 1 and cluster.group == FIRST_GROUP and not (cluster.join or cluster.wait)

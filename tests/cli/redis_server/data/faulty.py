@@ -3,6 +3,9 @@
 kind: "kill" kills the server before a file operation. "full" lets it fail, and all later ones that need space.
 at: the number of this operation. Those of the private member count, too.
 only: a regular expression. Only the operations count whose name and arguments it finds.
+after: the path of a file. Only the operations count that happen while it exists.
+mounted: the path of a file that behaves like a mount point.
+holds_saves: the path of a file. While it exists, a save waits before its rename.
 memory_bytes, free_bytes: what the machine seems to have.
 pauses: once the private member runs, log its address, and wait for SIGUSR1.
 """
@@ -15,18 +18,23 @@ import re
 import signal
 from unittest import mock
 
+from tests.support.waiting import wait_until
+
 HAS_STRUCK = "the fault has struck"
 NEED_SPACE = ("open", "mkdir", "rename", "link", "pwritev", "fdatasync")
 OTHERS = ("unlink", "rmdir", "fsync", "ftruncate")
 
 
-def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0, pauses=False):
+def install(
+    kind="", at=0, only="", *, after="", mounted="", holds_saves="", memory_bytes=0, free_bytes=0, pauses=False
+):
     server, count = os.getpid(), multiprocessing.RawValue("i")
 
     def faulty(name, real):
         def call(*arguments, **options):
             text = " ".join([name, *(each for each in arguments if isinstance(each, str))])
-            if (name != "open" or arguments[1] & os.O_CREAT) and re.search(only, text):
+            is_armed = not after or os.path.exists(after)
+            if is_armed and (name != "open" or arguments[1] & os.O_CREAT) and re.search(only, text):
                 count.value += 1
                 if count.value >= at:
                     os.write(2, f"{HAS_STRUCK}: {text}\n".encode())
@@ -39,12 +47,38 @@ def install(kind="", at=0, only="", memory_bytes=0, free_bytes=0, pauses=False):
 
     for name in {"kill": NEED_SPACE + OTHERS, "full": NEED_SPACE, "": ()}[kind]:
         setattr(os, name, faulty(name, getattr(os, name)))
-    for module in ("cli.redis_server.data.capacity", "runtime.automatic_limit") if memory_bytes else ():
+    for module in (
+        ("cli.redis_server.data.capacity", "runtime.automatic_limit", "runtime.saves") if memory_bytes else ()
+    ):
         mock.patch(f"raftkv.{module}.available_bytes", return_value=memory_bytes).start()
     if free_bytes:
         mock.patch("raftkv.storage.files.Files.free_and_total_bytes", return_value=(free_bytes, 1 << 30)).start()
     if pauses:
         pause_import()
+    if mounted:
+        refuse_renames(mounted)
+    if holds_saves:
+        hold_saves(holds_saves)
+
+
+def refuse_renames(path):
+    def busy_rename(source, target):
+        if path in (source, target):
+            raise OSError(errno.EBUSY, os.strerror(errno.EBUSY), source)
+        rename(source, target)
+
+    rename, os.rename = os.rename, busy_rename
+
+
+def hold_saves(path):
+    from raftkv.cli.redis_server.data.dumps import Dumps
+
+    def held_publish(self):
+        print(json.dumps({"event": "held"}), flush=True)
+        wait_until("the save may go on", lambda: not os.path.exists(path))
+        publish(self)
+
+    publish, Dumps.publish = Dumps.publish, held_publish
 
 
 def pause_import():

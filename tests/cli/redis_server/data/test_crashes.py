@@ -1,4 +1,4 @@
-"""A kill, or a full disk, at each file operation of the import, the start and the stop."""
+"""A kill, or a full disk, at each file operation of the import, the start, a save and the stop."""
 
 import itertools
 import os
@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.migration.rdb_file import RdbFile
 from tests.cli.redis_server.data.faulty import HAS_STRUCK
-from tests.cli.redis_server.data.volume import Volume, dump_of
+from tests.cli.redis_server.data.volume import NAMES, Volume, dump_of
 from tests.integration.cluster import ReplyError
 from tests.support.redis_server import encode_command
 from tests.support.waiting import wait_until
@@ -21,7 +21,7 @@ THEIRS = {
     "dump.rdb": dump_of(count=b"-100"),
     "appendonly.aof": dump_of(count=b"10") + encode_command([b"INCR", b"count"]),
 }
-STEPS = r"^(rename|unlink) .*/(member|REDIS_FILES|dump\.rdb|appendonly\.aof)$"
+STEPS = r"^(rename|unlink) .*/(member|REDIS_FILES|dump\.rdb|appendonly\.aof(\.manifest)?)$"
 """The operations between which the rules must hold."""
 
 
@@ -67,9 +67,45 @@ def survives_fault(volume, **fault):
     server = volume.server(*FLAGS).ready()
     assert int(server("GET", "count")) in counts & {11, 12}, faulty.output
     assert len(server.events("import_started")) == (not was_imported)
+    assert volume.has_guard
     assert volume.names() == ["member", "set-aside"]
     assert volume.redis_files("set-aside") == {f"set-aside/{name}": content for name, content in THEIRS.items()}
     return HAS_STRUCK in faulty.output
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("kind", ["kill", "full"])
+def test_a_fault_in_a_save_or_in_the_next_stop_loses_nothing(volume, tmp_path, kind):
+    armed, written = tmp_path / "armed", set()
+    for at in itertools.count(1):
+        faulty = volume.server(kind=kind, at=at, after=str(armed)).ready()
+        assert set(faulty("KEYS", "*")) == written
+        faulty.fetch(volume / "dump.rdb")  # the save has to set it aside
+        faulty("SET", at, 1)
+        fetched, written = written, written | {b"%d" % at}
+        armed.touch()
+        with suppress(OSError, ReplyError):
+            faulty("SAVE")
+            assert volume.keys_of_redis() == written
+        faulty.terminate()
+        armed.unlink()
+        assert "\nTraceback" not in faulty.output
+        assert not (volume / "dump.rdb").exists() or volume.keys_of_redis() in (fetched, written)
+        assert volume.keys_of_redis(names=NAMES) in (None, written)
+        if HAS_STRUCK not in faulty.output:
+            break
+    print(f"{at - 1} operations")
+    assert at > 10
+
+
+def test_a_dump_that_cannot_be_set_aside_does_not_prevent_a_restart(volume):
+    server = volume.server().ready()
+    server("SAVE")
+    server("SET", "later", 1)
+    server.kill()
+    server = volume.server(kind="full", at=1, only="set-aside").ready()
+    assert server("KEYS", "*") == [b"later"]
+    assert "No space left" in server.events("redis_file_ignored")[0]["reason"]
 
 
 def test_an_import_does_not_wait_for_a_full_disk(volume):

@@ -1,16 +1,33 @@
-"""Random histories of one volume: runs of Redis, raftkv-server and `raftkv serve`, with kills, copied dumps and changes
-of `appendonly`. The test knows nothing of the record. It only remembers who has written which file."""
+"""Random histories of one volume: runs of Redis, raftkv-server and `raftkv serve`, with saves, kills, copied dumps,
+unpacked archives and changes of `appendonly`. The test knows nothing of the record. It only remembers who has written
+which file, and checks these rules:
 
-import shutil
+1. The dump is the last save of this run.
+2. After raftkv-server has served, Redis has all data or refuses to start.
+3. No file of Redis is lost. One of raftkv is lost only to a save, a stop, a start after its stop, or three newer ones.
+4. A start succeeds unless Redis or a user has put files there.
+"""
+
+import re
+from contextlib import suppress
 from random import Random
+from typing import NamedTuple
 
 import pytest
 
-from tests.cli.redis_server.data.volume import NAMES, Volume, dump_of
+from raftkv.migration.rdb_file import EXPORT_MARK
+from tests.cli.redis_server.data.volume import MANIFEST, NAMES, dump_of
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 STEPS = 20
+
+
+class Archive(NamedTuple):
+    content: bytes
+    keys: set
+    appendonly: str
+    file: str
 
 
 class History:
@@ -18,8 +35,12 @@ class History:
         self.volume, self.random = volume, Random(seed)
         self.appendonly = "no"
         self.dumps = [dump_of(restored=b"1")]
+        self.archives = []
+        self.armed = volume.path.with_name("armed")
+        """While this file exists, one of the next file operations kills the server."""
+
         self.last_stop = {}
-        """The file of the member's last stop, which alone may be deleted."""
+        """The file of the member's last stop."""
 
         self.keys = None
         """What the member must have. None: there is no member."""
@@ -29,20 +50,25 @@ class History:
 
     def step(self):
         servers = [self.run_redis, self.run_server] * 2 + [self.run_server, self.kill_server, self.run_serve]
-        action = self.random.choice([*servers, self.copy_dump, self.change_appendonly])
+        restores = [self.unpack_archive] * 3 if self.archives and not self.is_disturbed else []
+        action = self.random.choice([*servers, *restores, self.copy_dump, self.change_appendonly])
         print(action.__name__, f"appendonly={self.appendonly}", self.volume.names())
         before = self.volume.redis_files("set-aside").items() - self.last_stop.items()
         action()
-        if action not in (self.run_redis, self.copy_dump):
+        if action not in (self.run_redis, self.copy_dump, self.unpack_archive):
             self.check_kept(content for _, content in before)
         if dump := self.volume.redis_files().get("dump.rdb"):
             self.dumps.append(dump)
 
     def check_kept(self, contents):
         left = list(self.volume.redis_files("set-aside").values())
+        old_dumps = len(list(self.volume.path.glob("set-aside/*.raftkv-*")))
         for content in contents:
-            assert content in left, "a file is lost"
-            left.remove(content)
+            if content in left:
+                left.remove(content)
+            else:
+                assert EXPORT_MARK in content, "a file of Redis is lost"
+                assert old_dumps >= 3, "a recent dump is lost"
 
     def change_appendonly(self):
         self.appendonly = "no" if self.appendonly == "yes" else "yes"
@@ -57,6 +83,11 @@ class History:
         return key
 
     def run_redis(self):
+        if self.volume.has_guard:
+            assert not self.volume.redis("--appendonly", self.appendonly).serves()
+            if self.random.random() < 0.5:
+                return
+            (self.volume / MANIFEST).unlink()
         redis = self.volume.redis("--appendonly", self.appendonly).ready()
         self.write(redis)
         self.random.choice([redis.stop, redis.kill])()
@@ -66,7 +97,7 @@ class History:
         run = self.volume.serve().ready()
         present = self.volume.redis_files()
         assert not present.items() & self.last_stop.items(), "the file of the last stop is stale"
-        assert self.is_disturbed or not present, "a file is stale"
+        assert self.is_disturbed or self.volume.has_guard or not present, "a file is stale"
         self.use_member(run, self.keys or set())
         self.random.choice([run.stop, run.kill])()
 
@@ -84,26 +115,76 @@ class History:
         if self.keys is None and (self.volume / "member").exists():
             self.keys, self.is_disturbed = expected, False
 
+    def start_server(self):
+        fault = {"kind": "kill", "at": self.random.randint(1, 20), "after": str(self.armed)}
+        return self.volume.server("--appendonly", self.appendonly, **fault)
+
     def run_server(self):
         expected = self.expected_keys()
-        run = self.volume.server("--appendonly", self.appendonly)
+        run = self.start_server()
         if not run.serves():
             assert self.is_disturbed, run.output
             self.follow_remedy(run)
             expected = self.expected_keys()
-            run = self.volume.server("--appendonly", self.appendonly).ready()
+            run = self.start_server().ready()
+        self.use_server(run, expected)
+
+    def unpack_archive(self):
+        """The user follows the remedies that keep the archive's file."""
+        archive = self.random.choice(self.archives)
+        self.volume.unpack(archive.content)
+        self.appendonly = archive.appendonly
+        run = self.start_server()
+        if not run.serves() and (other := re.search("and other data in (.*): Redis", run.output)):
+            run.follow_remedy(int(archive.file in other[1]))
+            run = self.start_server()
+        if not run.serves():
+            offered = re.findall(r"(?m)^To restore .*/(\S+), with the data", run.refusal(code=3))
+            run.follow_remedy(offered.index(archive.file))
+            run = self.start_server()
+        self.use_server(run.ready(), archive.keys)
+
+    def use_server(self, run, expected):
         assert not self.volume.redis_files(), "a file is stale"
         self.is_disturbed = False
         self.use_member(run, expected)
-        copied = [self.copy_dump()] if self.random.random() < 0.25 else []
-        if self.random.random() < 0.3:
-            run.kill()
-        else:
-            run.stop()
-            self.last_stop, self.is_disturbed = self.volume.redis_files(), False
-            assert len(self.last_stop) == 1
-            assert self.keys_of_redis(self.appendonly) == self.keys
+        copied = []
+        for action in self.random.choices(["save", "save", "fetch", "copy"], k=self.random.randrange(3)):
+            if action == "save":
+                self.save(run)
+                self.check_kept(copied)
+                copied = []
+            else:
+                run.fetch(self.volume / "dump.rdb") if action == "fetch" else self.copy_dump()
+                copied = [(self.volume / "dump.rdb").read_bytes()]
+            self.is_disturbed = any(EXPORT_MARK not in each for each in copied)
+            self.keys = self.keys | {self.write(run)}
+        self.end_server(run)
         self.check_kept(copied)
+
+    def save(self, run):
+        run("SAVE")
+        assert self.volume.keys_of_redis() == self.keys
+        self.archives.append(Archive(self.volume.archive(), self.keys, self.appendonly, "dump.rdb"))
+
+    def end_server(self, run):
+        end = self.random.choice(["stop", "stop", "kill", "killed stop", "killed save"])
+        print(f"  {end}")
+        if end.startswith("killed"):
+            self.armed.touch()
+        if end == "killed save":
+            with suppress(OSError):
+                run("SAVE")
+        is_complete = end.endswith("stop") and run.terminate() == 0
+        assert is_complete or end != "stop", run.output
+        run.kill()
+        self.armed.unlink(missing_ok=True)
+        if run.events("redis_file_writing"):
+            self.last_stop, self.is_disturbed = self.volume.redis_files(), False
+        if is_complete:
+            [file] = self.last_stop
+            self.archives.append(Archive(self.volume.archive(), self.keys, self.appendonly, file))
+        assert self.keys_of_redis(self.appendonly) in ([self.keys] if is_complete else [self.keys, None])
 
     def follow_remedy(self, run):
         refusal = run.refusal()
@@ -126,19 +207,11 @@ class History:
         return self.keys_of_redis("no" if list(self.volume.redis_files()) == ["dump.rdb"] else self.appendonly)
 
     def keys_of_redis(self, appendonly):
-        """Return the keys that Redis loads from a copy of the files."""
-        copy = Volume(self.volume.path.with_name("copy"))
-        try:
-            for name in set(NAMES) & set(self.volume.names()):
-                (shutil.copytree if (self.volume / name).is_dir() else shutil.copy)(self.volume / name, copy / name)
-            return set(copy.redis("--appendonly", appendonly).ready()("KEYS", "*"))
-        finally:
-            copy.close()
-            shutil.rmtree(copy.path.parent)
+        return self.volume.keys_of_redis("--appendonly", appendonly, names=NAMES)
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(1, 20))])
-def test_no_file_is_lost_and_none_stays_stale(volume, seed):
+def test_the_rules_hold(volume, seed):
     history = History(volume, seed)
     for _ in range(STEPS):
         history.step()

@@ -8,16 +8,9 @@ import pytest
 
 from tests.integration.cluster import Client, ReplyError
 from tests.migration.content import ask_all, assert_equal, commands_of, content, fill
-from tests.support import programs
-from tests.support.server_programs import server_program
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
-
-
-@pytest.fixture(params=["redis-server", *(pytest.param(name, marks=pytest.mark.deep) for name in ("redis8", "valkey"))])
-def program(request):
-    return server_program(request.param, programs.directory().parent)
 
 
 def data_of(run):

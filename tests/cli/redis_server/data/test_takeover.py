@@ -6,13 +6,12 @@ import shlex
 import shutil
 import signal
 import socket
-import subprocess
 
 import pytest
 
 from raftkv.datadir import origin
 from raftkv.storage.files import Files
-from tests.cli.redis_server.data.volume import dump_of
+from tests.cli.redis_server.data.volume import NAMES, dump_of
 from tests.integration.cluster import Client, ReplyError
 from tests.redis_machine.rdb.made import string
 from tests.support.forked import run_raftkv
@@ -84,14 +83,14 @@ def test_a_start_that_fails_leaves_the_files_to_redis(volume):
 @long
 def test_a_backup_does_not_block_the_restart_after_a_crash(volume):
     server = volume.server().ready()
-    subprocess.run(["redis-cli", "-p", str(server.port), "--rdb", volume / "dump.rdb"], check=True, capture_output=True)
+    server.fetch(volume / "dump.rdb")
     server("SET", "owner", "raftkv")
     server.kill()
     server = volume.server("--save", "").ready()
     assert server("GET", "owner") == b"raftkv"
     server.stop()
     assert not volume.redis_files()
-    (volume / "set-aside/dump.rdb").rename(volume / "dump.rdb")  # after a clean stop, somebody wants to restore it
+    (volume / "set-aside/dump.rdb.raftkv-1").rename(volume / "dump.rdb")  # somebody wants to restore it
     assert "To keep the other data" in volume.server().refusal()
 
 
@@ -218,6 +217,42 @@ class TestDuringTheImport:
         server.process.send_signal(signal.SIGUSR1)
         assert "needs more memory" in server.refusal(code=3)
         assert volume.names() == ["dump.rdb"]
+
+
+@long
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+def test_a_mounted_dump_is_imported_once_and_stays(volume, dump, appendonly):
+    for count, end in enumerate(["stop", "kill", "stop"], 1):
+        server = volume.server("--appendonly", appendonly, mounted=str(dump)).ready()
+        assert (server("GET", "owner"), server("INCR", "starts")) == (b"redis", count)
+        for command in ("SAVE", "BGSAVE"):
+            with pytest.raises(ReplyError, match="mount point"):
+                server(command)
+        getattr(server, end)()
+        assert not server.events("redis_file_failed")
+    assert dump.read_bytes() == DUMP
+    expected = {b"owner", b"starts"} if appendonly == "yes" else None
+    assert volume.keys_of_redis("--appendonly", appendonly, names=NAMES) == expected
+
+
+@long
+def test_an_only_member_answers_no_client_during_its_replay(volume):
+    flags = ("--snapshot-log-bytes-max", 1 << 30, "--raft-request-timeout-ms", 100, "--raft-no-leader-wait-ms", 0)
+    server = volume.server(*flags).ready()
+    for _ in range(30):
+        server("EVAL", "for i = 1, 10000 do redis.call('INCR', KEYS[1]) end", 1, "count")
+    server.kill()
+    server = volume.server(*flags)
+    wait_until("the member has begun", lambda: server.events("serving"))
+    assert server("DIRTYGET", "count") == b"300000"
+
+
+@long
+def test_a_full_disk_does_not_keep_the_port_closed(volume):
+    volume.server().ready().kill()
+    server = volume.server(kind="full", at=1, only="pwritev")
+    wait_until("the member has begun", lambda: server.events("serving"))
+    assert server.info("disk_is_full") == "1"
 
 
 @long

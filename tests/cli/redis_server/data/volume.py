@@ -3,9 +3,12 @@
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 
+from raftkv.datadir.redis_files.guard import GUARD
+from raftkv.health.report import read_info
 from tests.integration.cluster import Client, ReplyError
 from tests.migration.files import rdb
 from tests.redis_machine.rdb.made import string
@@ -14,6 +17,7 @@ from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 NAMES = ("appendonlydir", "appendonly.aof", "dump.rdb")
+MANIFEST = "appendonlydir/appendonly.aof.manifest"
 
 
 def dump_of(*more_records, **strings):
@@ -36,6 +40,12 @@ class Run:
 
     def events(self, name):
         return [json.loads(line) for line in self.output.splitlines() if f'"{name}"' in line]
+
+    def info(self, field):
+        return read_info(self("INFO", "persistence").decode())[field]
+
+    def fetch(self, path):
+        subprocess.run(["redis-cli", "-p", str(self.port), "--rdb", path], check=True, capture_output=True)
 
     def serves(self):
         """Wait until it has its data, or has ended."""
@@ -60,7 +70,8 @@ class Run:
     def follow_remedy(self, number=0):
         """Paste one of the printed commands into a shell."""
         commands = [line for line in self.output.splitlines() if line.startswith("    ")]
-        subprocess.run(commands[number], shell=True, check=True)
+        path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
+        subprocess.run(commands[number], shell=True, check=True, env=os.environ | {"PATH": path})
 
     def terminate(self):
         self.process.terminate()
@@ -91,13 +102,43 @@ class Volume:
         for run in self._runs:
             run.kill()
 
+    @property
+    def has_guard(self):
+        return (self / MANIFEST).exists() and (self / MANIFEST).read_bytes() == GUARD
+
     def names(self):
-        return sorted(os.listdir(self.path))
+        """Without the guard's directory."""
+        return sorted(name for name in os.listdir(self.path) if not (self.has_guard and name == "appendonlydir"))
 
     def redis_files(self, *more_names):
-        """Return the content of all files under Redis's names, by relative path."""
+        """Return the content of all files under Redis's names but the guard, by relative path."""
         paths = [path for name in NAMES + more_names for path in (self / name, *(self / name).rglob("*"))]
-        return {str(path.relative_to(self.path)): path.read_bytes() for path in paths if path.is_file()}
+        files = {str(path.relative_to(self.path)): path.read_bytes() for path in paths if path.is_file()}
+        return {name: content for name, content in files.items() if content != GUARD}
+
+    def keys_of_redis(self, *flags, names=("dump.rdb",), program="redis-server"):
+        """Return the keys that Redis loads from a copy of these files, or None if the guard stops it."""
+        copy = Volume(self.path.with_name("for redis"))
+        try:
+            for name in (name for name in names if (self / name).exists()):
+                (shutil.copytree if (self / name).is_dir() else shutil.copy)(self / name, copy / name)
+            redis = copy.redis(*flags, program=program)
+            if redis.serves():
+                return set(redis("KEYS", "*"))
+            assert GUARD.decode().strip() in redis.output
+            return None
+        finally:
+            copy.close()
+            shutil.rmtree(copy.path.parent)
+
+    def archive(self):
+        """tar exits with 1 if files change meanwhile."""
+        done = subprocess.run(["tar", "-cf", "-", "-C", self.path, "."], capture_output=True, check=False)
+        assert done.returncode <= 1, done.stderr
+        return done.stdout
+
+    def unpack(self, archive):
+        subprocess.run(["tar", "-xf", "-", "-C", self.path], input=archive, check=True)
 
     def redis(self, *flags, program="redis-server"):
         return self._start([program, *self._redis_flags, "--appendfsync", "always", *flags], is_module=False)
@@ -105,6 +146,10 @@ class Volume:
     def server(self, *flags, env=(), **fault):
         module = f"{__package__}.faulty" if fault else "raftkv.cli.redis_server"
         return self._start([module, *self._redis_flags, *flags], {"FAULT": json.dumps(fault), **dict(env)})
+
+    def released_server(self, checkout, *flags):
+        command = [sys.executable, "-P", "-m", "raftkv.cli.redis_server", *self._redis_flags, *flags]
+        return self._start(command, {"PYTHONPATH": str(checkout)}, is_module=False)
 
     def serve(self, data="member"):
         return self._start(["raftkv", "serve", "--data", self / data, "--port", self.port, "--peer-port", 0])

@@ -1,0 +1,35 @@
+"""Who has written a dump, and when. The RDB reader takes long to load, so it is imported only if there is a file."""
+
+from __future__ import annotations
+
+import os.path
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from raftkv.errors import YourFault
+
+
+def is_export(path: str) -> bool:
+    """Whether the file has raftkv's mark."""
+    from raftkv.migration.rdb_file import RdbFile
+
+    try:
+        with RdbFile(path) as file:
+            return file.written_by == "raftkv"
+    except YourFault:
+        return False
+
+
+def is_backup(path: str) -> bool:
+    """Whether a member's run may have left this file. A crash can leave that of `redis-cli --rdb` empty."""
+    return os.path.isfile(path) and (not os.path.getsize(path) or is_export(path))
+
+
+def date_of(path: str) -> str:
+    """Return the date of the data. The modification time is only the fallback, because copying changes it."""
+    from raftkv.migration.rdb_file import RdbFile
+
+    date = datetime.fromtimestamp(os.path.getmtime(path), UTC)
+    with suppress(YourFault, KeyError, ValueError, OverflowError, OSError), RdbFile(path) as file:
+        date = datetime.fromtimestamp(int(file.auxiliary_fields[b"ctime"]), UTC)
+    return f"{date:%Y-%m-%d %H:%M:%S} UTC"

@@ -1,0 +1,79 @@
+"""Has a child process make an RDB file of the newest snapshot, so that clients need not wait."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import closing, suppress
+from typing import Final
+
+from raftkv.errors import NotDone
+from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.runtime.member import Member
+from raftkv.storage.files import Files
+from raftkv.storage.snapshot_format import SnapshotFile
+
+PRIORITY: Final = 10
+"""As ``nice -n 10``: the member goes first."""
+
+SEVERAL_GROUPS: Final = (
+    "the cluster has several groups, and this member has the data of only one. For all data, use raftkv export"
+)
+
+
+class RdbExport:
+    """One run of `cli/export_process.py`. It keeps the snapshot open, so pruning does not disturb it."""
+
+    def __init__(
+        self,
+        member: Member,
+        output: int,
+        *,
+        server: TargetServer = "redis",
+        only_functions: bool = False,
+        memory_bytes_max: int = 0,
+    ) -> None:
+        """`output`: the descriptor of an empty file. `memory_bytes_max`: 0 for no limit. Raises NotDone and OSError."""
+        if member.replica.groups.are_several and not only_functions:
+            raise NotDone(SEVERAL_GROUPS)
+        options = {
+            "member_pid": os.getpid(),
+            "server": server,
+            "only_functions": only_functions,
+            "memory_bytes_max": memory_bytes_max,
+        }
+        command = [sys.executable, "-m", "raftkv.cli.export_process", json.dumps(options)]
+        files = Files()
+        with files.closing(files.open_read(_newest_snapshot(member))) as source:
+            self._process = subprocess.Popen(command, stdin=source, stdout=output, stderr=subprocess.PIPE)
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, self._process.pid, PRIORITY)
+
+    @property
+    def is_running(self) -> bool:
+        return self._process.poll() is None
+
+    def finish(self) -> list[str]:
+        """Return the warnings of the process, which has ended. Raises NotDone if it has failed."""
+        assert self._process.stderr is not None
+        lines, code = self._process.stderr.read().decode(errors="replace").splitlines(), self._process.returncode
+        if code < 0:
+            raise NotDone(f"signal {-code} has ended the export's process. Check the free memory")
+        if code:
+            raise NotDone(lines[-1] if lines else f"the export's process has ended with code {code}")
+        return lines
+
+    def close(self) -> None:
+        with self._process:
+            self._process.kill()
+
+
+def _newest_snapshot(member: Member) -> str:
+    snapshots = member.replica.snapshots
+    assert snapshots.newest is not None
+    with closing(snapshots.open(snapshots.newest)) as reader:
+        if not isinstance(reader, SnapshotFile):
+            raise NotDone("this member keeps its snapshots in memory")
+        return reader.path

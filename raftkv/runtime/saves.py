@@ -1,0 +1,263 @@
+"""The saves of ``raftkv-server``: SAVE, BGSAVE and the `save` points write Redis's dump file.
+
+One task runs them, one after another. Each takes a snapshot, has a child process export it, and renames the result.
+A command never joins the running save, which may lack the client's writes: all that arrive meanwhile share the next.
+A failure keeps the old dump, and never stops writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+import trio
+
+from raftkv.errors import NotDone
+from raftkv.portable.resources import available_bytes, resident_bytes
+from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.runtime.current_snapshot import CurrentSnapshot
+from raftkv.runtime.member import Member
+from raftkv.runtime.rdb_export import RdbExport
+from raftkv.runtime.save_points import SavePoints
+from raftkv.runtime.threads import in_thread
+from raftkv.settings import MIB
+from raftkv.storage.disk_space import ENOUGH_RESERVES, DiskSpace
+
+POLL_S: Final = 0.02
+LOOK_S: Final = 1.0
+WARNING_INTERVAL_MS: Final = 600_000
+
+CHILD_BYTES: Final = 64 * MIB
+"""The free memory that a save needs."""
+
+HEADROOM_BYTES: Final = 16 * MIB
+"""The part of the free memory that the child leaves to the member. Otherwise a large value could get both killed."""
+
+_STOPPING: Final = "the member is stopping"
+
+
+class DumpFile(Protocol):
+    """The file of the saves. It outlives an incarnation. Its methods block, and raise OSError.
+
+    saved_s: what LASTSAVE replies.
+    """
+
+    path: str
+    saved_s: int
+
+    @property
+    def obstacle(self) -> str:
+        """Why it can never be written, if that is so."""
+
+    def target_server(self) -> TargetServer: ...
+
+    def make_room(self) -> DiskSpace:
+        """Delete surplus old dumps, and return the space that is left."""
+
+    def begin(self) -> int:
+        """Create a temporary file, and return its descriptor."""
+
+    def publish(self) -> None:
+        """Make the temporary file the dump, durably."""
+
+    def end(self) -> None:
+        """Close the temporary file, and delete it unless it was published."""
+
+
+@dataclass
+class Save:
+    """is_background: BGSAVE has asked for it. error: None until it has ended, and empty after a success."""
+
+    is_automatic: bool = False
+    is_background: bool = False
+    began_ms: int = 0
+    error: str | None = None
+
+
+class Saves:
+    """The saves of one incarnation.
+
+    points: returns the value of `save`.
+    is_copying: whether the child process of a SYNC runs. Two children might not fit into the memory.
+    code_obstacle: tells why user code allows no automatic snapshot, if that is so.
+    wake: has the event loop take a turn.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        file: DumpFile,
+        *,
+        points: Callable[[], str],
+        is_copying: Callable[[], bool],
+        code_obstacle: Callable[[], str],
+        wake: Callable[[], None],
+    ) -> None:
+        self.file = file
+        self._member, self._replica = member, member.replica
+        self._points, self._is_copying, self._code_obstacle, self._wake = points, is_copying, code_obstacle, wake
+        self._schedule = SavePoints(member.now_ms())
+        self._running: Save | None = None
+        self._next: Save | None = None
+        self._export: RdbExport | None = None
+        self._requested, self._scope, self._busy = trio.Event(), trio.CancelScope(), trio.Lock()
+        self._saved_changes = self._count = self._warning_due_ms = 0
+        self._took_s = -1
+        self._has_failed = False
+        self._warnings: list[str] = []
+
+    # ---- for commands
+
+    def request(self, *, is_background: bool) -> Save:
+        """Return the save that will have every write that is acknowledged by now."""
+        if self._scope.cancel_called:
+            return Save(error=_STOPPING)
+        self._next = self._next or Save()
+        self._next.is_background |= is_background
+        self._requested.set()
+        return self._next
+
+    @property
+    def has_background_save(self) -> bool:
+        return any(each is not None and each.is_background for each in (self._running, self._next))
+
+    @property
+    def is_exporting(self) -> bool:
+        return self._export is not None and self._export.is_running
+
+    def info(self) -> dict[str, int | str]:
+        running = self._running
+        return {
+            "rdb_changes_since_last_save": self._changes() - self._saved_changes,
+            "rdb_bgsave_in_progress": int(bool(running or self._next)),
+            "rdb_last_save_time": self.file.saved_s,
+            "rdb_last_bgsave_status": "err" if self._has_failed else "ok",
+            "rdb_last_bgsave_time_sec": self._took_s,
+            "rdb_current_bgsave_time_sec": (self._member.now_ms() - running.began_ms) // 1000 if running else -1,
+            "rdb_saves": self._count,
+        }
+
+    # ---- the task
+
+    async def run(self) -> None:
+        with self._scope:
+            async with self._busy:
+                while True:
+                    with trio.move_on_after(LOOK_S):
+                        await self._requested.wait()
+                    save, self._next, self._requested = self._next, None, trio.Event()
+                    if save or self._is_due():
+                        await self._attempt(save or Save(is_automatic=True))
+
+    def cancel(self) -> None:
+        """Give up the running save, and refuse all later ones."""
+        self._scope.cancel()
+        for save in filter(None, (self._running, self._next)):
+            save.error = _STOPPING
+
+    async def wait_ended(self) -> None:
+        """After `cancel`: wait until no thread works on the file."""
+        async with self._busy:
+            pass
+
+    def _changes(self) -> int:
+        return int(self._replica.machine.info()["Persistence"]["changes_since_start"])
+
+    def _is_due(self) -> bool:
+        if self.file.obstacle or self._replica.groups.are_several or not self._replica.status().has_caught_up:
+            return False
+        return self._schedule.is_due(self._points(), self._changes() - self._saved_changes, self._member.now_ms())
+
+    async def _attempt(self, save: Save) -> None:
+        self._running, save.began_ms = save, self._member.now_ms()
+        try:
+            await self._save(save)
+        except (NotDone, OSError) as error:
+            save.error = str(error)
+        else:
+            save.error = ""
+        now_ms, log = self._member.now_ms(), self._member.log
+        took_ms = now_ms - save.began_ms
+        self._running, self._took_s, self._has_failed = None, took_ms // 1000, bool(save.error)
+        if save.is_automatic:
+            self._schedule.pause(took_ms, now_ms)
+        if not save.error:
+            self._count += 1
+            self._schedule.on_saved(now_ms)
+            log.info("dump_saved", file=self.file.path, took_ms=took_ms)
+        elif not save.is_automatic or now_ms >= self._warning_due_ms:
+            self._warning_due_ms = now_ms + WARNING_INTERVAL_MS
+            log.warning("dump_not_saved", file=self.file.path, reason=save.error)
+
+    async def _save(self, save: Save) -> None:
+        """Raises NotDone and OSError. A command takes its snapshot in any case, because some remedies need one."""
+        if save.is_automatic:
+            if reason := self._code_obstacle():
+                raise NotDone(reason)
+            _free_memory_bytes()
+            await self._check_disk(files=2)
+        changes, snapshot = self._changes(), CurrentSnapshot(self._member)
+        await self._until(snapshot.poll)
+        if snapshot.stale_reason:
+            raise NotDone(f"{snapshot.stale_reason}. Try again later, or copy its local state with redis-cli --rdb")
+        if self.file.obstacle:
+            raise NotDone(self.file.obstacle)
+        await self._check_disk(files=1)
+        await self._write()
+        self._saved_changes = changes
+        await self._advance_lastsave(save)
+
+    async def _check_disk(self, files: int) -> None:
+        """Raise NotDone if so many files as large as the snapshot would reach the reserve, and so stop writes."""
+        newest, space = self._replica.snapshots.newest, await in_thread(self.file.make_room)
+        lacking_bytes = files * (newest.size_bytes if newest else 0) + int(ENOUGH_RESERVES * space.reserve) - space.free
+        if lacking_bytes > 0:
+            raise NotDone(f"the disk has no room for a dump. Free at least {lacking_bytes // MIB + 1} MiB")
+
+    async def _write(self) -> None:
+        server = await in_thread(self.file.target_server)
+        output = await in_thread(self.file.begin)
+        try:
+            await self._until(lambda: not self._is_copying())
+            limit_bytes = _free_memory_bytes() - HEADROOM_BYTES
+            self._export = RdbExport(self._member, output, server=server, memory_bytes_max=limit_bytes)
+            with closing(self._export):
+                await self._until(lambda: not self.is_exporting)
+                warnings = self._export.finish()
+            await in_thread(self.file.publish)
+        finally:
+            with trio.CancelScope(shield=True):
+                await in_thread(self.file.end)
+        for reason in warnings:
+            if reason not in self._warnings:
+                self._member.log.warning("redis_file_limited", file=self.file.path, reason=reason)
+        self._warnings = warnings
+
+    async def _advance_lastsave(self, save: Save) -> None:
+        """Backup jobs send BGSAVE, and copy the file as soon as LASTSAVE changes. So it must change with their save,
+        even within the second of the last one, and not with an earlier save."""
+        if save.is_background:
+            await self._until(lambda: self._date_s() != self.file.saved_s)
+        if save.is_background or not self.has_background_save:
+            self.file.saved_s = self._date_s()
+
+    def _date_s(self) -> int:
+        return self._member.date_us() // 1_000_000
+
+    async def _until(self, is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            self._wake()
+            await trio.sleep(POLL_S)
+
+
+def _free_memory_bytes() -> int:
+    """Raises NotDone if it is too little for the child process."""
+    free_bytes = available_bytes() - resident_bytes()
+    if free_bytes < CHILD_BYTES:
+        raise NotDone(
+            f"a save needs {CHILD_BYTES // MIB} MiB of free memory, but {max(0, free_bytes) // MIB} MiB are free. Give"
+            " the machine or container more memory"
+        )
+    return free_bytes
