@@ -62,6 +62,8 @@ def _serve(arguments: list[str]) -> int:
     from raftkv.cli.redis_server.data.persistence import Persistence
     from raftkv.cli.redis_server.data.takeover import taking_over
     from raftkv.cli.redis_server.directives import DirectiveReader
+    from raftkv.cli.redis_server.other_images import check_other_images
+    from raftkv.runtime.logs import open_log
     from raftkv.server import app
 
     reader, env = DirectiveReader(arguments), dict(os.environ)
@@ -69,6 +71,7 @@ def _serve(arguments: list[str]) -> int:
     log_differences(configuration)
     file = reader.file if os.path.isfile(reader.file) else ""  # a pipe cannot be read again
     settings = configuration.settings
+    check_other_images(configuration, env, open_log(settings.log, settings.node.id))
     with taking_over(Persistence.of(configuration.value_of), settings) as hooks:
         return app.run(
             settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, hooks.at_stop, hooks
