@@ -35,6 +35,7 @@ from raftkv.redis.engine.versions import REDIS_7_4_SINCE
 from raftkv.runtime.logs import set_level
 from raftkv.runtime.member import Member
 from raftkv.runtime.passwords import PasswordCheck, is_hash
+from raftkv.runtime.repeated_setting import RepeatedSetting
 from raftkv.settings import BY_NAME, RedisConf
 from raftkv.storage.files import Files
 
@@ -67,6 +68,7 @@ class SharedSettings:
     def __init__(self, member: Member) -> None:
         self.own = member.settings
         self.passwords = PasswordCheck()
+        self.repeated = RepeatedSetting(self.propose, member.log)
         self.hooks: Sequence[Callable[[], object]] = ()
         """What has to be called when other settings or other users are in force."""
 

@@ -34,6 +34,7 @@ from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import configure_command, setting_arg, settings_command
 from raftkv.redis import change_stream
 from raftkv.redis.engine.versions import ALLOWANCE_SINCE, CHANGE_STREAM_SINCE, REDIS_8_REPLIES_SINCE
+from raftkv.redis.notifications import normal_form
 from raftkv.runtime.passwords import for_log
 from raftkv.runtime.shared_settings import NOT_UPGRADED, PASSWORD
 from raftkv.settings import BY_NAME, FIRST_GROUP
@@ -44,6 +45,7 @@ command: Final = LocalSpecs("server")
 NO_FILE: Final = Error("ERR The server is running without a config file")
 _IN_PART: Final = b"-ERR CONFIG SET has changed only some settings, see CONFIG GET. The reply for the others: "
 _FIT_FOR_STREAM: Final = (Simple("none"), Simple("stream"))
+_EVENTS: Final = "redis.notify_keyspace_events"
 _NEWER_LETTERS: Final = frozenset("aocSTIV")
 """Members of raftkv 0.3.0 would ignore a value with one of these."""
 
@@ -131,10 +133,19 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if not client.frontend.cluster_id:  # the member belongs to no cluster yet, so there is nobody to share with
         change.here |= change.shared
         change.shared = {}
-    if change.shared or change.of_machine:
+    is_in_background = _repeats_events(client, change) and client.frontend.shared.repeated.try_commit(change.commands())
+    if (change.shared or change.of_machine) and not is_in_background:
         return Configuring(client, change).begin()
     change.make_here(client.frontend)
     return OK
+
+
+def _repeats_events(client: ClientState, change: ConfigChange) -> bool:
+    """Whether the log would only get the present value of notify-keyspace-events. Applications send that at each start,
+    and ioBroker hangs unless the reply is immediate. Passwords and limits must hold everywhere, so they always wait."""
+    frontend = client.frontend
+    is_same = change.shared == {_EVENTS: normal_form(frontend.settings.redis.notify_keyspace_events)}
+    return is_same and not change.of_machine and client.may_wait and frontend.replica.leader_id is not None
 
 
 def _too_new(frontend: Frontend, chosen: list[tuple[ConfigName, str]], change: ConfigChange) -> Error | None:
@@ -146,7 +157,7 @@ def _too_new(frontend: Frontend, chosen: list[tuple[ConfigName, str]], change: C
     for name, _ in chosen:
         if _is_new(name.setting, shared.get(name.setting, "")) and not frontend.shared.is_upgraded:
             return _failed(name, f"this value {NOT_UPGRADED}")
-    has_newer_letters = not _NEWER_LETTERS.isdisjoint(shared.get("redis.notify_keyspace_events", ""))
+    has_newer_letters = not _NEWER_LETTERS.isdisjoint(shared.get(_EVENTS, ""))
     if has_newer_letters and version < REDIS_8_REPLIES_SINCE:
         return _failed(NAMES["notify-keyspace-events"], f"this value {_needs(REDIS_8_REPLIES_SINCE)}")
     steps_max = NAMES["script-steps-max"]
@@ -256,7 +267,11 @@ class Configuring(InternalRequest):
         client = self.client
         if not client.may_wait:
             return MUST_NOT_WAIT
-        self.submit_to_system(self._change.commands())
+        submit = partial(self.submit_to_system, self._change.commands())
+        if _EVENTS in self._change.shared:
+            client.frontend.shared.repeated.when_done(submit)
+        else:
+            submit()
         return client.answer_later()
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
