@@ -24,6 +24,8 @@ class Job:
 
 
 class Jobs(raftkv.Machine):
+    replicated_options = ()
+
     jobs: raftkv.Map[int, Job]
     waiting: raftkv.Map[int, bool]
     last_id: int = 0

@@ -64,6 +64,8 @@ def post(address: str, path: str, key: str, body: dict[str, object]) -> str:
 
 
 class Shop(raftkv.Machine):
+    replicated_options = ()
+
     stock: raftkv.Map[str, int]
     orders: raftkv.Map[str, Order]
     unpaid_until: raftkv.Map[str, int]

@@ -19,17 +19,21 @@ import linecache
 import logging
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache
 from types import FunctionType, ModuleType
 from typing import Final, NamedTuple
 
 from raftkv.machine.bytecode import global_variables, is_passed_on, loaded_attributes, names_in, only_stored_in
-from raftkv.machine.used_names import Methods, functions_named, names_reached
+from raftkv.machine.used_names import Methods, functions_named, is_namespace, names_reached
 from raftkv.machine.user_code import is_user_module
 
 ANYTHING: Final = "*"
 """Stands for names that the code does not spell out, as in a call of `setattr`."""
 
+SHARED: Final = "*shared"
+"""Stands for the attributes of classes and modules, which any code can read without the machine."""
+
+_LOG_LEVELS: Final = frozenset({"critical", "debug", "error", "exception", "fatal", "info", "warn", "warning"})
 _REFLECTION: Final = frozenset({"__dict__", "__setattr__", "eval", "exec", "globals", "locals", "setattr", "vars"})
 
 
@@ -52,10 +56,11 @@ def derived_from(kind: type, option: str, methods: Methods) -> set[str]:
 
 
 class _Function:
-    """A constructor, or a function that it calls."""
+    """A constructor, or a function that it calls. `methods`: None if it cannot reach the machine."""
 
-    def __init__(self, function: FunctionType, methods: Methods) -> None:
-        self._function, self._methods = function, methods
+    def __init__(self, function: FunctionType, methods: Methods | None) -> None:
+        self._function, self._methods = function, methods or {}
+        self._reaches_machine = methods is not None
         self._code = code = function.__code__
         self._parameters = list(inspect.signature(function, follow_wrapped=False).parameters)
         self._self = code.co_varnames[0] if code.co_argcount else ""
@@ -94,7 +99,10 @@ class _Function:
         returns = not isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) and any(
             isinstance(each, ast.Return) for each in ast.walk(statement)
         )
-        return _Flow(sources, {ANYTHING} if returns else set(self._changed(statement, set())))
+        assert self._definition is not None
+        body = self._definition.body
+        decided = body[body.index(statement) :] if returns else [statement]
+        return _Flow(sources, {name for each in decided for name in self._changed(each, set())})
 
     def _flows_into(self, base: _Function, call: ast.Call) -> Iterator[_Flow]:
         """An argument whose parameter is unknown, as with `*args`, may reach all parameters."""
@@ -150,18 +158,20 @@ class _Function:
         match node:
             case ast.Raise() | ast.Assert() | ast.comprehension():  # the variable of a comprehension is its own
                 return
+            case ast.Expr(ast.Call() as call) if self._is_log_call(call):
+                return
             case ast.Name(name) | ast.Attribute(_, name) if name in _REFLECTION or name == "__init__":
                 yield ANYTHING
             case ast.Name(name, ast.Store()) | ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.ClassDef(name):
                 yield self.variable(name)
             case ast.Attribute(owner, name, ast.Store()):
-                yield from self._attributes(name) | self._holders(owner)
+                yield from self._attributes(name) | self._holders(owner) | self._shared(owner)
                 yield from self._changed_by(self._methods.get(name, []), seen)  # the setter of a property
             case ast.Subscript(owner, _, ast.Store() | ast.Del()):
-                yield from self._holders(owner)
+                yield from self._holders(owner) | self._shared(owner)
             case ast.Call(callee):
                 yield from self._holders(callee.value if isinstance(callee, ast.Attribute) else callee)
-                yield from self._changed_by(self._callees(node), seen)
+                yield from self._changed_by_call(node, seen)
             case ast.Expr(ast.Call(_, positional, keywords)):  # it may fill an argument, since its result is unused
                 for argument in (*positional, *(each.value for each in keywords)):
                     is_option = ast.unparse(argument).rpartition(".")[2].lstrip("_") in self._parameters
@@ -170,25 +180,49 @@ class _Function:
         for child in ast.iter_child_nodes(node):
             yield from self._changed(child, seen)
 
-    def _callees(self, call: ast.Call) -> list[FunctionType]:
-        """A function of another module counts only if it gets the machine."""
+    def _is_log_call(self, call: ast.Call) -> bool:
+        match call.func:
+            case ast.Name("print"):
+                return True
+            case ast.Attribute(owner, name) if not self._is_self(owner):
+                return name in _LOG_LEVELS or (name == "log" and len(call.args) > 1)
+        return False
+
+    def _shared(self, node: ast.AST) -> set[str]:
+        """Return SHARED if a path begins at a class or a module, as `prices.RATES` and `type(self)` do."""
+        match node:
+            case ast.Call(ast.Name("type")) | ast.Attribute(_, "__class__") | ast.Name("cls"):
+                return {SHARED}
+            case ast.Attribute(owner) | ast.Subscript(owner):
+                return self._shared(owner)
+            case ast.Name(name) if name in self._globals and is_namespace(self._function.__globals__.get(name)):
+                return {SHARED}
+        return set()
+
+    def _changed_by_call(self, call: ast.Call, seen: set[FunctionType]) -> Iterator[str]:
+        """A function of another module reaches the machine only if it gets it. Otherwise a `setattr` deep in a library
+        would replicate the option of an effect."""
         names = set(self._mentioned(call.func))
-        gets_self = ANYTHING in self._mentioned(call)
-        functions = functions_named(names, self._function)
-        return [each for name in names for each in self._methods.get(name, ())] + [
-            each
-            for each in functions
-            if gets_self or (each.__module__ == self._function.__module__ and each.__name__ != "__init__")
-        ]
+        gets_self = self._reaches_machine and ANYTHING in self._mentioned(call)
+        yield from self._changed_by([each for name in names for each in self._methods.get(name, ())], seen)
+        for function in functions_named(names, self._function):
+            if function.__name__ == "__init__" and not gets_self:
+                continue
+            if gets_self or not self._reaches_machine or function.__module__ == self._function.__module__:
+                yield from self._changed_by([function], seen)
+            else:
+                changed = _Function(function, None)._changed_by_body({function})
+                yield from (SHARED if name == ANYTHING else name for name in changed)
 
     def _changed_by(self, functions: list[FunctionType], seen: set[FunctionType]) -> Iterator[str]:
         for function in set(functions) - seen:
             seen.add(function)
-            callee = _Function(function, self._methods)
-            if callee._definition is None:
-                yield from names_in(function.__code__)
-            else:
-                yield from (name for each in callee._definition.body for name in callee._changed(each, seen))
+            yield from _Function(function, self._methods if self._reaches_machine else None)._changed_by_body(seen)
+
+    def _changed_by_body(self, seen: set[FunctionType]) -> Iterator[str]:
+        if self._definition is None:
+            return names_in(self._code)
+        return (name for each in self._definition.body for name in self._changed(each, seen))
 
     def _holders(self, node: ast.AST) -> set[str]:
         """Return the names through which a change of the object `node` is visible, as after `rates = self._rates`."""
@@ -230,9 +264,14 @@ def _definition_of(function: FunctionType) -> ast.FunctionDef | None:
     code = function.__code__
     lines = [] if code.co_filename.startswith("<") else linecache.getlines(code.co_filename, function.__globals__)
     with suppress(SyntaxError):  # the file was edited after its import
-        for node in ast.walk(ast.parse("".join(lines))):
-            if isinstance(node, ast.FunctionDef) and node.name == code.co_name:
+        for node in _definitions_in("".join(lines)):
+            if node.name == code.co_name:
                 first_line = min([node.lineno, *(each.lineno for each in node.decorator_list)])
                 if first_line == code.co_firstlineno:
                     return node
     return None
+
+
+@lru_cache(maxsize=8)
+def _definitions_in(source: str) -> list[ast.FunctionDef]:
+    return [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.FunctionDef)]

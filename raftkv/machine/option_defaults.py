@@ -10,17 +10,15 @@ import typing
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from types import FunctionType, NoneType, UnionType
+from types import NoneType, UnionType
 from typing import Any, Final, Literal, NamedTuple
 
 from raftkv.commands.command import Kind
-from raftkv.machine.bytecode import is_passed_on, names_in
 from raftkv.machine.declared.decorators import CommandMark, EffectMark, declared_migrations, marked_methods
 from raftkv.machine.declared.machine import Machine
-from raftkv.machine.derived_values import ANYTHING, derived_from
+from raftkv.machine.derived_values import ANYTHING, SHARED, derived_from
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.used_names import Methods, functions_reached, methods_of, names_reached
-from raftkv.machine.user_code import is_user_module
+from raftkv.machine.used_names import Methods, methods_of, names_reached
 
 _LOCAL_WORDS: Final = frozenset({"fd", "key", "passcode", "password", "pid", "pin", "port", "salt", "secret", "token"})
 _LOCAL_NAMES: Final = frozenset({"id", "member", "member_id", "node", "node_id"})
@@ -48,25 +46,20 @@ def is_unused_by_writes(kind: type, option: str) -> bool:
     derives from the option counts as the option."""
     uses = _uses_of(kind)
     values = derived_from(kind, option, uses.callable_by_writes)
+    if SHARED in values and not values & uses.by_effects:
+        return False
     return bool(values & uses.outside_log) and not values & uses.by_writes and ANYTHING not in values
 
 
-def may_writes_hide_uses(kind: type) -> bool:
-    """Whether a write can read attributes that it does not name, as in `getattr(self, name)` or `policy.due(self)`.
-
-    That is no reason to replicate an option of an effect, which may be secret or differ between members.
-    """
-    functions = [each for each in _uses_of(kind).write_functions if is_user_module(each.__module__ or "")]
-    codes = [each.__code__ for each in functions if each.__name__ != "__init__"]  # its `self` is another object
-    return any(is_passed_on(code, "self") or "__dict__" in names_in(code) for code in codes)
-
-
 class _Uses(NamedTuple):
-    """What the code of a machine uses. `outside_log` and `by_writes` are names of attributes and global variables."""
+    """What the code of a machine uses. The sets have names of attributes and global variables.
+
+    by_effects: also by the other local callbacks.
+    """
 
     outside_log: set[str]
     by_writes: set[str]
-    write_functions: set[FunctionType]
+    by_effects: set[str]
     callable_by_writes: Methods
 
 
@@ -81,9 +74,8 @@ def _uses_of(kind: type) -> _Uses:
 
     helpers = used_outside - marks.keys() - _callbacks(kind)
     callable_by_writes = {name: each for name, each in methods.items() if name not in local}
-    write_functions = functions_reached(methods.keys() - outside_log - helpers, callable_by_writes)
-    used_by_writes = {name for each in write_functions for name in names_in(each.__code__)}
-    return _Uses(used_outside, used_by_writes, write_functions, callable_by_writes)
+    used_by_writes = names_reached(methods.keys() - outside_log - helpers, callable_by_writes)
+    return _Uses(used_outside, used_by_writes, names_reached(local, methods), callable_by_writes)
 
 
 def _callbacks(kind: type) -> set[str]:

@@ -35,10 +35,10 @@ def methods_of(kind: type) -> Methods:
 
 def names_reached(callers: Iterable[str], methods: Methods) -> set[str]:
     """Return the names that the methods `callers` use, also through other methods and global functions."""
-    return {name for function in functions_reached(callers, methods) for name in names_in(function.__code__)}
+    return {name for function in _functions_reached(callers, methods) for name in names_in(function.__code__)}
 
 
-def functions_reached(callers: Iterable[str], methods: Methods) -> set[FunctionType]:
+def _functions_reached(callers: Iterable[str], methods: Methods) -> set[FunctionType]:
     """Return the methods `callers`, and the methods and global functions that they may call."""
     pending = {function for name in callers for function in methods.get(name, ())}
     seen = set()
@@ -55,9 +55,16 @@ def functions_reached(callers: Iterable[str], methods: Methods) -> set[FunctionT
 def functions_named(names: set[str], caller: FunctionType) -> list[FunctionType]:
     """Return the user's functions that `caller` may mean by these names, as in `tax`, `prices.tax` or `Prices.tax`."""
     values = [caller.__globals__.get(name) for name in names]
-    owners = [each for each in values if issubclass(type(each), ModuleType | type)]
-    values += [vars(owner).get(name) for owner in owners for name in (*names, "__init__")]
+    entered = set()
+    for value in values:  # the list grows, as for `shop.prices.tax`
+        if is_namespace(value) and id(value) not in entered:
+            entered.add(id(value))
+            values.extend(vars(value).get(name) for name in (*names, "__init__"))
     return [each for value in values for each in _functions_in(value) if is_user_module(each.__module__ or "")]
+
+
+def is_namespace(value: object) -> bool:
+    return issubclass(type(value), ModuleType | type)
 
 
 def _enclosed_functions(function: FunctionType) -> Iterator[FunctionType]:

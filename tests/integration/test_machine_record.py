@@ -3,6 +3,8 @@
 import shutil
 import subprocess
 import sys
+from contextlib import contextmanager
+from itertools import product
 
 import pytest
 import trio
@@ -165,3 +167,51 @@ def test_names_of_the_first_release_need_no_further_import():
     program = "import raftkv; raftkv.errors.Fatal; raftkv.machines.replies.OK"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
     assert raftkv.Context(index=1, term=1, time_ms=1, seed=1, scopes={0: 3}).databases == {0: 3}
+
+
+@pytest.fixture(params=[("0.11.0",), (None,), ("0.11.0", None)], ids=["0.11.0", "new", "upgraded"])
+def unlisted(request, tmp_path):
+    """Runs a machine of `unlisted_options.py` with these releases in turn. `{}` in the options is the member's ID."""
+
+    @contextmanager
+    def running(machine, options):
+        first, *later = [release and check_out(release) for release in request.param]
+        cluster = Cluster(tmp_path, 3, "--machine", f"tests.support.unlisted_options:{machine}")
+        for member in cluster:
+            member.checkout, member.env["RAFTKV_MACHINE_OPTIONS"] = first, options.format(member.id)
+        with cluster:
+            call(cluster.wait_leader(), "ADD")
+            for checkout, member in product(later, cluster):
+                member.checkout = checkout
+                restart(cluster, member)
+            yield cluster
+
+    return running
+
+
+def restart(cluster, member):
+    member.kill()
+    member.start()
+    cluster.wait_linked()
+
+
+@pytest.mark.long
+@pytest.mark.deep
+def test_an_option_that_another_module_keeps_is_replicated(unlisted):
+    with unlisted("Taxed", "tax=10") as cluster:
+        cluster.members[3].env["RAFTKV_MACHINE_OPTIONS"] = "tax=15"
+        restart(cluster, cluster.members[3])
+        call(cluster.wait_leader(), "ADD")
+        cluster.wait_equal()
+        assert [call(member, "OWN_TOTAL") for member in cluster] == [220] * 3
+
+
+@pytest.mark.long
+@pytest.mark.deep
+def test_a_logged_option_of_an_effect_stays_local(unlisted):
+    with unlisted("Logged", "worker={}") as cluster:
+        for writes, member in enumerate(cluster, 2):
+            assert run("transfer", member.id, "--at", f":{member.port}").returncode == 0
+            call(member, "ADD")
+            line = f"worker {member.id} has {writes * 300_000}"
+            wait_until(line, lambda line=line, member=member: line in member.log_text())

@@ -14,7 +14,9 @@ from raftkv.redis.machine import RedisMachine
 
 PROGRAM = """
 import dataclasses, functools, logging, math, raftkv
+import tests.support.pricing
 from json import dumps
+from tests.support import pricing
 
 log, TABLE, SCALE = logging.getLogger(), dict(), 1
 
@@ -112,6 +114,11 @@ CHECKED_OR_CONVERTED = [
     STORED + "assert minutes <= limit",
     STORED + "checked(minutes)",
     STORED + "log.debug('%d %d', minutes, self._limit)",
+    STORED + "self._ms = limit; log.info('%d %d', minutes, self._ms)",
+    STORED + "log.log(logging.INFO, '%d %s', minutes, self._table.get(0))",
+    STORED + "print(minutes, self._table)",
+    STORED + "if not minutes: return\nself._text = 'later'",
+    STORED + "pricing.gross(minutes)",
     "self._minutes = checked(minutes); self._ms = checked(limit)",
     "self._minutes, self._ms = math.ceil(minutes), 2 * limit",
     "self._minutes = min(minutes, self._limit)",
@@ -121,6 +128,15 @@ CHECKED_OR_CONVERTED = [
     "type(self).indent = minutes",  # the code of `dumps` has this name
     "super().__init__(limit, minutes)",
     "super().__init__(for_effect=minutes, for_write=limit)",
+]
+
+SHARED = [
+    "Policy.rate = minutes",
+    "type(self).rate = minutes",
+    "self.__class__.rate = minutes",
+    "pricing.tax_percent = minutes",
+    "pricing.DISCOUNTS['all'] = minutes",
+    "pricing.update(tax_percent=minutes)",
 ]
 
 USED_INDIRECTLY = [
@@ -182,18 +198,26 @@ def test_a_write_that_may_hide_a_use_causes_a_warning(holds, method):
     assert Options(holds(STORED, method + "\nreplicated_options = ('limit',)")).undecided == []
 
 
-@pytest.mark.parametrize(
-    "method",
-    [
-        "def shared(self): return self._mailer.send(self)",
-        "def _indirect(self): self.count += 1",
-        "def _indirect(self): return Row(1)",
-        "def _indirect(self): return super()._set([self._ms for _ in TABLE])",
-        "@staticmethod\ndef _indirect(value): return checked(value)",
-    ],
-)
-def test_other_code_causes_no_warning(holds, method):
-    assert Options(holds(STORED, method)).undecided == []
+def test_a_recorded_option_stays_replicated_without_a_warning(holds):
+    options = Options(holds(STORED))
+    assert options.undecided == ["minutes"]
+    options.use(options.in_use, keeps_state=False)
+    assert ([*options.to_record(options.in_use)], options.undecided) == (["limit", "minutes"], [])
+
+
+@pytest.mark.parametrize("module", ["pricing", "tests.support.pricing"])
+def test_functions_are_followed_into_other_modules(holds, module):
+    machine = holds(f"{STORED}{module}.configure(minutes)", f"def _indirect(self): return {module}.gross(1)")
+    assert recorded(machine) == ["limit", "minutes"]
+
+
+@pytest.mark.parametrize("statement", SHARED)
+@pytest.mark.parametrize(("attribute", "expected"), [("_shown", ["limit", "minutes"]), ("_minutes", ["limit"])])
+def test_an_attribute_of_a_class_or_module_is_replicated_unless_an_effect_uses_it(
+    holds, statement, attribute, expected
+):
+    read = "@raftkv.read\ndef show(self) -> int: return self._shown"
+    assert recorded(holds(f"self.{attribute} = minutes\n{statement}", read)) == expected
 
 
 @pytest.mark.parametrize("statements", CHECKED_OR_CONVERTED)
@@ -243,10 +267,10 @@ def test_the_code_of_the_redis_machine_uses_no_option_of_a_subclass():
         def run_effect(self, effect, effect_id):
             return self._worker
 
-    assert recorded(Mailer()) == Options(Mailer()).undecided == []
+    assert recorded(Mailer()) == []
 
 
-def test_a_text_from_which_a_value_for_writes_is_derived_causes_a_warning():
+def test_every_text_causes_a_warning():
     class Greeter(raftkv.Machine):
         def __init__(self, greeting: str = "hello", host: str = "mail"):
             self._greeting, self._loud, self._url = greeting, greeting.upper(), f"smtp://{host}"
@@ -259,4 +283,4 @@ def test_a_text_from_which_a_value_for_writes_is_derived_causes_a_warning():
         def mail(self):
             return self._greeting, self._url
 
-    assert Options(Greeter()).undecided == ["greeting"]
+    assert Options(Greeter()).undecided == ["greeting", "host"]
