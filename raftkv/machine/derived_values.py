@@ -165,7 +165,10 @@ class _Function:
             case ast.Name(name, ast.Store()) | ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.ClassDef(name):
                 yield self.variable(name)
             case ast.Attribute(owner, name, ast.Store()):
-                yield from self._attributes(name) | self._holders(owner) | self._shared(owner)
+                shared = self._shared(owner)
+                # An attribute of some object in a library may have the name of one that a write uses.
+                yield from self._attributes(name) if shared or self._reaches_machine else {SHARED}
+                yield from self._holders(owner) | shared
                 yield from self._changed_by(self._methods.get(name, []), seen)  # the setter of a property
             case ast.Subscript(owner, _, ast.Store() | ast.Del()):
                 yield from self._holders(owner) | self._shared(owner)

@@ -118,7 +118,7 @@ CHECKED_OR_CONVERTED = [
     STORED + "log.log(logging.INFO, '%d %s', minutes, self._table.get(0))",
     STORED + "print(minutes, self._table)",
     STORED + "if not minutes: return\nself._text = 'later'",
-    STORED + "pricing.gross(minutes)",
+    STORED + "self._text = pricing.label(Policy(None), minutes)",  # the write uses another `count`
     "self._minutes = checked(minutes); self._ms = checked(limit)",
     "self._minutes, self._ms = math.ceil(minutes), 2 * limit",
     "self._minutes = min(minutes, self._limit)",

@@ -13,5 +13,9 @@ def update(**values):
     globals().update(values)
 
 
+def label(item, count):
+    item.count = count
+
+
 def gross(net):
     return net * (100 + tax_percent) // 100
