@@ -101,7 +101,9 @@ def show_members(at: str, password: str, *, as_json: bool = False) -> None:
     rows = None
     if status.leader_address and not status.is_leader:
         rows = _rows_at(admin.at(status.leader_address), status.group)
-    rows = rows or _current(admin.call("RAFT.NODE", "LIST"))
+    if not rows:
+        with admin.connect_to(status.id) as connection:
+            rows = _current(connection.call("RAFT.NODE", "LIST"))
     if groups := status.groups:
         rows = [
             {"group": number, **row}

@@ -48,7 +48,7 @@ def _sample(at: str, password: str, seconds: int, count: int) -> ClusterKeys:
                 raise NotDone("it did not answer in time")
 
         try:
-            with admin.at(addresses[member]).connect(as_text=False) as connection:
+            with admin.at(addresses[member]).connect_to(member, as_text=False) as connection:
                 return connection.call_patiently(*commands[member], look=look)
         except RaftkvError as error:
             return error

@@ -85,6 +85,14 @@ class AdminClient:
             return BlockingConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
         return self.connect_with_status(timeout_s, as_text=as_text)[0]
 
+    def connect_to(self, member_id: int, *, as_text: bool = True) -> BlockingConnection:
+        """For a reply that counts as this member's. Raises NotSent if another one has taken its place."""
+        connection, status = self.connect_with_status(as_text=as_text)
+        if status.id != member_id:
+            connection.close()
+            raise NotSent(self.address, f"member {status.id} answers there in place of member {member_id}. Try again")
+        return connection
+
     def connect_with_status(
         self, timeout_s: float | None = None, *, as_text: bool = True, only_status: bool = False
     ) -> tuple[BlockingConnection, MemberStatus]:

@@ -13,7 +13,7 @@ from raftkv.cli.commands import app
 from raftkv.cli.member import progress
 from raftkv.client import admin, blocking
 from raftkv.client.admin import AdminClient
-from raftkv.client.status import MemberStatus, read_status
+from raftkv.client.status import ListedGroup, ListedMember, MemberStatus, read_status
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, peer, status
@@ -104,6 +104,26 @@ def test_when_the_member_asked_goes_away_another_one_is_asked() -> None:
         going = {"HELLO": HELLO, "RAFT.STATUS": status(1, leader=1, peers=peers), "RAFT.NODE": GONE}
         with member(going) as address:
             assert ask(address) == "OK"
+
+
+def test_a_command_for_a_shard_is_not_retried_at_another_shard_with_the_same_address() -> None:
+    def lose_member(_command: list[str]) -> object:
+        replies.update({"RAFT.STATUS": status(4, leader=4, group=2), "RAFT.NODE": "OK"})
+        return TRY_AGAIN
+
+    replies = {"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.NODE": lose_member}
+    with member(replies) as address:
+        client = AdminClient(address).for_group(ListedGroup(1, members=(ListedMember(1, client_address=address),)))
+        with pytest.raises((NotDone, OutcomeUnknown), match="a member of shard 2 answers"):
+            client.execute(["RAFT.NODE", "REMOVE", "2"])
+
+
+@pytest.mark.parametrize("command", ["member list", "top-keys"])
+def test_a_reply_is_not_taken_from_a_member_that_has_replaced_the_first(command: str) -> None:
+    statuses = in_turn(LEADS, status(4, leader=4, group=2))
+    with member({"HELLO": HELLO, "RAFT.STATUS": statuses, "INFO": Exception("NOPERM")}) as address:
+        result = run(*command.split(), "--at", address)
+    assert "member 4 answers there in place of member 1" in str(result.exception)
 
 
 def test_one_that_redirects_is_followed() -> None:
