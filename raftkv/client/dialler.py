@@ -191,6 +191,9 @@ class ClientDialler:
             status = read_status(reply) if named_by is None else require_same_cluster(address, named_by, reply)
         except ProtocolError:
             return None
+        if status.is_only_member:
+            status = self._book.pin_only_member(address, status)
+            self.addresses = (*self._book.given, address)
         self._book.note(address, status)
         known = dict.fromkeys([*self.addresses, *status.client_addresses, status.leader_address])
         self.addresses = tuple(each for each in known if each and each in self._book)

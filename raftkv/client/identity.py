@@ -4,6 +4,9 @@ An address is *given* by the user, or *learned* from a member. Whoever answers a
 also after a restore. But behind a published port or a tunnel, a learned address may lead to another cluster. So each
 new connection to it first reads RAFT.STATUS, which is compared with the status that has named the address.
 
+A copy of a data directory has the identity of its original, and often advertises the same address. So a cluster's only
+member is used at the address where it was found (`AddressBook.pin_only_member`).
+
 This prevents mistakes. It is no authentication, because the login comes first.
 """
 
@@ -12,6 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from enum import Enum
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftkv.client.protocol import NotSent
 from raftkv.client.status import ListedGroup, MemberStatus, read_status
@@ -130,6 +135,16 @@ class AddressBook:
     def found_at(self, address: str) -> MemberStatus | None:
         """Return the last status that was noted for a given address."""
         return self._found_at_given.get(address)
+
+    def pin_only_member(self, address: str, status: MemberStatus) -> MemberStatus:
+        """Return the status of a cluster's only member with `address` in place of the advertised one.
+
+        Raises WrongCluster if `address` is learned, although a given one leads to that member. Without such a given
+        address, the client has followed a cluster that has shrunk.
+        """
+        if address not in self.given and any(each.id == status.id for each in self._found_at_given.values()):
+            raise WrongCluster(address, "a cluster's only member answers there, which may have a copy of the data")
+        return replace(status, leader_address=status.leader_address and address)
 
     def note(self, address: str, status: MemberStatus) -> None:
         """Learn the client addresses of all shards from the status of the member at `address`."""

@@ -160,6 +160,12 @@ class MemberStatus(msgspec.Struct, frozen=True):
         return self.role == "leader"
 
     @property
+    def is_only_member(self) -> bool:
+        """Of the whole cluster. A member that is joining may know no others yet, but does not count."""
+        decides_alone = self.leader == self.id or self.voters == (self.id,)
+        return decides_alone and not self.other_members and self.listed_groups != ()
+
+    @property
     def is_sharded(self) -> bool:
         return self.listed_groups is not None
 

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 import raftkv
+from raftkv.client.pool import CHECK_LEADER_S
 from raftkv.commands.failures import NO_LEADER
 from raftkv.commands.replies import Error
 from raftkv.errors import NoLeaderFound, NotDone, OutcomeUnknown
@@ -99,3 +100,43 @@ async def test_without_the_permission_for_the_status_it_stays_at_the_given_addre
     async with raftkv.connect([members[1].address]) as client:
         assert [await client.call(*command) for command in (INCR, BLPOP)] == [2, 2]
         assert client.addresses == (members[1].address,)
+
+
+@pytest.fixture
+async def original(nursery, one):
+    """The member of `one` is a copy of this one, and advertises its address."""
+    cluster = FakeCluster()
+    await cluster.start(nursery)
+    one.leader.status = {b"leader_address": cluster.leader.address.encode()}
+    return cluster.leader
+
+
+async def test_an_only_member_gets_the_whole_pool_at_the_given_address(idle_clock, one, original):
+    async with raftkv.connect(one.addresses, pool_size=3) as client:
+        for _ in range(3):
+            await client.call(*INCR)
+            await trio.sleep(CHECK_LEADER_S)
+        assert (one.leader.open_connections, client.addresses) == (3, (one.leader.address,))
+    assert original.connections == 0
+
+
+async def test_a_copy_that_grows_is_followed_but_not_to_its_original(idle_clock, nursery, one, original):
+    async with raftkv.connect(one.addresses) as client:
+        await client.call(*INCR)
+        await one.start(nursery, 2)
+        first, second, _ = one.members
+        await trio.sleep(CHECK_LEADER_S)
+        await client.call(*INCR)
+        first.freeze()
+        one.elect(second)
+        await client.call(*GET)
+        assert client.leader == second.address
+    assert original.asked == []
+
+
+async def test_a_cluster_is_followed_when_it_shrinks_to_another_member(idle_clock, members, three):
+    async with raftkv.connect([members[1].address]) as client:
+        await client.call(*INCR)
+        three.members = members[:1]
+        await trio.sleep(CHECK_LEADER_S)
+        assert [await client.call(*command) for command in (INCR, BLPOP)] == [1, 1]

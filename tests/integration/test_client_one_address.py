@@ -87,6 +87,29 @@ def test_the_twin_is_never_changed(tmp_path, sizes):
                     client.call("FLUSHALL")
 
 
+def test_the_original_is_never_changed_through_a_client_of_its_copy(tmp_path):
+    with Cluster(tmp_path / "original", 1) as cluster:
+        original = cluster.wait_leader()
+        with connect(original) as client:
+            client.call("SET", "a", 1)
+        original.terminate()
+        peer_address = f"127.0.0.1:{original.peer_port}"
+        flags = ["--client-advertise", address_of(original), "--peer-advertise", peer_address]
+        cluster.members[2] = copy = Member(1, *free_ports(2), tmp_path / "copy", flags)
+        shutil.copytree(original.data, copy.data)
+        for member in cluster:
+            member.start()
+        wait_until("both lead", lambda: all((each.status() or {}).get("role") == "leader" for each in cluster))
+        with connect(copy, exactly_once=False, retry_for_ms=1000) as client:
+            assert client.call_many([("DBSIZE",), ("FLUSHALL",), ("DBSIZE",)])[::2] == [1, 0]
+            copy.kill()
+            assert isinstance(client.call_many([("GET", "a")])[0], NotDone)
+            with pytest.raises(NoLeaderFound):
+                client.call("FLUSHALL")
+        with original.client() as client:
+            assert client("GET", "a") == b"1"
+
+
 @pytest.mark.deep
 def test_a_redirect_to_the_twin_is_not_followed(tmp_path):
     with ForwardedCluster(tmp_path, (3,), "--client-routing", "redirect") as forwarded, forwarded.twin_untouched():
