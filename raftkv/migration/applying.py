@@ -112,12 +112,16 @@ class ImportWriter:
     commands: how many commands of the source were executed.
     is_in_transaction: whether the newest transaction has no end yet.
     warn: is told how many keys are deleted, before that happens.
+    advice: is appended to the reason for each loss that a refused command causes.
     """
 
-    def __init__(self, carrier: Carrier, position: Position, warn: Callable[[str], object] = lambda _: None) -> None:
+    def __init__(
+        self, carrier: Carrier, position: Position, warn: Callable[[str], object] = lambda _: None, advice: str = ""
+    ) -> None:
         self.report = Report()
         self.commands = 0
         self._carrier, self._position, self._warn = carrier, position, warn
+        self._advice = advice
         self._has_cleared = False
         """Whether all data of the cluster have passed through this writer, and none are from an earlier process."""
 
@@ -246,7 +250,7 @@ class ImportWriter:
         if keys and len(again) + len(keys) <= AGAIN_MAX:
             again |= dict.fromkeys(keys)
         else:
-            self.report.skip(reason, keys[0] if keys else b"")
+            self.report.skip(reason + self._advice, keys[0] if keys else b"")
 
     async def leave_out_transaction(self) -> None:
         """Nothing more comes, so the newest transaction may have no end. Execute what came before."""
@@ -284,7 +288,7 @@ class ImportWriter:
     async def finish(self) -> None:
         """Wake all deadlines, and end the import. Applications may use the cluster meanwhile."""
         for name in self._position.again:
-            self.report.skip(_NOT_AGAIN, name)
+            self.report.skip(_NOT_AGAIN + self._advice, name)
         for loss in self._sleep.losses():
             self.report.skip(loss, b"")
         self._position = msgspec.structs.replace(self._position, is_ending=True)

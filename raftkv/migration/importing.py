@@ -68,7 +68,7 @@ async def import_append_only(
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery)
         await position_to_apply(carrier, source, replace=replace)
-        applier = ImportWriter(carrier, Position(source=source), warn)
+        applier = ImportWriter(carrier, Position(source=source), warn, "; run BGREWRITEAOF in Redis, and try again")
         with progress("importing", files.size_bytes) as on_bytes:
             await files.execute(applier, source, on_bytes)
         await applier.finish()

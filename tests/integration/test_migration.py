@@ -84,6 +84,13 @@ def test_the_files_of_other_servers(tmp_path: Path, name: str) -> None:
         assert client("GET", "a") == b"12"
 
 
+def test_an_unknown_command_in_an_append_only_file_has_a_remedy(tmp_path: Path) -> None:
+    file = tmp_path / "appendonly.aof"
+    file.write_bytes(encode_command([b"BF.ADD", b"filter", b"a"]) + encode_command([b"DEL", b"filter"]))
+    with Cluster(tmp_path, 1) as cluster:
+        assert "BGREWRITEAOF" in finish(begin("import", file, "--at", f":{cluster.wait_leader().port}"), exit_code=1)
+
+
 def test_append_only_files(tmp_path: Path) -> None:
     """The cluster must be empty for them. If only a part of the files is there, the command says so."""
     options = ("--dir", str(tmp_path), "--appendonly", "yes")
