@@ -51,6 +51,7 @@ _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
 _STRING: Final = bytes((type_numbers.STRING,))
+_SHOWN_NAME_BYTES_MAX: Final = 1000
 TAKE_ANOTHER: Final = "take another backup"
 
 WRITTEN_BYTES: Final = 1 << 20
@@ -84,7 +85,7 @@ def export(
         left_out, warning = left_by_import({} if only_functions else dict(_import_states(file)))
         if warning:
             warn(warning)
-        with closing(_RdbWriter(output, file.meta, server, left_out, registry)) as writer:
+        with closing(_RdbWriter(output, file.meta, server, left_out, registry, warn)) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -138,13 +139,14 @@ class _RdbWriter:
         server: TargetServer,
         left_out: set[tuple[int, bytes]],
         registry: Registry,
+        warn: Callable[[str], object],
     ) -> None:
         self.has_catalog = False
         self.dated_fields = 0
         """How many fields had a deadline."""
 
         self._registry, self._left_out = registry, left_out
-        self._output = output
+        self._output, self._warn = output, warn
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
         self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms)
         self._parts: list[bytes] = [_HEADERS[server]]
@@ -225,6 +227,9 @@ class _RdbWriter:
     def _put_whole(self, last: ValuePieces, data_type: DataType, pieces: list[bytes]) -> None:
         writer = FieldWriter(self._date_ahead_ms)
         type_number = data_type.rdb.export_pieces(writer, pieces, data_type.codec.decode)
+        if writer.warning:
+            name = repr(last.name[:_SHOWN_NAME_BYTES_MAX]).removeprefix("b")
+            self._warn(f"the {data_type.name} {name} in database {last.database} {writer.warning}")
         self._put_key(last, type_number, b"".join(writer.parts))
 
     def _put_encoded(self, last: ValuePieces, encoder: ChunkEncoder, body: IO[bytes]) -> None:

@@ -48,7 +48,7 @@ def dump(db: Database, argv: list[bytes]) -> Reply:
         return _TOO_LONG
     if value is None:
         return None
-    payload = payload_of(db.keyspace.registry, value, db.keyspace.date_ahead_ms)
+    payload = payload_of(db.keyspace.registry, value, db.keyspace.date_ahead_ms, db.keyspace.version)
     if not db.keyspace.is_first_version:
         db.keyspace.budget.add(len(payload) // costs.PAYLOAD_BYTES_PER_UNIT)
     return payload

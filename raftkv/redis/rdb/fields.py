@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from math import inf
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.compiled import has_compiled
-from raftkv.redis.engine.versions import NEWEST
-from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed
+from raftkv.redis.engine.versions import NEWEST, PORTABLE_LISTPACKS_SINCE
+from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed, listpack
 from raftkv.redis.rdb.lzf import decompress
 from raftkv.redis.types.string.rope import STRING_BYTES_MAX
 
@@ -43,11 +43,26 @@ class FieldWriter:
     """Collects fields. The bytes are those of `parts`, joined.
 
     date_ahead_ms: date minus running time (`Keyspace.date_ahead_ms`). Streams and hashes contain times.
+    machine_version: a script may store a payload, so its log entry decides about the form.
+    warning: why some servers cannot read the value. It continues a sentence that begins with the key.
     """
 
-    def __init__(self, date_ahead_ms: int = 0) -> None:
+    def __init__(self, date_ahead_ms: int = 0, machine_version: int = NEWEST) -> None:
         self.parts: list[bytes] = []
         self.date_ahead_ms = date_ahead_ms
+        self.machine_version = machine_version
+        self.warning = ""
+
+    def may_pack(self, elements: Iterable[bytes]) -> bool:
+        """Whether these elements may be written as a listpack."""
+        return self.machine_version < PORTABLE_LISTPACKS_SINCE or listpack.are_portable(elements)
+
+    def try_listpack(self, elements: list[bytes]) -> bool:
+        """Write a listpack if `may_pack` allows it, and return whether it does."""
+        packed = listpack.pack(elements)
+        if is_allowed := len(packed) <= listpack.ALWAYS_PORTABLE_BYTES or self.may_pack(elements):
+            self.put_string(packed)
+        return is_allowed
 
     def put_length(self, length: int) -> None:
         self.parts.append(encoded_length(length))
@@ -102,6 +117,8 @@ M = TypeVar("M")
 Unpack = Callable[[bytes, float], list[M]]
 """(packed members, how many there may be) -> the members. Raises Malformed."""
 
+_OLD_READERS: Final[dict[Unpack[Any], Unpack[Any]]] = {listpack.unpack: listpack.unpack_padded}
+
 
 class FieldReader:
     """Reads the fields of `data`, beginning at byte number `at`. Raises Malformed if a field is missing or not
@@ -112,7 +129,7 @@ class FieldReader:
     date_ahead_ms: as in `FieldWriter`.
     on_members: is told how many members have been read, each time.
     on_unpacked: is told how many bytes a compressed string has, before it is unpacked.
-    machine_version: decides which streams can be read (raftkv/redis/engine/versions.py).
+    machine_version: decides which streams and listpacks can be read (raftkv/redis/engine/versions.py).
     """
 
     def __init__(
@@ -170,6 +187,8 @@ class FieldReader:
 
     def members_of(self, unpack: Unpack[M], packed: bytes) -> list[M]:
         """Return the members that are packed in `packed`, and count them."""
+        if self.machine_version < PORTABLE_LISTPACKS_SINCE:
+            unpack = _OLD_READERS.get(unpack, unpack)
         found = unpack(packed, self._members_room)
         self._take_members(len(found))
         return found

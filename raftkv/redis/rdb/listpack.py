@@ -14,11 +14,14 @@ backwards from the end. The forms are:
     11110001, 11110010, ... 11110100    an integer in the next 2, 3, 4 or 8 bytes
 
 Numbers of more than one byte are little-endian, except in the forms that begin with 110 and 1110.
+
+Servers disagree on a length at the back that fills its bytes exactly. Redis 7 pads it with a byte, and Redis 8.8 does
+not. Each may crash when it reads the other form. raftkv reads both, and writes the padded one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Final
 
@@ -32,6 +35,14 @@ _COUNT_UNKNOWN: Final = 0xFFFF
 _INTEGER_TEXT_MAX: Final = 20
 _BACK_SIZES: Final = ((16383, 2), (2097151, 3), (268435455, 4))
 """(upper limit of a length, how many bytes the length itself takes)"""
+
+_UNPADDED: Final = {limit: b"\x7f" + b"\xff" * (size - 1) for limit, size in _BACK_SIZES}
+"""A length on which servers disagree -> its shorter form."""
+
+_LONG_HEAD_BYTES: Final = 5
+_UNPORTABLE_LENGTHS: Final = frozenset(length - _LONG_HEAD_BYTES for length in _UNPADDED)
+ALWAYS_PORTABLE_BYTES: Final = min(_UNPADDED)
+"""A listpack of up to this size has no room for an element on which servers disagree."""
 
 _INTEGER_SIZES: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 _INTEGER_FORMS: Final = {size: form for form, size in _INTEGER_SIZES.items()}
@@ -48,6 +59,11 @@ _SMALL_INTEGERS: Final = {b"%d" % number: bytes((number, 1)) for number in range
 def pack(elements: Iterable[bytes]) -> bytes:
     find = _SMALL_INTEGERS.get
     return join([find(element) or entry(element) for element in elements])
+
+
+def are_portable(elements: Iterable[bytes]) -> bool:
+    """Whether all servers can read a listpack with these elements."""
+    return _UNPORTABLE_LENGTHS.isdisjoint(map(len, elements))
 
 
 def join(entries: list[bytes]) -> bytes:
@@ -119,6 +135,16 @@ def _back_length(length: int) -> bytes:
 def unpack(data: bytes, elements_max: float = inf) -> list[bytes]:
     """Return the elements, with integers as texts. Raises Malformed if the listpack is incomplete or any length in it
     is wrong."""
+    return _unpack(data, elements_max, _UNPADDED)
+
+
+def unpack_padded(data: bytes, elements_max: float = inf) -> list[bytes]:
+    """Like `unpack`, but only for the form of Redis 7."""
+    elements = unpack(data, elements_max)
+    return elements if are_portable(elements) else _unpack(data, elements_max, {})
+
+
+def _unpack(data: bytes, elements_max: float, other_backs: Mapping[int, bytes]) -> list[bytes]:
     end = len(data) - len(END)
     if end < HEADER_BYTES or int.from_bytes(data[:4], "little") != len(data) or data[end] != END[0]:
         raise Malformed("a listpack has a wrong length")
@@ -129,7 +155,9 @@ def unpack(data: bytes, elements_max: float = inf) -> list[bytes]:
         at += size
         back = _back_length(size)
         if data[at : at + len(back)] != back:
-            raise Malformed("an element of a listpack has a wrong length")
+            back = other_backs.get(size, back)
+            if data[at : at + len(back)] != back:
+                raise Malformed("an element of a listpack has a wrong length")
         at += len(back)
         elements.append(element)
         if len(elements) > elements_max:

@@ -40,9 +40,9 @@ class WrongFooter(Exception):
     """The payload has a newer version of RDB, or its checksum is wrong."""
 
 
-def payload_of(registry: Registry, value: Value, date_ahead_ms: int = 0) -> bytes:
-    """Return the payload of a value. `date_ahead_ms`: see `FieldWriter`."""
-    writer = FieldWriter(date_ahead_ms)
+def payload_of(registry: Registry, value: Value, date_ahead_ms: int = 0, machine_version: int = NEWEST) -> bytes:
+    """Return the payload of a value. For the other arguments, see `FieldWriter`."""
+    writer = FieldWriter(date_ahead_ms, machine_version)
     type_number = registry.type_of(value).rdb.write(writer, value)
     version = VERSION_OF_REDIS_8 if type_number in type_numbers.EXPIRING_HASHES else VERSION
     if type_number == type_numbers.STREAM_5:

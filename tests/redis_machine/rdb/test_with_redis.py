@@ -147,8 +147,11 @@ def test_a_list_of_many_nodes(redis: RespConnection, ours: MachineClient) -> Non
 @pytest.mark.parametrize("length", [125, 126, 4095, 4096, 16377, 16378, 16379, 2_097_145, 2_097_146, 2_097_147])
 def test_elements_at_the_limits_between_encodings(redis: RespConnection, ours: MachineClient, length: int) -> None:
     redis.call(b"FLUSHALL")
-    on_both(redis, ours, b"RPUSH", b"k", b"x" * length)
-    on_both(redis, ours, b"DUMP", b"k")
+    on_both(redis, ours, b"XADD", b"stream", b"1-1", b"field", b"x" * length)
+    on_both(redis, ours, b"DUMP", b"stream")
+    if length not in (16378, 2_097_146):  # such a list avoids listpacks (tests/migration/test_listpack_lengths.py)
+        on_both(redis, ours, b"RPUSH", b"k", b"x" * length)
+        on_both(redis, ours, b"DUMP", b"k")
 
 
 def test_a_node_that_is_just_full(redis: RespConnection, ours: MachineClient) -> None:

@@ -81,10 +81,8 @@ def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
     writer.put_date(first_ms - ahead_ms)
     if value.is_compact:
         pairs = sorted(value.members.items(), key=lambda pair: dates.get(pair[0], DATE_MS_MAX + 1))
-        writer.put_string(
-            listpack.pack(element for pair in pairs for element in (*pair, b"%d" % dates.get(pair[0], 0)))
-        )
-        return type_numbers.HASH_LISTPACK_WITH_DATES
+        if writer.try_listpack([element for pair in pairs for element in (*pair, b"%d" % dates.get(pair[0], 0))]):
+            return type_numbers.HASH_LISTPACK_WITH_DATES
     writer.put_length(len(value))
     for field, content in value.members.items():
         writer.put_length(dates[field] - first_ms + 1 if field in dates else 0)

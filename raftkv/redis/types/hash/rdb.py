@@ -42,18 +42,16 @@ class HashRdb(RdbCodec):
     def write(self, writer: FieldWriter, value: Hash) -> int:
         if value.deadlines and (type_number := write_expiring_hash(writer, value)) is not None:
             return type_number
-        if value.is_compact:
-            writer.put_string(listpack.pack(chain.from_iterable(value.members.items())))
+        if value.is_compact and writer.try_listpack([*chain.from_iterable(value.members.items())]):
             return type_numbers.HASH_LISTPACK
         writer.put_length(len(value))
         writer.put_strings(chain.from_iterable(value.members.items()))
         return type_numbers.HASH
 
     def export_pieces(self, writer: FieldWriter, pieces: list[bytes], decode: Callable[[list[bytes]], Value]) -> int:
-        if pieces[0] != COMPACT:
-            return super().export_pieces(writer, pieces, decode)
-        writer.put_string(listpack.pack(pieces[1:]))
-        return type_numbers.HASH_LISTPACK
+        if pieces[0] == COMPACT and writer.try_listpack(pieces[1:]):
+            return type_numbers.HASH_LISTPACK
+        return super().export_pieces(writer, pieces, decode)
 
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
         if first_pieces[0] in FIRST_PIECES.values():

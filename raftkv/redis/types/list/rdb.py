@@ -40,6 +40,10 @@ class ListRdb(RdbCodec):
         }
 
     def write(self, writer: FieldWriter, value: List) -> int:
+        if not writer.may_pack(value.elements):
+            writer.put_length(len(value))
+            writer.put_strings(value.elements)
+            return type_numbers.LIST
         nodes = list(_nodes(iter(value.elements)))
         writer.put_length(len(nodes))
         for node in nodes:

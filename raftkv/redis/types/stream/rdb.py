@@ -39,6 +39,7 @@ from itertools import chain
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
+from raftkv.commands.replies import stream_id_text
 from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -52,6 +53,7 @@ from raftkv.redis.types.stream.value import Stream
 
 _DELETED, _SAME_FIELDS = 1, 2
 _ID_BYTES: Final = 16
+_WARNED_IDS_MAX: Final = 20
 _NOT_KNOWN: Final = 2**64 - 1
 """The number of entries read, if nobody can tell it."""
 
@@ -90,10 +92,7 @@ def _form(type_number: int) -> RdbForm:
 def write_stream(writer: FieldWriter, stream: Stream) -> int:
     """Write a stream. Return the number of its type."""
     is_new = stream.producers is not None or any(any(group.without_consumer()) for group in stream.groups.values())
-    writer.put_length(stream.node_count)
-    for first, names, entries in stream.nodes():
-        writer.put_string(first.to_bytes(_ID_BYTES, "big"))
-        writer.put_string(_listpack_of(first, names, entries))
+    _write_nodes(writer, stream)
     writer.put_length(stream.length)
     _put_id(writer, stream.last_id)
     _put_id(writer, stream.first_id)
@@ -107,6 +106,27 @@ def write_stream(writer: FieldWriter, stream: Stream) -> int:
         return type_numbers.STREAM_2
     _write_producers(writer, Producers() if stream.producers is None else stream.producers)
     return type_numbers.STREAM_5
+
+
+def _write_nodes(writer: FieldWriter, stream: Stream) -> None:
+    """A stream has no form without listpacks, so an entry on which servers disagree causes a warning."""
+    unportable: list[int] = []
+    writer.put_length(stream.node_count)
+    for first, names, entries in stream.nodes():
+        if entries and not writer.may_pack(names):  # they may be those of a deleted entry
+            names = entries[0][1][::2]
+        packed = _listpack_of(first, names, entries)
+        writer.put_strings((first.to_bytes(_ID_BYTES, "big"), packed))
+        if len(packed) > listpack.ALWAYS_PORTABLE_BYTES:
+            unportable += (entry_id for entry_id, fields in entries if not listpack.are_portable(fields))
+    if unportable:
+        ids = b" ".join(map(stream_id_text, unportable[:_WARNED_IDS_MAX])).decode()
+        more = len(unportable) - _WARNED_IDS_MAX
+        writer.warning = (
+            "can crash servers such as Redis 8.8 and Valkey 9.1, which store the length of one of its strings"
+            " differently. Load the file into Redis 7, or export again after XDEL of"
+            f" {ids}{f' and {more} more' if more > 0 else ''}"
+        )
 
 
 def simplify(stream: Stream, date_ahead_ms: int) -> None:

@@ -37,8 +37,9 @@ class SortedSetRdb(RdbCodec):
 
     def write(self, writer: FieldWriter, value: SortedSet) -> int:
         pairs = value.pairs(0, len(value))
-        if value.is_compact:
-            writer.put_string(listpack.pack(element for score, name in pairs for element in (name, _score_text(score))))
+        if value.is_compact and writer.try_listpack(
+            [each for score, name in pairs for each in (name, _score_text(score))]
+        ):
             return type_numbers.ZSET_LISTPACK
         writer.put_length(len(value))
         for score, name in reversed(pairs):  # in reverse order, because Redis can read this faster
