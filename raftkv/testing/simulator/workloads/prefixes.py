@@ -14,6 +14,7 @@ from math import inf
 from typing import Any, Final
 
 from raftkv.commands.command import READ, WRITE
+from raftkv.commands.refusals import undeclared_key
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.workloads.backups import read_from_backup
 from raftkv.testing.simulator.workloads.base import Steps, Tally, Testbed, Workload
@@ -30,10 +31,13 @@ return 1
 """
 _REWRITE: Final = "for _, key in ipairs(KEYS) do redis.call('INCRBY', key, 0) end"
 
+_REFUSED: Final = undeclared_key(UNDECLARED.encode()).text
+"""A script that runs on copies of its keys is refused as a whole if its prefix has meanwhile become whole."""
+
 
 class PrefixWorkload(Workload):
     kind = "prefixes"
-    expected_errors = ("OOM",)
+    expected_errors = ("OOM", _REFUSED)
     crosses_slots = True
 
     def __init__(self, testbed: Testbed) -> None:
@@ -60,6 +64,9 @@ class PrefixWorkload(Workload):
     def _count(self) -> Steps[None]:
         sent_ms = self._note_placement()
         answer = yield from self.multi(WRITE, [self._script(1), *(f"INCR {key}" for key in self._totals)])
+        if answer.reply == ("error", _REFUSED):
+            self._check_reach(answer.reply, sent_ms)
+            return
         self._tally.add(answer)
         if answer.is_ok:
             self._check_reach(answer.reply[0], sent_ms)
@@ -67,7 +74,7 @@ class PrefixWorkload(Workload):
     def _run_alone(self) -> Steps[None]:
         sent_ms = self._note_placement()
         answer = yield from self.call(WRITE, self._script(0))
-        if answer.is_ok:
+        if answer.is_ok or answer.reply == ("error", _REFUSED):
             self._check_reach(answer.reply, sent_ms)
 
     def _rewrite(self) -> Steps[None]:
