@@ -72,7 +72,7 @@ _GAUGES: Final = """
     disk_free_bytes disk_free_bytes  Free room on the disk, or in the quota
     disk_reserve_bytes disk_reserve_bytes  When only this room is left, writes are refused
     disk_is_full disk_is_full  1 if writes are refused because a disk is full
-    rdb_last_save_time snapshot_time_seconds  Unix time of the newest snapshot
+    snapshot_last_time snapshot_time_seconds  Unix time of the newest snapshot
     backup_safe_time backup_safe_time_seconds  The archive has all writes up to this Unix time
     backup_safe_age_seconds backup_safe_age_seconds  How long ago that was; without an archive, since the start
     backup_is_failing backup_is_failing  1 if the archive cannot be written. INFO persistence says why
