@@ -26,9 +26,10 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
     cannot change this."""
 
     early_bytes_min: int = 4 * 1024 * 1024
+    early_pause_ms_min: int = 1000
     early_pause_factor: int = 100
     """An early snapshot needs this much log, and a pause of so many times the duration of the last snapshot
-    (`snapshots/log_length.py`). Users cannot change these."""
+    (`snapshots/log_length.py`). Only the simulator changes these."""
 
 
 class MoveLimits(msgspec.Struct, frozen=True):

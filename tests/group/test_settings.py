@@ -15,6 +15,7 @@ FIXED = {
     "removal_notice_ms_max",
     "send_chunk_bytes",
     "early_bytes_min",
+    "early_pause_ms_min",
     "early_pause_factor",
     "apply_commands_max",
     "moves",

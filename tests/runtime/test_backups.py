@@ -108,6 +108,23 @@ async def test_a_store_that_is_always_slow_does_not_make_its_writer_give_up_agai
 
 
 @pytest.mark.long
+async def test_newer_snapshots_do_not_remove_the_one_that_waits_to_be_copied(tmp_path, disk, monkeypatch, caplog):
+    copy_snapshot = backups.BackupWriter._copy_snapshot
+
+    async def copy_late(self, archive, info, made_ms):
+        snapshots = self._member.replica.snapshots
+        wanted = snapshots.taken + 3
+        await let_run_until("there are newer ones", lambda: snapshots.taken >= wanted)
+        await copy_snapshot(self, archive, info, made_ms)
+
+    monkeypatch.setattr(backups.BackupWriter, "_copy_snapshot", copy_late)
+    async with member(tmp_path, **{"snapshot.keep": 1}) as server:
+        while not server._supervisor.member.replica.backups.plan.index:
+            await server.write("INCR", "n")
+            assert "archive_failed" not in caplog.text
+
+
+@pytest.mark.long
 async def test_entries_do_not_wait_for_a_slow_backup(tmp_path, disk, monkeypatch):
     copying, add_backup = threading.Event(), Archive.add_backup
     try:

@@ -122,9 +122,11 @@ async def test_a_replay_with_changed_code_can_be_undone_until_it_is_saved(tmp_pa
     async with serve(tmp_path, edited(LOW_LEVEL_COUNTER, DOUBLED)) as server:
         assert "replay_with_changed_code" in caplog.text
         assert await server.read("GET") == 2
+        assert "changed code" in replica_of(server).snapshots.code_obstacle()
         if is_confirmed:
             async with raftkv.connect([f"127.0.0.1:{server.port}"]) as client:
                 await client.call("SAVE")
+            await let_run_until("early snapshots resume", lambda: not replica_of(server).snapshots.code_obstacle())
     caplog.clear()
     async with serve(tmp_path, LOW_LEVEL_COUNTER) as server:
         assert await server.read("GET") == (2 if is_confirmed else 1)

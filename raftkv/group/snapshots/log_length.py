@@ -40,8 +40,6 @@ ARCHIVE_BYTES_MIN: Final = 64 << 20
 
 MARKS: Final = 64
 
-EARLY_PAUSE_MS_MIN: Final = 1000
-
 
 class Length(NamedTuple):
     """The length of a part of the log, or a limit for it."""
@@ -98,14 +96,14 @@ class EarlyRule:
     def __init__(self, settings: SnapshotSettings, now_ms: int) -> None:
         self._settings = settings
         self._began_ms = now_ms
-        self._not_before_ms = now_ms + EARLY_PAUSE_MS_MIN
+        self._not_before_ms = now_ms + settings.early_pause_ms_min
 
     def on_begun(self, now_ms: int) -> None:
         self._began_ms = now_ms
 
     def on_ended(self, now_ms: int) -> None:
         pause_ms = self._settings.early_pause_factor * (now_ms - self._began_ms)
-        self._not_before_ms = now_ms + max(EARLY_PAUSE_MS_MIN, pause_ms)
+        self._not_before_ms = now_ms + max(self._settings.early_pause_ms_min, pause_ms)
 
     def is_cheap(self, snapshot_bytes: int, grown_bytes: int, now_ms: int) -> bool:
         """`limits_for` explains the sizes."""

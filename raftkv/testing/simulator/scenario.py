@@ -231,9 +231,32 @@ FAILOVERS = {"crash_leader": 3, "transfer_leader": 1}
 BACKLOG_SEEDS = range(4_000_000, 5_000_000)
 """Each of these has members that apply entries slowly."""
 
+EARLY_SNAPSHOT_SEEDS = range(80, 90)
+"""From AUTO_SEEDS_FROM on: the values of seed % 100 whose members have no thresholds, and take early snapshots."""
+
 
 def draw_scenario(seed: int, groups: int = 0) -> Scenario:
     """Return the scenario that `seed` stands for. `groups`: how many it has. 0: the seed says."""
+    scenario = _draw_kind_of_run(seed, groups)
+    is_early = seed >= AUTO_SEEDS_FROM and seed % 100 in EARLY_SNAPSHOT_SEEDS
+    return with_early_snapshots(scenario) if is_early else scenario
+
+
+def with_early_snapshots(scenario: Scenario) -> Scenario:
+    """The minimum and the pauses are so small that a short run has many."""
+    choice = Random(f"early snapshots/{scenario.seed}").choice
+    snapshots = msgspec.structs.replace(
+        scenario.replica.snapshots,
+        log_entries_max=0,
+        log_bytes_max=0,
+        early_bytes_min=choice((200, 2000)),
+        early_pause_ms_min=choice((10, 200)),
+        early_pause_factor=choice((1, 10)),
+    )
+    return msgspec.structs.replace(scenario, replica=msgspec.structs.replace(scenario.replica, snapshots=snapshots))
+
+
+def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
     if seed in WORKLOAD_SEEDS and groups in (0, 2, 3, 4):
         return _draw_with_workloads(seed, groups)
     groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)
