@@ -176,6 +176,14 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is out of memory: writes get -OOM"
           description: "Delete keys, raise the limit as raftkv status says, or move slots to another shard. raftkv top-keys lists big keys."
 
+      - alert: RaftkvReplaying
+        expr: max by (job, group) (raftkv_problem{kind="replaying"})
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} is replaying its log: commands wait or fail"
+          description: "Wait, because a restart would begin the replay again."
+
       - alert: RaftkvCommitsStalled
         expr: max by (job, group) (raftkv_problem{kind="commits_stalled"})
         for: 30s

@@ -377,6 +377,20 @@ tests:
               summary: "Shard 2 has one voter, so it survives no failure"
               description: "Start the other members in cluster.join, or read their logs."
 
+  - name: replaying
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="replaying", severity="critical"}', values: "1x5"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: RaftkvReplaying}
+      - eval_time: 2m
+        alertname: RaftkvReplaying
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 is replaying its log: commands wait or fail"
+              description: "Wait, because a restart would begin the replay again."
+
   - name: commits stalled
     interval: 1m
     input_series:
