@@ -20,7 +20,7 @@ class ReplayLog:
 
     def on_tick(self, now_ms: int) -> None:
         applied = self._replica.applied
-        if not self._replica.is_replaying:
+        if applied >= self._last or not self._replica.status().is_replaying:
             if self._is_unfinished:
                 self._log.info("replay_finished", applied=applied, took_ms=now_ms - self._began_ms)
             self._began_ms = self._logged_ms = now_ms  # a leader may commit more of the stored entries later
