@@ -1,5 +1,6 @@
 """Follows docs/guides/replacing-redis.md. Its files and commands run as printed, except for the image's name."""
 
+import shlex
 import sys
 
 import yaml
@@ -22,23 +23,30 @@ def use_image(project, image):
     assert ("raftkv" in ask(project, "info server")) == (image == REDIS_IMAGE)
 
 
+def go_back(project, **options):
+    project.file.write_text(project.file.read_text().replace(REDIS_IMAGE, REAL_REDIS))
+    project.shell(blocks("Go back")[0], **options)
+
+
 def ask(project, line, service="redis"):
     return project.compose(f"exec {service} redis-cli {line}")
 
 
-def grow(project, before_the_others_start=lambda: None):
+def prepare_growth(project):
+    """Return the guide's last step, which starts the members."""
     file, steps, _ = blocks("Grow to three members")
     project.file.write_text(file)
-    *first_steps, start_the_others = steps.splitlines()
-    project.shell("\n".join(first_steps))
-    before_the_others_start()
-    project.shell(start_the_others)
-    wait_for_three(project)
+    create_secret, start = steps.splitlines()
+    project.shell(create_secret)
+    return start
 
 
 def wait_for_three(project):
-    status = blocks("Grow to three members")[-1]
-    wait_until("all members are healthy", lambda: "healthy: 3 members" in project.shell(status, check=False), 120)
+    def are_voters():
+        status = project.shell(blocks("Grow to three members")[-1], check=False)
+        return "healthy: 3 members" in status and status.count(" voter ") == 3
+
+    wait_until("all members are healthy voters", are_voters, 120)
 
 
 def test_change_the_image_go_back_and_try_again(project):
@@ -47,15 +55,35 @@ def test_change_the_image_go_back_and_try_again(project):
     use_image(project, REDIS_IMAGE)
     assert ask(project, "incr visits") == "2"
 
-    stop, start = blocks("Go back")
-    project.shell(stop)
-    assert "redis_file_written" in project.compose("logs")
-    project.file.write_text(project.file.read_text().replace(REDIS_IMAGE, REAL_REDIS))
-    project.shell(start)
+    go_back(project)
     assert ask(project, "incr visits") == "3"
 
     use_image(project, REDIS_IMAGE)
     assert ask(project, "incr visits") == "4"
+
+
+def test_redis_refuses_to_start_until_raftkv_has_stopped_cleanly(project):
+    use_image(project, REDIS_IMAGE)
+    assert ask(project, "incr visits") == "1"
+    project.compose("kill")
+    go_back(project, check=False)
+    assert "raftkv has newer data" in project.compose("logs", check=False)
+    use_image(project, REDIS_IMAGE)
+    go_back(project)
+    assert ask(project, "incr visits") == "2"
+
+
+def test_back_up_and_restore_after_a_stop_and_after_a_kill(project):
+    back_up, restore = blocks("Back up and restore")
+    use_image(project, REDIS_IMAGE)
+    assert ask(project, "incr visits") == "1"
+    project.shell(back_up)
+    assert ask(project, "incr visits") == "2"
+    project.shell(restore)
+    assert ask(project, "incr visits") == "2"
+    project.compose("kill")
+    project.shell(restore)
+    assert ask(project, "incr visits") == "2"
 
 
 def test_a_backup_in_the_volume_does_not_block_the_start_after_a_kill(project):
@@ -76,12 +104,15 @@ def test_celerys_pending_jobs_survive_the_change_the_growth_and_a_kill(project, 
     project.shell(f"docker run --rm {application} python -c 'import jobs; jobs.enqueue({JOBS})'")
     assert ask(project, "llen celery") == str(JOBS)
 
-    def connect_a_worker_to_the_first_member():
-        engine.start(f"{application} celery --app jobs worker --concurrency 2")
-        wait_until("the worker has reserved jobs", lambda: ask(project, "hlen unacked") != "0")
-
     use_image(project, REDIS_IMAGE)
-    grow(project, connect_a_worker_to_the_first_member)
+    # The first member starts alone, so that the worker connects to it. These are the steps of 0.12.0's guide.
+    prepare_growth(project)
+    project.compose("up --wait redis")
+    project.compose("exec redis raftkv member add 1 redis1:8001 --at :6379")
+    engine.start(f"{application} celery --app jobs worker --concurrency 2")
+    wait_until("the worker has reserved jobs", lambda: ask(project, "hlen unacked") != "0")
+    project.compose("up --wait redis2 redis3")
+    wait_for_three(project)
     ask(project, f"set allowed {JOBS // 2}")
     wait_until("half of the jobs have run", lambda: ask(project, "scard done") == str(JOBS // 2), 120)
 
@@ -94,7 +125,8 @@ def test_celerys_pending_jobs_survive_the_change_the_growth_and_a_kill(project, 
 def test_the_first_member_rejoins_after_losing_its_volume(project):
     use_image(project, REDIS_IMAGE)
     assert ask(project, "incr visits") == "1"
-    grow(project)
+    project.shell(prepare_growth(project))
+    wait_for_three(project)
     project.lose_volume("redis", "data")
     assert ask(project, "incr visits", "redis2") == "2"
     project.compose("up --wait")
@@ -103,16 +135,29 @@ def test_the_first_member_rejoins_after_losing_its_volume(project):
 
     project.compose("kill redis2")
     wait_until("its vote makes a quorum", lambda: ask(project, "get visits") == "3")
+    assert ask(project, "incr visits") == "4"
     project.compose("exec redis raftkv export /tmp/back.rdb --at :6379")
     assert "1 keys read" in project.compose("exec redis redis-check-rdb /tmp/back.rdb")
 
 
 def test_three_empty_volumes_need_init(project):
-    project.file.write_text(blocks("Grow to three members")[0])
-    project.shell(blocks("Grow to three members")[1].splitlines()[0])
-    project.compose("up --wait")
+    project.shell(prepare_growth(project))
     assert ask(project, "raft.cluster init").startswith("OK")
     wait_for_three(project)
+
+
+def test_the_container_of_the_kubernetes_workload(engine):
+    pod = yaml.safe_load(blocks("In Kubernetes")[0])["spec"]["template"]["spec"]
+    [container], context, volume = pod["containers"], pod["securityContext"], engine.volume()
+    options = f"--user {context['runAsUser']} -v {volume}:{container['volumeMounts'][0]['mountPath']}"
+    probe = shlex.join(container["startupProbe"]["exec"]["command"])
+    for visits in ("1", "2"):
+        engine.as_root(volume, f"chgrp -R {context['fsGroup']} .; chmod -R g+rwX .; chmod g+s .")
+        image = container["image"].removeprefix("registry.example.com/")
+        server = engine.start(f"{options} {image} {shlex.join(container['args'])}")
+        wait_until("the probe passes", lambda server=server: server.exec(probe, check=False) == "PONG")
+        assert server.exec("redis-cli incr visits") == visits
+        server.stop()
 
 
 def test_the_options_of_the_ci_service(engine):

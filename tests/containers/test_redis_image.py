@@ -3,12 +3,13 @@
 import os
 
 import pytest
-from redis import AuthenticationError, Redis
+from redis import AuthenticationError, ResponseError
 
+from tests.cli.redis_server.data.volume import dump_of
 from tests.containers.engine import PASSWORD, REAL_REDIS, REDIS_IMAGE, docker
+from tests.containers.servers import FLAG, ask, count_visit, start
 from tests.support.waiting import wait_until
 
-FLAG = f"--requirepass {PASSWORD}"
 CONF = "/usr/local/etc/redis/redis.conf"
 
 COMMANDS = {
@@ -31,24 +32,6 @@ COMMANDS = {
     "all restrictions": ("--user valkey --read-only --cap-drop ALL", FLAG, 999),
 }
 """Options of `docker run`, a command that sets the password, and the user that then runs the server."""
-
-
-def start(engine, options="", command="", image=REDIS_IMAGE):
-    server = engine.start(f"-p 127.0.0.1::6379 {options} {image} {command}")
-    wait_until("the server is ready", server.is_ready)
-    return server
-
-
-def ask(server, line, password=PASSWORD):
-    with Redis("127.0.0.1", server.host_port(6379), password=password, decode_responses=True, retry=None) as client:
-        return client.execute_command(*line.split())
-
-
-def count_visit(engine, volume, command, image):
-    server = start(engine, f"-v {volume}:/data", command, image)
-    visits = ask(server, "INCR visits")
-    server.stop()
-    return visits
 
 
 @pytest.fixture
@@ -129,3 +112,48 @@ def test_it_stays_root_if_it_cannot_give_roots_directory_away(engine):
     engine.as_root(volume, "touch not-empty; chown 0:0 .; chmod 755 .")
     server = start(engine, f"-v {volume}:/data --cap-drop CHOWN", FLAG)
     assert (server.user(), ask(server, "INCR visits")) == (0, 1)
+
+
+@pytest.mark.parametrize("user", ["0", "999"])
+def test_it_restarts_after_its_files_were_opened_to_the_group(engine, user):
+    """Kubernetes does this at each mount for a pod with fsGroup."""
+    volume = engine.volume()
+    assert count_visit(engine, volume, f"redis-server {FLAG}", REAL_REDIS) == 1
+    for visits in (2, 3):
+        engine.as_root(volume, "chmod -R g+rwX .")
+        server = start(engine, f"-v {volume}:/data --user {user}", FLAG)
+        assert ask(server, "INCR visits") == visits
+        server.stop()
+    assert "no_secret_for_others" in server.log()
+
+
+def test_a_read_only_peer_secret_works_with_the_modes_of_fs_group(engine):
+    volume = engine.volume()
+    engine.as_root(volume, "raftkv secret peer; chown 0:999 peer; chmod 440 peer")
+    flags = f"{FLAG} --peer-host 0.0.0.0 --peer-port 8001 --peer-advertise 127.0.0.1:8001"
+    server = start(engine, f"-v {volume}:/secret:ro --user 999", f"{flags} --peer-secret-file /secret/peer")
+    assert ask(server, "INCR visits") == 1
+
+
+def test_protected_mode_holds_for_a_wildcard_beside_loopback(engine):
+    server = start(engine, command="--bind 0.0.0.0 -::1 --protected-mode yes")
+    address = server.exec("hostname -I").split()[0]
+    assert "DENIED" in server.exec(f"redis-cli -h {address} ping", check=False)
+    assert server.exec("redis-cli config set protected-mode no") == "OK"
+    assert ask(server, "INCR visits", password=None) == 1
+
+
+@pytest.mark.parametrize("mode", ["ro", "rw"])
+def test_a_dump_that_is_mounted_as_one_file_is_imported_once(engine, tmp_path, mode):
+    dump, content = tmp_path / "dump.rdb", dump_of(visits=b"1")
+    dump.write_bytes(content)
+    dump.chmod(0o644)
+    options = f"-v {engine.volume()}:/data -v {dump}:/data/dump.rdb:{mode}"
+    for visits, signal in ((2, "TERM"), (3, "KILL"), (4, "TERM")):
+        server = start(engine, options, FLAG)
+        assert ask(server, "INCR visits") == visits
+        with pytest.raises(ResponseError, match="mount"):
+            ask(server, "SAVE")
+        docker("kill", "--signal", signal, server.name)
+        assert (docker("wait", server.name) == "0") == (signal == "TERM")
+    assert dump.read_bytes() == content
