@@ -1,6 +1,8 @@
 """Elements whose lengths servers store differently in listpacks (`raftkv/redis/rdb/listpack.py`)."""
 
+import subprocess
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -74,6 +76,12 @@ def read(server, keys):
     return {key: server(name, key, *rest) for key in keys for name, *rest in [READS[key.partition(":")[0]]]}
 
 
+def logged_by(server, action):
+    before = server.output
+    action()
+    return server.output.removeprefix(before)
+
+
 @pytest.mark.processes
 @pytest.mark.long
 @pytest.mark.parametrize("length", [16_378, pytest.param(2_097_146, marks=pytest.mark.deep)])
@@ -97,7 +105,8 @@ def test_every_type_goes_there_and_back(tmp_path, name, length):
             server("RESTORE", key, 0, payloads[key], "REPLACE")
         assert read(server, keys) == expected
         _, printed = run_raftkv("export", tmp_path / "export.rdb", "--at", f":{server.port}")
-        for output in (printed, server.stop().output):
+        copy = partial(subprocess.check_call, ["redis-cli", "-p", str(server.port), "--rdb", tmp_path / "copy.rdb"])
+        for output in (printed, *(logged_by(server, each) for each in (copy, partial(server, "SAVE"), server.stop))):
             assert [key for key in keys if key in output] == streams
             assert "XDEL of 1-1" in output
 
