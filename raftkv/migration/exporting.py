@@ -51,8 +51,11 @@ _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
 _STRING: Final = bytes((type_numbers.STRING,))
-_SHOWN_NAME_BYTES_MAX: Final = 1000
 TAKE_ANOTHER: Final = "take another backup"
+
+WARNED_KEYS_MAX: Final = 10
+_SHOWN_NAME_BYTES_MAX: Final = 256
+"""These keep the warnings from filling the pipe of a member's export process, or its log."""
 
 WRITTEN_BYTES: Final = 1 << 20
 """How much is collected before it is written."""
@@ -95,6 +98,8 @@ def export(
                         elif isinstance(record, SnapshotEnd):
                             writer.take(SnapshotEnd(keys=0))
             keys = writer.finish()
+    if writer.warned_keys > WARNED_KEYS_MAX:
+        warn(f"the same holds for {counted(writer.warned_keys - WARNED_KEYS_MAX, 'more key')}")
     if writer.has_catalog:
         warn("index definitions are left out: create the indexes again after loading the file")
     if writer.dated_fields and server == "older":
@@ -142,6 +147,7 @@ class _RdbWriter:
         warn: Callable[[str], object],
     ) -> None:
         self.has_catalog = False
+        self.warned_keys = 0
         self.dated_fields = 0
         """How many fields had a deadline."""
 
@@ -228,6 +234,8 @@ class _RdbWriter:
         writer = FieldWriter(self._date_ahead_ms)
         type_number = data_type.rdb.export_pieces(writer, pieces, data_type.codec.decode)
         if writer.warning:
+            self.warned_keys += 1
+        if writer.warning and self.warned_keys <= WARNED_KEYS_MAX:
             name = repr(last.name[:_SHOWN_NAME_BYTES_MAX]).removeprefix("b")
             self._warn(f"the {data_type.name} {name} in database {last.database} {writer.warning}")
         self._put_key(last, type_number, b"".join(writer.parts))

@@ -87,6 +87,15 @@ def test_values_of_all_sizes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert carrier.call(9, "GET", "elsewhere") == b"1"
 
 
+def test_only_the_first_streams_that_can_crash_redis_are_named(tmp_path: Path) -> None:
+    source, warnings = MachineClient(), []
+    for number in range(exporting.WARNED_KEYS_MAX + 2):
+        source.call(b"XADD", b"events\n%d" % number, b"1-1", b"field", b"x" * 16_378)
+    export(backup_of(source, tmp_path / "backup"), io.BytesIO(), lambda _: None, warn=warnings.append)
+    assert warnings[0].startswith(r"the stream 'events\n0' in database 0 can crash")
+    assert warnings[exporting.WARNED_KEYS_MAX :] == ["the same holds for 2 more keys"]
+
+
 def test_streams_get_the_form_of_redis_7(tmp_path: Path) -> None:
     source, carrier = MachineClient(), MachineCarrier()
     source.date_ahead_ms = carrier.client.date_ahead_ms = DATE_AHEAD_MS
