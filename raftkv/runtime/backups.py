@@ -344,7 +344,7 @@ class BackupWriter:
                 raise NotDone(f"no snapshot could be taken: {reason}")
             info, self._has_fresh_snapshot = snapshots.newest, True
         assert info is not None
-        snapshots.pin(info.meta.index)  # the log is written first, which may take long
+        snapshots.pin(info.meta.index, "archive")  # the log is written first, which may take long
         return info
 
     async def _copy_snapshot(self, archive: Archive, info: SnapshotInfo, made_ms: int) -> None:

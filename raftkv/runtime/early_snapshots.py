@@ -1,4 +1,5 @@
 """The extra snapshots of a member with user code: one when it stops, and one when writes to a small state pause.
+Their `obstacle` also postpones the early snapshots that every member takes (`group/snapshots/log_length.py`).
 
 A restart executes the entries after the newest snapshot again, with whatever the code is by then. If there are none,
 an edit cannot change the past.

@@ -171,6 +171,17 @@ def test_no_more_snapshots_are_pinned_than_are_retained():
     assert stored(member)[2:] == pinned[:2]
 
 
+def test_the_archive_does_not_displace_the_pin_of_a_backup():
+    member = new_member(keep=1)
+    age(member, 1)
+    snapshots, [pinned] = member.replica.snapshots, stored(member)
+    snapshots.pin(pinned)
+    for _ in range(3):
+        age(member, 1)
+        snapshots.pin(snapshots.newest_index, "archive")
+    assert pinned in stored(member)
+
+
 @pytest.mark.parametrize("has_walked", [True, False])
 def test_it_does_not_keep_a_member_from_being_verified(monkeypatch, has_walked):
     monkeypatch.setattr(taker, "UNWRITTEN_BYTES_MAX", MIB if has_walked else 1)

@@ -2,6 +2,7 @@
 members.
 
     taker.py      writes the state into a file, slice by slice        (every member, for itself)
+    pins.py       keeps the file for a backup
     sender.py     sends the file to members that are too far behind   (the leader)
     receiver.py   receives the file                                   (a follower)
 
@@ -24,6 +25,7 @@ from raftkv.group.health import HealthExchange
 from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.group.snapshots.log_length import EarlyRule, KeptEntries, Length, LogLimits, limits_for
+from raftkv.group.snapshots.pins import Reader
 from raftkv.group.snapshots.receiver import SnapshotReceiver
 from raftkv.group.snapshots.sender import SnapshotSender
 from raftkv.group.snapshots.slices import all_slices
@@ -131,9 +133,9 @@ class Snapshots(Part):
             self._on_damaged(error)
             raise OSError(errno.EIO, str(error)) from error
 
-    def pin(self, index: int) -> None:
+    def pin(self, index: int, reader: Reader = "client") -> None:
         """Keep the snapshot at this entry for somebody who will copy it (`pins.py`)."""
-        self.taker.pin(index, self.group.node.now_ms)
+        self.taker.pin(reader, index, self.group.node.now_ms)
         self.wake()
 
     # ---- taking

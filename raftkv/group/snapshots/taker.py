@@ -18,7 +18,7 @@ from typing import Final
 
 from raftkv.errors import Fatal
 from raftkv.group.snapshots.file_jobs import FileJobs, Job, ignore
-from raftkv.group.snapshots.pins import Pins
+from raftkv.group.snapshots.pins import Pins, Reader
 from raftkv.group.snapshots.slices import Slices
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore, SnapshotWriter
 
@@ -124,8 +124,8 @@ class SnapshotTaker:
         self._keep_only(1 if self.replaces_all else self._keep)
         self.replaces_all = False
 
-    def pin(self, index: int, now_ms: int) -> None:
-        self.pins.add(index, now_ms)
+    def pin(self, reader: Reader, index: int, now_ms: int) -> None:
+        self.pins.add(reader, index, now_ms)
         self._keep_only(self._keep)  # it may have displaced another pin
 
     def release_pins(self, now_ms: int, *, has_room: bool) -> None:
