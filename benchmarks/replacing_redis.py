@@ -100,12 +100,17 @@ def start_and_stop(program: str, dump: Path, digest: object) -> dict[str, float]
     return {"start_s": round(ready - began, 3), "stop_s": round(ended - ready, 3)}
 
 
+def write_dump(directory: Path, title: str, keys: int) -> object:
+    """Have Redis write dump.rdb with one of DATASETS, and return its digest."""
+    with running(REDIS, directory) as (_, port):
+        call(port, "EVAL", _FILL % (keys, DATASETS[title]) + " return 1", 0)
+        call(port, "SAVE")
+        return call(port, "DEBUG", "DIGEST")
+
+
 def measure_dataset(title: str, keys: int, rounds: int) -> Iterator[Sample]:
     with new_directory() as directory:
-        with running(REDIS, directory) as (_, port):
-            call(port, "EVAL", _FILL % (keys, DATASETS[title]) + " return 1", 0)
-            call(port, "SAVE")
-            digest = call(port, "DEBUG", "DIGEST")
+        digest = write_dump(directory, title, keys)
         for number in range(rounds):
             for program in PROGRAMS:
                 yield Sample(program, title, number, start_and_stop(program, directory / "dump.rdb", digest))
@@ -157,18 +162,23 @@ def verdicts(result: Result) -> Iterator[str]:
         yield f"{'met' if ratio <= limit else 'MISSED'}: {name} is {ratio:.2f}, and the target is at most {limit}"
 
 
+def checked_conditions(keys: int, rounds: int, update_docs: bool) -> dict[str, str]:
+    """Raises BadParameter."""
+    if shutil.which(REDIS) is None:
+        raise typer.BadParameter(f"{REDIS} 7.0 or later must be on PATH")
+    with new_directory() as directory:
+        if update_docs and (keys != KEYS or is_in_memory(directory)):
+            raise typer.BadParameter(f"--update-docs needs {KEYS:,} keys, and a TMPDIR on a disk")
+        return conditions(directory) | {"Keys": f"{keys:,}", "Rounds": str(rounds)}
+
+
 def main(
     keys: Annotated[int, typer.Option(min=1, help="Keys in each file. The targets need the default.")] = KEYS,
     rounds: Annotated[int, typer.Option(min=1, help="Starts of each server with each file.")] = 3,
     update_docs: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
 ) -> None:
     """Measure the start and the stop of raftkv-server beside those of redis-server."""
-    if shutil.which(REDIS) is None:
-        raise typer.BadParameter(f"{REDIS} 7.0 or later must be on PATH")
-    with new_directory() as directory:
-        if update_docs and (keys != KEYS or is_in_memory(directory)):
-            raise typer.BadParameter(f"--update-docs needs {KEYS:,} keys, and a TMPDIR on a disk")
-        found = conditions(directory) | {"Keys": f"{keys:,}", "Rounds": str(rounds)}
+    found = checked_conditions(keys, rounds, update_docs)
     samples = list(measure_empty(rounds * EMPTY_STARTS_PER_ROUND))
     samples += [sample for title in DATASETS for sample in measure_dataset(title, keys, rounds)]
     result = Result(found, samples)
