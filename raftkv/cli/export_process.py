@@ -10,26 +10,18 @@ from __future__ import annotations
 import json
 import os
 import sys
-from itertools import count
-from typing import Final
 
 from raftkv.errors import RaftkvError
 from raftkv.migration.exporting import export
 from raftkv.portable.resources import limit_heap
 from raftkv.redis.rdb.exporting import TargetServer
 
-WARNINGS_MAX: Final = 20
-WARNING_LENGTH_MAX: Final = 600
-"""All warnings must fit into the pipe, which the member reads only at the end."""
-
 
 def main(*, member_pid: int, server: TargetServer, only_functions: bool, memory_bytes_max: int) -> str | None:
     """Return the reason of a failure."""
-    warnings = count()
 
     def warn(reason: str) -> None:
-        if next(warnings) < WARNINGS_MAX:
-            sys.stderr.write(f"{reason[:WARNING_LENGTH_MAX]}\n")
+        print(reason, file=sys.stderr)
 
     def end_with_member(_size_bytes: int) -> None:
         if os.getppid() != member_pid:

@@ -47,18 +47,24 @@ class RdbExport:
         command = [sys.executable, "-m", "raftkv.cli.export_process", json.dumps(options)]
         files = Files()
         with files.closing(files.open_read(_newest_snapshot(member))) as source:
-            self._process = subprocess.Popen(command, stdin=source, stdout=output, stderr=subprocess.PIPE)
+            self._process = subprocess.Popen(command, stdin=source, stdout=output, stderr=subprocess.PIPE, bufsize=0)
+        assert self._process.stderr is not None
+        self._pipe, self._messages = self._process.stderr, b""
+        os.set_blocking(self._pipe.fileno(), False)
         with suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, self._process.pid, PRIORITY)
 
     @property
     def is_running(self) -> bool:
-        return self._process.poll() is None
+        """Also empties the pipe, which would block the process if it were full."""
+        is_running = self._process.poll() is None
+        if not self._pipe.closed:
+            self._messages += self._pipe.read() or b""
+        return is_running
 
     def finish(self) -> list[str]:
-        """Return the warnings of the process, which has ended. Raises NotDone if it has failed."""
-        assert self._process.stderr is not None
-        lines, code = self._process.stderr.read().decode(errors="replace").splitlines(), self._process.returncode
+        """Return the warnings of the process, once it is not running. Raises NotDone if it has failed."""
+        lines, code = self._messages.decode(errors="replace").splitlines(), self._process.returncode
         if code < 0:
             raise NotDone(f"signal {-code} has ended the export's process. Check the free memory")
         if code:

@@ -29,11 +29,12 @@ POLL_S: Final = 0.02
 LOOK_S: Final = 1.0
 WARNING_INTERVAL_MS: Final = 600_000
 
-CHILD_BYTES: Final = 64 * MIB
-"""The free memory that a save needs."""
+CHILD_BYTES: Final = 54 * MIB
+"""The free memory that the child process needs."""
 
-HEADROOM_BYTES: Final = 16 * MIB
-"""The part of the free memory that the child leaves to the member. Otherwise a large value could get both killed."""
+HEADROOM_BYTES: Final = 10 * MIB
+"""The part of the free memory that the child leaves to the member. Otherwise a large value could get both killed.
+Nobody has asked for an automatic save, so it needs this much more to begin."""
 
 _STOPPING: Final = "the member is stopping"
 
@@ -196,7 +197,7 @@ class Saves:
         if save.is_automatic:
             if reason := self._code_obstacle():
                 raise NotDone(reason)
-            _free_memory_bytes()
+            _free_memory_bytes(CHILD_BYTES + HEADROOM_BYTES)
             await self._check_disk(files=2)
         changes, snapshot = self._changes(), CurrentSnapshot(self._member)
         await self._until(snapshot.poll)
@@ -221,7 +222,7 @@ class Saves:
         output = await in_thread(self.file.begin)
         try:
             await self._until(lambda: not self._is_copying())
-            limit_bytes = _free_memory_bytes() - HEADROOM_BYTES
+            limit_bytes = _free_memory_bytes(CHILD_BYTES) - HEADROOM_BYTES
             self._export = RdbExport(self._member, output, server=server, memory_bytes_max=limit_bytes)
             with closing(self._export):
                 await self._until(lambda: not self.is_exporting)
@@ -252,12 +253,12 @@ class Saves:
             await trio.sleep(POLL_S)
 
 
-def _free_memory_bytes() -> int:
-    """Raises NotDone if it is too little for the child process."""
+def _free_memory_bytes(needed_bytes: int) -> int:
+    """Raises NotDone if it is less than `needed_bytes`."""
     free_bytes = available_bytes() - resident_bytes()
-    if free_bytes < CHILD_BYTES:
+    if free_bytes < needed_bytes:
         raise NotDone(
-            f"a save needs {CHILD_BYTES // MIB} MiB of free memory, but {max(0, free_bytes) // MIB} MiB are free. Give"
+            f"a save needs {needed_bytes // MIB} MiB of free memory, but {max(0, free_bytes) // MIB} MiB are free. Give"
             " the machine or container more memory"
         )
     return free_bytes

@@ -94,5 +94,7 @@ def test_a_held_upgrade_has_no_guard_and_can_be_rolled_back(make_members, count)
             getattr(server, end)()
         assert not any(volume.has_guard for volume in members)
     port = start(is_old=False)[0].port
-    wait_until("the upgrade is finalized", lambda: run_raftkv("upgrade", "finalize", "--at", f":{port}")[0] == 0)
+    wait_until(
+        "the upgrade is finalized", lambda: run_raftkv("upgrade", "finalize", "--yes", "--at", f":{port}")[0] == 0
+    )
     wait_until("each member has a guard", lambda: all(volume.has_guard for volume in members))

@@ -9,6 +9,7 @@ import pytest
 from tests.cli.redis_server.data.volume import dump_of
 from tests.integration.cluster import Client, ReplyError
 from tests.support.forked import run_raftkv
+from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.processes
@@ -99,6 +100,27 @@ def test_a_save_overwrites_only_its_own_dump(volume):
 
 
 @long
+def test_the_warnings_of_saves_are_logged_once(volume):
+    server = volume.server().ready()
+    server("XADD", "stream", "*", "field", "x" * 16_378)
+    server("SAVE")
+    warnings = [each["reason"] for each in server.events("redis_file_limited")]
+    assert "can crash" in warnings[0]
+    server("SAVE")
+    assert len(server.events("redis_file_limited")) == len(warnings)
+
+
+@long
+def test_a_sharded_cluster_writes_no_dump(volume, make_members):
+    [(first, flags)] = make_members(1).items()
+    server = first.server(*flags).ready()
+    joining = ("--node-id", 2, "--peer-port", *free_ports(1), "--cluster-join", f"127.0.0.1:{first.port}")
+    second = volume.server(*joining, "--cluster-group", 2).ready()
+    assert server("SAVE") == second("SAVE") == b"OK"
+    assert first.names() == volume.names() == ["member"]
+
+
+@long
 def test_a_stop_cancels_a_save(volume):
     server = volume.server().ready()
     server("SET", "saved", 1)
@@ -141,7 +163,7 @@ def test_a_follower_saves_every_acknowledged_write_or_nothing(make_members):
 
 @long
 @pytest.mark.parametrize(
-    ("limit", "problem"), [({"memory_bytes": 100 << 20}, "free memory"), ({"free_bytes": 110 << 20}, "no room")]
+    ("limit", "problem"), [({"memory_bytes": 90 << 20}, "free memory"), ({"free_bytes": 110 << 20}, "no room")]
 )
 def test_a_save_without_room_is_skipped_and_writes_go_on(volume, limit, problem):
     server = volume.server("--save", "1 1", **limit).ready()
