@@ -186,8 +186,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "SAVE, BGSAVE, LASTSAVE",
-        "the member takes a snapshot, and writes no RDB file, whatever `dbfilename` says. LASTSAVE is the time of the "
-        "snapshot's last entry, so it does not change without a write. Use `raftkv backup` or `raftkv export`",
+        "only `raftkv-server` with one shard writes an RDB file. Other members take a snapshot, and LASTSAVE is the "
+        "time of its last entry, so it does not change without a write. Use `raftkv backup` or `raftkv export`",
         "snapshots have their own format, and serve to shorten the log",
     ),
     KeyDifference(
@@ -861,7 +861,7 @@ NEWER_DIFFERENCES: Final = (
         "INFO",
         "lacks the fields about forks, threads, allocators, defragmentation, pipelines and Redis's replication, and "
         "the sections Threads, Hotkeys, Keysizes, TLS and Scripting. `rdb_changes_since_last_save` counts the "
-        "commands in the log since the last snapshot began, and a transaction as one. `lazyfree_pending_objects` "
+        "commands in the log since the last save began, and a transaction as one. `lazyfree_pending_objects` "
         "counts parts of large values. `total_watched_keys` and `total_blocking_keys` count up to 20,000",
         "these do not apply to raftkv, or counting them would slow down all commands",
     ),

@@ -40,7 +40,8 @@ MAIN_DIFFERENCES = """\
 - **Unordered replies come in another order,** such as those of `KEYS`, `SCAN`, `SMEMBERS` and Lua's `pairs()`.
 - **Variables of a function library are reset for each `FCALL`.** Store lasting values in keys.
 - **Users and [many settings](../operations/cluster.md#settings) are cluster-wide and persistent.**
-- **`BGSAVE` writes no `dump.rdb`,** so replace backup scripts with raftkv's [backups](../operations/backups.md).
+- **`BGSAVE` writes `dump.rdb` only under [`raftkv-server`](raftkv-server.md).** Otherwise, use raftkv's
+  [backups](../operations/backups.md).
 - **There are no C modules.** [JSON and search](#json-and-search) are built in.
 """
 
