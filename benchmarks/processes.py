@@ -104,6 +104,9 @@ class ServerProcess:
     def rss_bytes(self) -> int:
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * PAGE_BYTES
 
+    def peak_rss_bytes(self) -> int:
+        return int(Path(f"/proc/{self.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+
 
 def tail(path: Path, characters: int = 400) -> str:
     """Return the end of a text file in one line, for an error message."""
