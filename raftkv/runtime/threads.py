@@ -22,12 +22,12 @@ async def in_thread(
 
     trio would keep the exception in a frame that its traceback refers to. So a queue carries it instead."""
     results: list[T] = []
-    failures: deque[Exception] = deque()
+    failures: deque[BaseException] = deque()
 
     def run() -> None:
         try:
             results.append(work(*args))
-        except Exception as error:
+        except (Exception, trio.Cancelled) as error:  # the latter comes from `check_cancelled`
             failures.append(error)
 
     try:

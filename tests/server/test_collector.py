@@ -27,6 +27,7 @@ from raftkv.net.event_loop import EventLoop
 from raftkv.net.tls import TlsSocket
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime.backups import BackupWriter
+from raftkv.runtime.threads import in_thread
 from raftkv.server import collector
 from raftkv.server.collector import Collector
 from raftkv.web.console import TOKEN_HEADER
@@ -354,5 +355,23 @@ def test_members_leave_no_cycles(tmp_path: Path, act: Callable[[Members], None])
                     servers.append(await stack.enter_async_context(opened))
                 await servers[0].await_leader()
                 return await trio.to_thread.run_sync(count, Members(servers, http_port, authority))
+
+    assert not trio.run(main)
+
+
+@pytest.mark.slow
+def test_a_thread_that_notices_its_cancellation_leaves_no_cycle() -> None:
+    async def main() -> Counter[str]:
+        limiter, scope = trio.CapacityLimiter(1), trio.CancelScope()
+
+        def work() -> None:
+            trio.from_thread.run_sync(scope.cancel)
+            trio.from_thread.check_cancelled()
+
+        cyclic_garbage()
+        with scope:
+            await in_thread(work, limiter=limiter, abandon_on_cancel=True)
+        async with limiter:
+            return cyclic_garbage()
 
     assert not trio.run(main)
