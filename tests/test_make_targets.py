@@ -23,6 +23,7 @@ NO_CHECKS = {
     "tests.integration.old_extensions": "writes a release's fixtures",
     "tests.integration.old_groups": "writes a release's fixtures",
     "tests.integration.old_replays": "writes a release's fixtures",
+    "tests.integration.old_volume": "writes a release's fixtures",
     "tests.cli.redis_server.data.faulty": "a child process of tests",
     "tests.integration.killed_at": "a child process of tests",
     "tests.redis_machine.both_forms": "a child process of tests",
