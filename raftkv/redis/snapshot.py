@@ -359,6 +359,11 @@ def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
             strings.values.append(value)
             members += 1
             size += len(name) + len(value)
+        elif isinstance(value, Packed) and len(content := value.pieces()) < SLICE_KEYS_MAX:
+            # This is the only record that `_pieces` would yield, in half the time.
+            records.append(ValuePieces(number, name, value.type_name, deadline_ms, content, more=False))
+            members += 1 + len(content)
+            size += sum(map(len, content))
         elif value is not None:
             for record in _pieces(source, name, value, deadline_ms):
                 if record.more:
