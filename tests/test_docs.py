@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import commands_table, memory_table, replacing_redis, restarts, search_table, shard_table
+from benchmarks import commands_table, memory_table, replacing_redis, restarts, saves, search_table, shard_table
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
@@ -102,6 +102,7 @@ def test_tables_and_charts_match_the_published_benchmark() -> None:
     blocks |= commands_table.blocks(Result.read(ROOT / commands_table.PUBLISHED))
     blocks |= replacing_redis.blocks(Result.read(ROOT / replacing_redis.PUBLISHED))
     blocks |= restarts.blocks(Result.read(ROOT / restarts.PUBLISHED))
+    blocks |= saves.blocks(Result.read(ROOT / saves.PUBLISHED))
     blocks |= shard_table.blocks(Result.read(ROOT / shard_table.PUBLISHED))
     blocks |= service_tables.blocks(Result.read(ROOT / service_tables.PUBLISHED))
     assert set(benchmark.BLOCK.findall(text)) == set(blocks)
