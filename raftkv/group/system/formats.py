@@ -16,7 +16,8 @@ FORMAT_0_10: Final = 5
 FORMAT_0_11: Final = 6
 FORMAT_0_12: Final = 7
 FORMAT_0_13: Final = 8
-NEWEST_FORMAT: Final = FORMAT_0_13
+FORMAT_0_14: Final = 9
+NEWEST_FORMAT: Final = FORMAT_0_14
 
 
 def needs_finalization(feature: str) -> str:
