@@ -24,6 +24,7 @@ from raftkv.runtime.save_points import SavePoints
 from raftkv.runtime.threads import in_thread
 from raftkv.settings import MIB
 from raftkv.storage.disk_space import ENOUGH_RESERVES, DiskSpace
+from raftkv.wire.visible import visible
 
 POLL_S: Final = 0.02
 LOOK_S: Final = 1.0
@@ -43,10 +44,12 @@ class DumpFile(Protocol):
     """The file of the saves. It outlives an incarnation. Its methods block, and raise OSError.
 
     saved_s: what LASTSAVE replies.
+    last_error: why the last save has failed. Empty after a success.
     """
 
     path: str
     saved_s: int
+    last_error: str
 
     @property
     def obstacle(self) -> str:
@@ -106,7 +109,6 @@ class Saves:
         self._requested, self._scope, self._busy = trio.Event(), trio.CancelScope(), trio.Lock()
         self._saved_changes = self._count = self._warning_due_ms = 0
         self._took_s = -1
-        self._has_failed = False
         self._warnings: list[str] = []
 
     # ---- for commands
@@ -129,15 +131,17 @@ class Saves:
         return self._export is not None and self._export.is_running
 
     def info(self) -> dict[str, int | str]:
-        running = self._running
+        """`rdb_last_save_error` makes `raftkv status` warn, so it is left out where no save is possible."""
+        running, error = self._running, visible(self.file.last_error).replace("\n", " ")
         return {
             "rdb_changes_since_last_save": self._changes() - self._saved_changes,
             "rdb_bgsave_in_progress": int(bool(running or self._next)),
             "rdb_last_save_time": self.file.saved_s,
-            "rdb_last_bgsave_status": "err" if self._has_failed else "ok",
+            "rdb_last_bgsave_status": "err" if error else "ok",
             "rdb_last_bgsave_time_sec": self._took_s,
             "rdb_current_bgsave_time_sec": (self._member.now_ms() - running.began_ms) // 1000 if running else -1,
             "rdb_saves": self._count,
+            **({"rdb_last_save_error": error} if error and not self.file.obstacle else {}),
         }
 
     # ---- the task
@@ -181,7 +185,7 @@ class Saves:
             save.error = ""
         now_ms, log = self._member.now_ms(), self._member.log
         took_ms = now_ms - save.began_ms
-        self._running, self._took_s, self._has_failed = None, took_ms // 1000, bool(save.error)
+        self._running, self._took_s, self.file.last_error = None, took_ms // 1000, save.error
         if save.is_automatic:
             self._schedule.pause(took_ms, now_ms)
         if not save.error:

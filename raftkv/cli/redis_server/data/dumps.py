@@ -36,6 +36,7 @@ class Dumps:
     def __init__(self, persistence: Persistence, settings: Settings, log: Any) -> None:
         self.path = persistence.path(persistence.dbfilename)
         self.saved_s = clock.wall_ms() // 1000
+        self.last_error = ""
         self.mounted: Mapping[str, str] = {}
         self._persistence, self._settings, self._log, self._files = persistence, settings, log, Files()
         self._unfinished = persistence.path(UNFINISHED_EXPORT)
