@@ -133,6 +133,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write snapshots, so its log grows"
 
+      - alert: RaftkvSaveFailed
+        expr: max by (job, group) (raftkv_problem{kind="save_failed"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member could not save its dump, so backup jobs get no current data"
+          description: "raftkv status names the member and the cause. Remove the cause, and send SAVE."
+
       - alert: RaftkvBackupTooOld
         expr: min by (job, group) (raftkv_backup_safe_age_seconds) > 300
         for: 6m

@@ -489,6 +489,20 @@ tests:
               summary: "The memory limits of the shards on one machine add up to more than it allows"
               description: "raftkv status prints the CONFIG SET that fits."
 
+  - name: a failed save
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="save_failed", severity="warning"}', values: "1x40"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftkvSaveFailed}
+      - eval_time: 6m
+        alertname: RaftkvSaveFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv}
+            exp_annotations:
+              summary: "A member could not save its dump, so backup jobs get no current data"
+              description: "raftkv status names the member and the cause. Remove the cause, and send SAVE."
+
   - name: index builds
     interval: 1m
     input_series:

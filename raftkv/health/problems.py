@@ -144,6 +144,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "apply_backlog": (WARNING, f"Reduce their load, or the writes: see {_TROUBLESHOOTING}#slow-member"),
     "follower_behind": (WARNING, "If the lag does not shrink, check their disks, CPU load and network"),
     "snapshot_failed": (WARNING, "Find the reason in their logs, check their disks, and send each one SAVE"),
+    "save_failed": (WARNING, f"Remove the cause, and send each one SAVE: see {_TROUBLESHOOTING}#failed-saves"),
     "wrong_clock": (WARNING, "Synchronize the clocks with NTP"),
     "settings_not_reloaded": (WARNING, "Correct the error in their logs, and send SIGHUP again. A restart would fail"),
     "certificate_refused": (WARNING, "Find the reason in their logs, and replace the certificate files"),
@@ -225,6 +226,14 @@ def _recovery(group: Group) -> str:
     if group.number == FIRST_GROUP:
         return f"build a new cluster from `raftkv backup --partial`: see {_LOST_SHARD}"
     return f"run `raftkv shard remove {group.number} --lost`: see {_LOST_SHARD}"
+
+
+def _named_with(details: Mapping[int, str]) -> str:
+    """The members' names, each with its detail, if it has one. Members with the same detail are named together."""
+    members: dict[str, list[int]] = {}
+    for member, detail in sorted(details.items()):
+        members.setdefault(detail, []).append(member)
+    return " and ".join(f"{_named(each)} ({detail})" if detail else _named(each) for detail, each in members.items())
 
 
 def _at_members(kind: str, group: Group, text: str, members: Collection[int]) -> Iterator[Problem]:
@@ -415,6 +424,11 @@ def _disks(group: Group, _groups: Groups) -> Iterator[Problem]:
     yield from _at_members("disk_low", group, "is low on disk space at {}", {*low} - {*full})
     failed = _members_with(group, lambda each: each.snapshot_failed)
     yield from _at_members("snapshot_failed", group, "cannot write snapshots at {}, so the log grows", failed)
+
+
+def _saves(group: Group, _groups: Groups) -> Iterator[Problem]:
+    if causes := {member: each.save_error for member, each in group.member_resources.items() if each.save_error}:
+        yield _problem("save_failed", group, f"could not save its dump at {_named_with(causes)}", causes)
 
 
 def _damage(group: Group, _groups: Groups) -> Iterator[Problem]:
@@ -651,6 +665,7 @@ _RULES: Final = (
     _overload,
     _indexes,
     _disks,
+    _saves,
     _damage,
     _archive,
     _settings,

@@ -103,6 +103,7 @@ class Resources(msgspec.Struct, frozen=True):
     partial_write_age_s: int = 0
     has_keyspace: bool = True
     outbox: OutboxUsage | None = None
+    save_error: str = ""
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -275,6 +276,7 @@ def _resources(info: Info, machine: str) -> Resources:
         index_builds_stopped=_number(info, "index_builds_stopped") or 0,
         has_keyspace=_has_keyspace(info, machine),
         outbox=_outbox(info),
+        save_error=info.get("rdb_last_save_error", ""),
     )
 
 

@@ -110,6 +110,7 @@ CASES = {
     "apply_backlog": everybody(report(5, backlog_ms=20_000, stays_behind=1)),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
     "snapshot_failed": with_info(rdb_last_bgsave_status="err"),
+    "save_failed": with_info(rdb_last_save_error="{braces}", rdb_last_bgsave_status="err", snapshot_last_status="ok"),
     "wrong_clock": everybody(report(5, clock_offset_ms=-1500)),
     "certificate_expiring": with_info(tls_certificate_days_left="-1"),
     "unchecked": everybody(report(5, None)),
@@ -125,6 +126,7 @@ HARMLESS = {
     "a follower hears of no commit": everybody(report(5, commits_stalled_ms=9000)),
     "a follower replays": everybody(report(5, replaying=1, commit=9000, applied=10)),
     "a new leader after a long script": everybody(report(4, caught_up=0, backlog_ms=9000, commit=12, applied=10)),
+    "no save is possible": with_info(rdb_last_save_error="", rdb_last_bgsave_status="err", snapshot_last_status="ok"),
     "a past overload": with_info(last_shed_age_seconds="10"),
     "a full cache": with_info(used_memory="101", maxmemory_policy="allkeys-lru"),
     "no archive anywhere": everybody(info=INFO | {"backup_enabled": "0"}),
@@ -165,6 +167,13 @@ def test_members_that_run_a_script_are_not_down(busy, entry, verdict, may_skip) 
     assert (problem.kind, problem.group, problem.members, health.verdict) == ("script_running", 2, [*busy], verdict)
     assert problem.text.startswith("shard 2 has been running script {sha} for 7")
     assert ("--without-entry 9" in problem.next_step) == may_skip
+
+
+def test_each_cause_of_failed_saves_is_named_once() -> None:
+    causes = {4: "no memory", 5: "no memory", 6: "no room"}
+    reports = [report(member, INFO | {"rdb_last_save_error": cause}) for member, cause in causes.items()]
+    [problem] = assess(everybody(*reports)).problems
+    assert problem.text == "shard 2 could not save its dump at members 4, 5 (no memory) and member 6 (no room)"
 
 
 @pytest.mark.parametrize("case", HARMLESS)

@@ -255,7 +255,7 @@ def _persistence(sources: InfoSources) -> Fields:
         "rdb_last_bgsave_time_sec": -1,
         "rdb_current_bgsave_time_sec": -1,
         "rdb_saves": snapshots.taken,
-        **(frontend.copies.saves.info() if frontend.copies.saves else {}),
+        **_saves(frontend),
         "aof_enabled": 1,
         "aof_rewrite_in_progress": 0,
         "aof_rewrite_scheduled": 0,
@@ -273,6 +273,10 @@ def _persistence(sources: InfoSources) -> Fields:
         "scrub_last_status": "err" if frontend.scrub.damage else "ok",
         **_damage(frontend),
     }
+
+
+def _saves(frontend: Frontend) -> Fields:
+    return frontend.copies.saves.info() if frontend.copies.saves else {}
 
 
 def _damage(frontend: Frontend) -> Fields:
@@ -597,7 +601,8 @@ def health_fields(frontend: Frontend) -> Fields:
         "maxmemory": frontend.settings.redis.memory_bytes_max,
         "maxmemory_effective": frontend.memory_limit_bytes,
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
-        "rdb_last_bgsave_status": "err" if replica.snapshots.last_failed else "ok",
+        "snapshot_last_status": "err" if replica.snapshots.last_failed else "ok",
+        **_saves(frontend),
         **_certificate(frontend),
         **_unresolved(frontend),
         **_disk(frontend, status),
