@@ -74,6 +74,7 @@ _CACHE_SET = Step([f"SET cache:__number__ {'x' * 1024} EX 3600"])
 
 APPLICATIONS = {kind: Workload(steps=steps) for kind, steps in STEPS.items()}
 APPLICATIONS["mix"] = Workload(steps=[_CACHE_GET] * 9 + [_CACHE_SET], is_mix=True, login="AUTH app secret")
+APPLICATIONS["ping"] = Workload("PING")
 APPLICATIONS["publish"] = Workload(f"PUBLISH news {JOB_DATA}")
 
 

@@ -88,6 +88,7 @@ LOADS = [
     Load("mix", "mix", CLIENTS, 1, "Production mix, 50 clients"),
     Load("mix-tls", "mix", CLIENTS, 1, "Production mix with TLS, 50 clients", with_tls=True),
     Load("set-p16", "set", CLIENTS, PIPELINE, "SET, 50 clients, pipelines of 16"),
+    Load("ping", "ping", CLIENTS, 1, "PING, 50 clients"),
     Load("dirtyget", "dirtyget", CLIENTS, 1, "DIRTYGET, 50 clients"),
     Load("dirtyget-p16", "dirtyget", CLIENTS, PIPELINE, "DIRTYGET, 50 clients, pipelines of 16"),
     Load("script", "script", CLIENTS, 1, "EVALSHA of one GET and one SET, 50 clients"),

@@ -54,6 +54,8 @@ def load_rows(samples: Samples, load: str) -> list[list[str]]:
 
 def remarks(samples: Samples, row: str, load: str) -> str:
     """Return what a reader must know about the figures: errors, missed keys, a load generator at its limit."""
+    if refusal := samples.refusal(row, load):
+        return f"refused ({refusal[:60]})"
     found: list[str] = []
     if errors := samples.errors(row, load):
         first = next(sample.note for sample in samples.of(row, load) if sample.note)

@@ -8,7 +8,7 @@ Failovers are spread over the rounds. Memory and restart are measured once, at t
 A load with high steal time is repeated, also on new servers.
 
 When a part of a peer fails, the reason is recorded, and this part is left out in the following rounds. Everything else
-goes on.
+goes on. A load that a peer refuses by design is left out likewise, but is no failure.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class Runner:
 
     def run(self, visits: list[Visit], progress: Progress, advance: Callable[[], None]) -> None:
         for visit in visits:
-            if visit.name not in self.failures:
+            if visit.name not in self.failures and not self.samples.refusal(visit.peer.name, visit.load):
                 self._visit(visit, progress)
             advance()
 
@@ -121,7 +121,10 @@ class Runner:
                     parts = {COMMANDS: self._commands, "failover": self._failovers, "footprint": self._footprint}
                     parts[visit.part](peer, visit.round, progress)
         except (PeerFailed, GeneratorFailed, Unavailable, OSError) as failure:
-            self.failures[visit.name] = str(failure)
+            if visit.peer.is_refusal(str(failure)):
+                self.samples.add(Sample.of_refusal(visit.peer.name, visit.load, str(failure)))
+            else:
+                self.failures[visit.name] = str(failure)
 
     @contextlib.contextmanager
     def _started(self, kind: type[Peer], *, with_tls: bool) -> Iterator[Peer]:
@@ -166,6 +169,8 @@ class Runner:
                     result = JOBS[load.name](round_)
                 else:
                     result = self._generate(peer, load, round_, keyspace, seed=at + 1)
+                if result.first_error and peer.is_refusal(result.first_error):
+                    raise GeneratorFailed(result.first_error)
                 sample = sample_of(row, load.name, at, result, meter.spent())
                 sample.values.update(seconds=self.plan.load_s, steal_share=meter.steal_share())
                 yield sample

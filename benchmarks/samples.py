@@ -27,6 +27,11 @@ class Sample:
     errors: int = 0
     note: str = ""
 
+    @classmethod
+    def of_refusal(cls, row: str, load: str, reply: str) -> Sample:
+        """Return the sample that stands for all rounds of a load that the system refuses by design."""
+        return cls(row, load, 0, {"refused": 1}, note=reply)
+
     @property
     def has_high_steal(self) -> bool:
         return self.values.get("steal_share", 0) > STEAL_SHARE_MAX
@@ -111,6 +116,10 @@ class Samples:
 
     def errors(self, row: str, load: str) -> int:
         return sum(sample.errors for sample in self.of(row, load))
+
+    def refusal(self, row: str, load: str) -> str:
+        """Return the error reply with which the system refuses this load, or "" if it does not."""
+        return next((sample.note for sample in self.of(row, load) if "refused" in sample.values), "")
 
     def summary(self, row: str, load: str, value: str) -> Summary | None:
         return summarize(sample.values[value] for sample in self.counted(row, load) if value in sample.values)

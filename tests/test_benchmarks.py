@@ -38,7 +38,7 @@ from benchmarks.loadgen import (
     parse_redis_benchmark_set,
 )
 from benchmarks.loads import NAMES, QUICK, Plan
-from benchmarks.peers import DEFAULT_PEERS, PEERS
+from benchmarks.peers import DEFAULT_PEERS, PEERS, Unavailable
 from benchmarks.report import load_rows, print_report, with_spread
 from benchmarks.resp import RespClient, as_mapping, ask, pack
 from benchmarks.runner import LOADS_BY_NAME, Runner, chosen_peers, sample_of, schedule, share
@@ -101,6 +101,14 @@ def with_steal(row: str, *shares: float) -> list[Sample]:
     return [Sample(row, "set", at, {RATE: at + 1, "steal_share": steal}) for at, steal in enumerate(shares)]
 
 
+def mock_peer(rows: dict[str, int]) -> Mock:
+    is_refusal = PEERS["redisraft"].is_refusal
+    peer = Mock(processes=[], rows=lambda: rows, is_refusal=is_refusal)
+    kind = Mock(return_value=peer, only_reads=False, is_refusal=is_refusal)
+    kind.name = "any"
+    return kind
+
+
 class TestStealTime:
     @pytest.mark.parametrize(
         ("readings", "errors", "starts", "kept"),
@@ -113,15 +121,13 @@ class TestStealTime:
         ids=["low", "high once", "always high", "errors are kept"],
     )
     def test_a_high_sample_is_repeated_on_new_servers(self, tmp_path, readings, errors, starts, kept) -> None:
-        peer = Mock(processes=[], rows=lambda: {"leader": 1, "follower": 2})
-        kind = Mock(return_value=peer, only_reads=False)
-        kind.name = "any"
+        kind = mock_peer({"leader": 1, "follower": 2})
         generator = Mock(run_load=Mock(return_value=LoadResult(1, errors=errors)))
         meter = Mock(steal_share=Mock(side_effect=readings))
         runner = Runner(generator, tmp_path, QUICK, {"set"}, new_meter=lambda _: meter)
         runner.run(schedule([kind], {"set"}, QUICK), Mock(), Mock())
         assert sorted((each.row, each.values["steal_share"]) for each in runner.samples.all) == sorted(kept.items())
-        assert peer.start.call_count == starts
+        assert kind().start.call_count == starts
 
     def test_high_samples_are_left_out(self) -> None:
         samples = Samples([*with_steal("raftkv", 0, 0.05, 0.06), *rates("redis", 1, 1, 1)])
@@ -133,6 +139,25 @@ class TestStealTime:
         samples = Samples([*with_steal("raftkv", 0, 0.2), *with_steal("redis", 0.2, 0.2)])
         assert samples.summary("redis", "set", RATE) == Summary(1.5, 1, 2, 2)
         assert re.fullmatch(r"3 of 4 .* no others: redis set\.", samples.steal_note())
+
+
+class TestRedisRaft:
+    def test_missing_files_are_named(self, monkeypatch, tmp_path) -> None:
+        monkeypatch.delenv("REDISRAFT_MODULE", raising=False)
+        monkeypatch.setenv("REDISRAFT_SERVER", str(tmp_path / "absent"))
+        with pytest.raises(Unavailable, match=r"set REDISRAFT_MODULE to .*, and REDISRAFT_SERVER to"):
+            PEERS["redisraft"].check_available()
+
+    @pytest.mark.parametrize("is_raised", [False, True])
+    @pytest.mark.parametrize(("error", "is_refusal"), [("-ERR not supported by RedisRaft", True), ("-OOM", False)])
+    def test_only_a_refusal_is_neither_an_error_nor_a_failure(self, tmp_path, is_raised, error, is_refusal) -> None:
+        kind = mock_peer({"any": 1})
+        outcome = GeneratorFailed(error) if is_raised else LoadResult(0, errors=1, first_error=error)
+        generator = Mock(run_load=Mock(side_effect=[outcome] * 2))
+        runner = Runner(generator, tmp_path, QUICK, {"set"}, new_meter=lambda _: Mock(steal_share=lambda: 0))
+        runner.run(schedule([kind], {"set"}, Plan(rounds=2)), Mock(), Mock())
+        assert bool(runner.failures or runner.samples.errors("any", "set")) != is_refusal
+        assert ([line[-1] for line in load_rows(runner.samples, "set")] == [f"refused ({error})"]) == is_refusal
 
 
 class TestTargets:

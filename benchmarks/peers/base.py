@@ -44,6 +44,8 @@ class Peer(ABC):
     durable = True
     # Program that must be on PATH.
     needs: str = ""
+    # Parts of the error replies with which it refuses commands by design. Any other error is a failure.
+    refusals: tuple[str, ...] = ()
 
     def __init__(
         self, directory: Path, checkout: Path = CHECKOUT, *, hosts: Hosts = LOOPBACK, wrapper: Sequence[str] = ()
@@ -65,6 +67,10 @@ class Peer(ABC):
         """Raises Unavailable."""
         if cls.needs and shutil.which(cls.needs) is None:
             raise Unavailable(f"{cls.needs} is not on PATH")
+
+    @classmethod
+    def is_refusal(cls, error: str) -> bool:
+        return any(part in error for part in cls.refusals)
 
     @abstractmethod
     def start(self) -> None:

@@ -68,12 +68,15 @@ class Redis(Peer):
         for at, port in enumerate(self.ports):
             primary = self.ports[0] if at else None
             argv = redis_argv(port, self.member_directory(f"redis{at}"), primary, self.hosts, self.executable())
-            if self.certificate and primary is None:
-                argv += ["--tls-port", str(self._tls_port), "--tls-auth-clients", "no"]
-                argv += ["--tls-cert-file", self.certificate, "--tls-key-file", self.certificate]
-            self.add_process(f"redis{at}", argv)
+            self.add_process(f"redis{at}", argv if at else argv + self.tls_flags())
         wait_until(lambda: self.try_write(0, 2.0), self.processes, "redis acknowledges a write")
         load_scripts(self.ports[0])
+
+    def tls_flags(self) -> list[str]:
+        if not self.certificate:
+            return []
+        files = ["--tls-cert-file", self.certificate, "--tls-key-file", self.certificate]
+        return ["--tls-port", str(self._tls_port), "--tls-auth-clients", "no", *files]
 
     @property
     def tls_port(self) -> int:
@@ -136,4 +139,4 @@ class RedisWait(RedisReplicas):
 
     def workload(self, kind: str) -> Workload | None:
         alone = super().workload(kind)
-        return alone if alone is None or kind == "get" else replace(alone, suffix="WAIT 1 0")
+        return alone if alone is None or kind in ("get", "ping") else replace(alone, suffix="WAIT 1 0")
