@@ -4,7 +4,7 @@ Only if fields of hashes have deadlines does the file depend on the server: Redi
 
 The backup is read slice by slice, so the memory for one slice is enough. The value of a large key is spread over many
 slices, but its record in an RDB file begins with the number of its members. So it is first collected in a temporary
-file (`_PendingValue`). Only types without a `ChunkEncoder`, such as streams, are put together in memory.
+file (`_PendingValue`). Only types without a `ChunkEncoder`, such as JSON documents, are put together in memory.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def export(
         left_out, warning = left_by_import({} if only_functions else dict(_import_states(file)))
         if warning:
             warn(warning)
-        with closing(_RdbWriter(output, file.meta, server, left_out, registry, warn)) as writer:
+        with closing(_RdbWriter(output, file.meta, server, left_out, registry, warn, on_bytes)) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -145,6 +145,7 @@ class _RdbWriter:
         left_out: set[tuple[int, bytes]],
         registry: Registry,
         warn: Callable[[str], object],
+        on_bytes: Callable[[int], object],
     ) -> None:
         self.has_catalog = False
         self.warned_keys = 0
@@ -152,7 +153,7 @@ class _RdbWriter:
         """How many fields had a deadline."""
 
         self._registry, self._left_out = registry, left_out
-        self._output, self._warn = output, warn
+        self._output, self._warn, self._on_bytes = output, warn, on_bytes
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
         self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms)
         self._parts: list[bytes] = [_HEADERS[server]]
@@ -228,28 +229,33 @@ class _RdbWriter:
             self._put_whole(record, data_type, complete.pieces)
         else:
             with complete.body as body:
-                self._put_encoded(record, complete.encoder, body)
+                self._put_encoded(record, data_type, complete.encoder, body)
 
     def _put_whole(self, last: ValuePieces, data_type: DataType, pieces: list[bytes]) -> None:
         writer = FieldWriter(self._date_ahead_ms)
         type_number = data_type.rdb.export_pieces(writer, pieces, data_type.codec.decode)
-        if writer.warning:
-            self.warned_keys += 1
-        if writer.warning and self.warned_keys <= WARNED_KEYS_MAX:
-            name = repr(last.name[:_SHOWN_NAME_BYTES_MAX]).removeprefix("b")
-            self._warn(f"the {data_type.name} {name} in database {last.database} {writer.warning}")
         self._put_key(last, type_number, b"".join(writer.parts))
+        if writer.warning:
+            self._warn_of_key(last, data_type, writer.warning)
 
-    def _put_encoded(self, last: ValuePieces, encoder: ChunkEncoder, body: IO[bytes]) -> None:
+    def _put_encoded(self, last: ValuePieces, data_type: DataType, encoder: ChunkEncoder, body: IO[bytes]) -> None:
         self.dated_fields += encoder.dated_fields
-        if not encoder.count:
+        if not encoder.count and not data_type.rdb.may_be_empty:
             self._keys_left_out += 1
             return
-        head = encoder.prefix + encoded_length(encoder.count)
-        self._put_key(last, encoder.type_number, head)
+        self._put_key(last, encoder.type_number, b"")
+        writer = _FlushingWriter(self._date_ahead_ms, self._put)
         body.seek(0)
-        while data := body.read(WRITTEN_BYTES):
-            self._put(data)
+        encoder.write(writer, body)
+        writer.flush()
+        if writer.warning:
+            self._warn_of_key(last, data_type, writer.warning)
+
+    def _warn_of_key(self, last: ValuePieces, data_type: DataType, warning: str) -> None:
+        self.warned_keys += 1
+        if self.warned_keys <= WARNED_KEYS_MAX:
+            name = repr(last.name[:_SHOWN_NAME_BYTES_MAX]).removeprefix("b")
+            self._warn(f"the {data_type.name} {name} in database {last.database} {warning}")
 
     def _put_key(self, last: ValuePieces, type_number: int, value: bytes) -> None:
         self._select(last.database)
@@ -276,6 +282,19 @@ class _RdbWriter:
         self._parts, self._size = [], 0
         self._checksum = crc64(data, self._checksum)
         self._output.write(data)
+        self._on_bytes(0)  # the caller can end the export here, although a large value reads no slices
+
+
+class _FlushingWriter(FieldWriter):
+    """A writer that passes its bytes on to `put`, instead of collecting a whole value."""
+
+    def __init__(self, date_ahead_ms: int, put: Callable[[bytes], None]) -> None:
+        super().__init__(date_ahead_ms)
+        self._put = put
+
+    def flush(self) -> None:
+        self._put(b"".join(self.parts))
+        self.parts.clear()
 
 
 class _PendingValue:

@@ -368,6 +368,7 @@ def _slices_of(source: _SourceDatabase) -> Iterator[bytes]:
             for record in _pieces(source, name, value, deadline_ms):
                 if record.more:
                     yield _encode([record])
+                    size = SLICE_BYTES_MAX  # an export holds the value until its last record, so that must not wait
                 else:
                     records.append(record)
                     members += 1 + len(record.content)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Literal, NamedTuple
+from typing import IO, Final, Literal, NamedTuple
 
 from raftkv.redis.engine.values import Splittable
-from raftkv.redis.rdb.fields import encoded_string
+from raftkv.redis.rdb.fields import FieldWriter, encoded_string
 
 TargetServer = Literal["redis", "valkey", "older"]
 """Who loads the file: Redis 7.4 or newer, Valkey 9 or newer, or a server without times to live for fields."""
+
+_COPIED_BYTES: Final = 1 << 20
 
 
 class ExportTarget(NamedTuple):
@@ -22,8 +24,8 @@ class ExportTarget(NamedTuple):
 
 
 class ChunkEncoder(ABC):
-    """Encodes one value. Its RDB form is `prefix`, `count` as a length, and all that `encode` has yielded. A value with
-    the count 0 is left out."""
+    """Encodes one value. All that `encode` yields is collected in a temporary file, from which `write` makes the RDB
+    form. A value with the count 0 is left out, unless its type may be empty."""
 
     type_number: int
     prefix = b""
@@ -35,6 +37,14 @@ class ChunkEncoder(ABC):
     @abstractmethod
     def encode(self, pieces: list[bytes]) -> Iterator[bytes]:
         """Yield the bytes for the next pieces of a snapshot."""
+
+    def write(self, writer: FieldWriter, body: IO[bytes]) -> None:
+        """Write the value. By default, it is `prefix`, `count` as a length, and the temporary file `body`."""
+        writer.parts.append(self.prefix)
+        writer.put_length(self.count)
+        while data := body.read(_COPIED_BYTES):
+            writer.parts.append(data)
+            writer.flush()
 
 
 class MemberEncoder(ChunkEncoder):

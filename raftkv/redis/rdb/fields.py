@@ -53,6 +53,9 @@ class FieldWriter:
         self.machine_version = machine_version
         self.warning = ""
 
+    def flush(self) -> None:
+        """Called between the members of a value that may be large. The writer of a file empties `parts` here."""
+
     def may_pack(self, elements: Iterable[bytes]) -> bool:
         """Whether these elements may be written as a listpack."""
         return self.machine_version < PORTABLE_LISTPACKS_SINCE or listpack.are_portable(elements)

@@ -243,6 +243,11 @@ class Consumer:
         self.owner: object = None
 
 
+PendingItems = list[tuple[int, Pending]]
+PendingBatches = Iterator[tuple[Consumer | None, PendingItems]]
+"""Some pending entries at a time, with their consumer."""
+
+
 class ConsumerGroup:
     """last_id: the last ID that was delivered to the group.
 
@@ -357,24 +362,39 @@ class ConsumerGroup:
         """Return all groups of a stream: name -> group."""
         groups: dict[bytes, Self] = {}
         for piece in pieces:
-            head = _decode_group(piece)
-            group = groups[head.name] = cls(head.last_id[0] << 64 | head.last_id[1], head.entries_read)
-            pending: list[tuple[int, Pending]] = []
-            for _ in range(head.consumers):
-                consumer_head = _decode_consumer(next(pieces))
-                seen_ms, active_ms = consumer_head.seen_ms, consumer_head.active_ms
-                consumer = Consumer(seen_ms, seen_ms if active_ms is msgspec.UNSET else active_ms)
-                group.consumers[consumer_head.name] = consumer
-                while len(consumer.pending) < consumer_head.pending:
-                    for item in _pending_from(next(pieces), consumer_head.name):
+            name, group, batches = cls.from_head(piece, pieces)
+            groups[name] = group
+            pending: PendingItems = []
+            for consumer, items in batches:
+                pending += items
+                if consumer is not None:
+                    for item in items:
                         consumer.pending.put(*item)
-                        pending.append(item)
-            group.given_back = head.given_back
-            while group.given_back and (more := next(pieces)):
-                pending += _pending_from(more, None)
             for entry_id, each in sorted(pending, key=lambda item: item[0]):
                 group.pending.put(entry_id, each)
         return groups
+
+    @classmethod
+    def from_head(cls, piece: bytes, rest: Iterator[bytes]) -> tuple[bytes, Self, PendingBatches]:
+        """Return a group's name, the group, and its pending entries, which are in no table yet. Iterating over these
+        takes the group's other pieces from `rest`, and adds its consumers."""
+        head = _decode_group(piece)
+        group = cls(head.last_id[0] << 64 | head.last_id[1], head.entries_read)
+        group.given_back = head.given_back
+        return head.name, group, group._read_consumers(head.consumers, rest)
+
+    def _read_consumers(self, count: int, pieces: Iterator[bytes]) -> PendingBatches:
+        for _ in range(count):
+            head = _decode_consumer(next(pieces))
+            active_ms = head.seen_ms if head.active_ms is msgspec.UNSET else head.active_ms
+            consumer = self.consumers[head.name] = Consumer(head.seen_ms, active_ms)
+            unread = head.pending
+            while unread > 0:
+                items = _pending_from(next(pieces), head.name)
+                unread -= len(items)
+                yield consumer, items
+        while self.given_back and (more := next(pieces)):
+            yield None, _pending_from(more, None)
 
 
 _PENDING_IN_PIECE: Final = 100

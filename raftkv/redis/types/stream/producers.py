@@ -142,6 +142,12 @@ class Producers:
                 made.add_piece(piece)
         return made
 
+    @staticmethod
+    def skip_pieces(pieces: Iterator[bytes]) -> None:
+        for _ in range(2):
+            while next(pieces):
+                pass
+
     @classmethod
     def from_head(cls, piece: bytes) -> Self:
         made = cls()

@@ -34,20 +34,31 @@ Some versions of Redis have written wrong numbers. So a reader counts the entrie
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import Final
+from tempfile import SpooledTemporaryFile
+from typing import IO, Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.commands.replies import stream_id_text
 from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
+from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
 from raftkv.redis.rdb.forms import RdbCodec, RdbForm
 from raftkv.redis.rdb.walk import DATE_BYTES, ValueWalk
-from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending
+from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending, PendingItems
 from raftkv.redis.types.stream.importing import commands_for_stream
-from raftkv.redis.types.stream.node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, StreamNode, packed_node, relative_id
+from raftkv.redis.types.stream.node import (
+    SEQUENCE_BITS,
+    SEQUENCE_MAX,
+    Entry,
+    StreamNode,
+    node_from,
+    packed_node,
+    relative_id,
+)
+from raftkv.redis.types.stream.pending_file import PendingFile
 from raftkv.redis.types.stream.producers import DURATION_S_MAX, SIZE_MAX, Producers
 from raftkv.redis.types.stream.value import Stream
 
@@ -59,6 +70,12 @@ _NOT_KNOWN: Final = 2**64 - 1
 
 _NEVER: Final = -1
 """The date of the last delivery to a consumer that has never got an entry."""
+
+_PIECE_LENGTH_BYTES: Final = 8
+_PENDING_IN_MEMORY_BYTES_MAX: Final = 1 << 20
+
+_PendingOf = Callable[[ConsumerGroup | Consumer], tuple[int, Iterable[tuple[int, Pending]]]]
+"""Gives the number of pending entries of a group or a consumer, and these in the order of their IDs."""
 
 
 class StreamRdb(RdbCodec):
@@ -73,6 +90,9 @@ class StreamRdb(RdbCodec):
     def export(self, writer: FieldWriter, value: Stream) -> int:
         simplify(value, writer.date_ahead_ms)
         return write_stream(writer, value)
+
+    def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
+        return _Encoder() if is_large else None
 
 
 def _form(type_number: int) -> RdbForm:
@@ -91,8 +111,12 @@ def _form(type_number: int) -> RdbForm:
 
 def write_stream(writer: FieldWriter, stream: Stream) -> int:
     """Write a stream. Return the number of its type."""
+    _write_nodes(writer, stream.node_count, stream.nodes())
+    return _write_after_nodes(writer, stream, lambda holder: (len(holder.pending), holder.pending.items()))
+
+
+def _write_after_nodes(writer: FieldWriter, stream: Stream, pending_of: _PendingOf) -> int:
     is_new = stream.producers is not None or any(any(group.without_consumer()) for group in stream.groups.values())
-    _write_nodes(writer, stream)
     writer.put_length(stream.length)
     _put_id(writer, stream.last_id)
     _put_id(writer, stream.first_id)
@@ -101,22 +125,23 @@ def write_stream(writer: FieldWriter, stream: Stream) -> int:
     writer.put_length(len(stream.groups))
     for name, group in sorted(stream.groups.items()):
         writer.put_string(name)
-        _write_group(writer, group, is_new=is_new)
+        _write_group(writer, group, pending_of, is_new=is_new)
     if not is_new:
         return type_numbers.STREAM_2
     _write_producers(writer, Producers() if stream.producers is None else stream.producers)
     return type_numbers.STREAM_5
 
 
-def _write_nodes(writer: FieldWriter, stream: Stream) -> None:
+def _write_nodes(writer: FieldWriter, count: int, nodes: Iterable[tuple[int, list[bytes], list[Entry]]]) -> None:
     """A stream has no form without listpacks, so an entry on which servers disagree causes a warning."""
     unportable: list[int] = []
-    writer.put_length(stream.node_count)
-    for first, names, entries in stream.nodes():
+    writer.put_length(count)
+    for first, names, entries in nodes:
         if entries and not writer.may_pack(names):  # they may be those of a deleted entry
             names = entries[0][1][::2]
         packed = _listpack_of(first, names, entries)
         writer.put_strings((first.to_bytes(_ID_BYTES, "big"), packed))
+        writer.flush()
         if len(packed) > listpack.ALWAYS_PORTABLE_BYTES:
             unportable += (entry_id for entry_id, fields in entries if not listpack.are_portable(fields))
     if unportable:
@@ -127,16 +152,6 @@ def _write_nodes(writer: FieldWriter, stream: Stream) -> None:
             " differently. Load the file into Redis 7, or export again after XDEL of"
             f" {ids}{f' and {more} more' if more > 0 else ''}"
         )
-
-
-def simplify(stream: Stream, date_ahead_ms: int) -> None:
-    """Change a stream so that Redis 7.0 can read it. It forgets its producers. Entries without a consumer go to one
-    without a name, as XPENDING shows them, and are as old as can be. So XAUTOCLAIM finds them."""
-    stream.producers = None
-    for group in stream.groups.values():
-        for entry_id, pending in list(group.without_consumer()):
-            group.consumers.setdefault(b"", Consumer(-date_ahead_ms, None))
-            group.deliver(entry_id, b"", -date_ahead_ms, pending.deliveries)
 
 
 def _put_id(writer: FieldWriter, entry_id: int) -> None:
@@ -160,32 +175,36 @@ def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
     return listpack.pack(elements)
 
 
-def _write_group(writer: FieldWriter, group: ConsumerGroup, *, is_new: bool) -> None:
+def _write_group(writer: FieldWriter, group: ConsumerGroup, pending_of: _PendingOf, *, is_new: bool) -> None:
     _put_id(writer, group.last_id)
     writer.put_length(_NOT_KNOWN if group.entries_read is None else group.entries_read)
-    writer.put_length(len(group.pending))
-    for entry_id, pending in group.pending.items():
+    count, items = pending_of(group)
+    writer.put_length(count)
+    for entry_id, pending in items:
         writer.parts.append(entry_id.to_bytes(_ID_BYTES, "big"))
         if pending.consumer is None:
             writer.parts.append(bytes(8))
         else:
             writer.put_date(pending.delivered_ms)
         writer.put_length(pending.deliveries)
+        writer.flush()
     writer.put_length(len(group.consumers))
     for name, consumer in sorted(group.consumers.items()):
         writer.put_string(name)
         writer.put_date(consumer.seen_ms)
         if is_new:
             writer.put_date(_NEVER - writer.date_ahead_ms if consumer.active_ms is None else consumer.active_ms)
-        _put_ids(writer, consumer.pending.items())
+        _put_ids(writer, *pending_of(consumer))
     if is_new:
-        _put_ids(writer, group.without_consumer())
+        given_back = list(group.without_consumer())
+        _put_ids(writer, len(given_back), given_back)
 
 
-def _put_ids(writer: FieldWriter, items: Iterable[tuple[int, Pending]]) -> None:
-    ids = [item[0].to_bytes(_ID_BYTES, "big") for item in items]
-    writer.put_length(len(ids))
-    writer.parts += ids
+def _put_ids(writer: FieldWriter, count: int, items: Iterable[tuple[int, Pending]]) -> None:
+    writer.put_length(count)
+    for entry_id, _ in items:
+        writer.parts.append(entry_id.to_bytes(_ID_BYTES, "big"))
+        writer.flush()
 
 
 def _write_producers(writer: FieldWriter, producers: Producers) -> None:
@@ -200,6 +219,78 @@ def _write_producers(writer: FieldWriter, producers: Producers) -> None:
             _put_id(writer, entry_id)
     writer.put_length(producers.added)
     writer.put_length(producers.duplicates)
+
+
+# Export
+
+
+def simplify(stream: Stream, date_ahead_ms: int) -> None:
+    """Change a stream so that Redis 7.0 can read it. It forgets its producers, and each entry gets a consumer."""
+    stream.producers = None
+    for group in stream.groups.values():
+        if given_back := list(group.without_consumer()):
+            _, items = _with_unnamed_consumer(group, given_back, date_ahead_ms)
+            for entry_id, pending in items:
+                group.deliver(entry_id, b"", pending.delivered_ms, pending.deliveries)
+
+
+def _with_unnamed_consumer(
+    group: ConsumerGroup, items: PendingItems, date_ahead_ms: int
+) -> tuple[Consumer, PendingItems]:
+    """Entries without a consumer go to one without a name, as XPENDING shows them, and are as old as can be. So
+    XAUTOCLAIM finds them."""
+    consumer = group.consumers.setdefault(b"", Consumer(-date_ahead_ms, None))
+    return consumer, [(entry_id, Pending(b"", -date_ahead_ms, each.deliveries)) for entry_id, each in items]
+
+
+class _Encoder(ChunkEncoder):
+    """Exports a large stream, with the same result as `StreamRdb.export`. The temporary file gets the pieces of the
+    snapshot. Only one node at a time, the groups and their consumers are in memory."""
+
+    type_number = type_numbers.STREAM_2
+
+    def encode(self, pieces: list[bytes]) -> Iterator[bytes]:
+        for piece in pieces:
+            yield len(piece).to_bytes(_PIECE_LENGTH_BYTES)
+            yield piece
+
+    def write(self, writer: FieldWriter, body: IO[bytes]) -> None:
+        pieces = _pieces_in(body)
+        stream, head = Stream.from_head(next(pieces))
+
+        def nodes() -> Iterator[tuple[int, list[bytes], list[Entry]]]:
+            for number in range(head.nodes):
+                part = Stream.of_nodes([node_from(next(pieces), next(pieces))])
+                if number == 0:
+                    stream.first_id = part.first_id
+                yield from part.nodes()
+
+        _write_nodes(writer, head.nodes, nodes())
+        if head.has_producers:
+            Producers.skip_pieces(pieces)
+        with SpooledTemporaryFile(_PENDING_IN_MEMORY_BYTES_MAX) as file:
+            pending = PendingFile(file)
+            stream.groups = dict(_simplified_groups(pieces, pending, writer.date_ahead_ms))
+            _write_after_nodes(writer, stream, pending.pending_of)
+
+
+def _pieces_in(body: IO[bytes]) -> Iterator[bytes]:
+    while length := body.read(_PIECE_LENGTH_BYTES):
+        yield body.read(int.from_bytes(length))
+
+
+def _simplified_groups(
+    pieces: Iterator[bytes], pending: PendingFile, date_ahead_ms: int
+) -> Iterator[tuple[bytes, ConsumerGroup]]:
+    """Yield each group with its name, and add its pending entries to `pending`."""
+    for piece in pieces:
+        name, group, batches = ConsumerGroup.from_head(piece, pieces)
+        for consumer, items in batches:
+            if consumer is None:
+                pending.add(group, *_with_unnamed_consumer(group, items, date_ahead_ms))
+            else:
+                pending.add(group, consumer, items)
+        yield name, group
 
 
 # Read

@@ -477,17 +477,23 @@ class Stream(WithTimes):
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
-        stream, rest = cls(), iter(pieces)
-        head = _decode_head(next(rest))
-        stream.last_id = joined_id(head.last_id)
-        stream.max_deleted_id = joined_id(head.max_deleted_id)
-        stream.entries_added, stream.length = head.entries_added, head.length
+        rest = iter(pieces)
+        stream, head = cls.from_head(next(rest))
         for _ in range(head.nodes):
             stream._nodes.append(node_from(next(rest), next(rest)))
         stream.producers = Producers.from_pieces(rest) if head.has_producers else None
         stream.groups = ConsumerGroup.from_pieces(rest)
         stream._find_first_id()
         return stream
+
+    @classmethod
+    def from_head(cls, piece: bytes) -> tuple[Self, _Head]:
+        """Return a stream with only the numbers of a snapshot's first piece, and that piece decoded."""
+        stream, head = cls(), _decode_head(piece)
+        stream.last_id = joined_id(head.last_id)
+        stream.max_deleted_id = joined_id(head.max_deleted_id)
+        stream.entries_added, stream.length = head.entries_added, head.length
+        return stream, head
 
     @classmethod
     def of_nodes(cls, nodes: list[StreamNode]) -> Self:
