@@ -77,7 +77,7 @@ ENV RAFTKV_NODE_DATA_DIR=/data/member \
 EXPOSE 7001 8001
 
 # Without a password, the answer to PING is an error. The member lives all the same.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["python", "-c", \
+HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["python", "-P", "-c", \
     "import os, socket; s = socket.create_connection(('127.0.0.1', os.getenv('RAFTKV_CLIENT_PORT') or 7001), 3); s.sendall(b'PING\\r\\n'); assert s.recv(1)"]
 
 ENTRYPOINT ["raftkv"]

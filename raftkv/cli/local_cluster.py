@@ -32,10 +32,11 @@ from raftkv.client.admin import AdminClient
 from raftkv.client.status import Answers, MemberStatus, leader_of
 from raftkv.errors import YourFault
 from raftkv.portable.children import ChildProcess
+from raftkv.portable.interpreter import module_command
 from raftkv.wire.visible import visible
 
 HOST = "127.0.0.1"
-SERVE = (sys.executable, "-m", "raftkv", "serve")
+SERVE = (*module_command("raftkv"), "serve")
 STOP_SECONDS = 30.0
 """Longer than `snapshot.stop_timeout_ms`."""
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from contextlib import closing, suppress
 from typing import Final
 
 from raftkv.errors import NotDone
+from raftkv.portable.interpreter import module_command
 from raftkv.redis.rdb.exporting import TargetServer
 from raftkv.runtime.member import Member
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 
 PRIORITY: Final = 10
-"""As ``nice -n 10``: the member goes first."""
+"""As ``nice -n 10``: the member goes first, but so does every other program."""
 
 SEVERAL_GROUPS: Final = (
     "the cluster has several groups, and this member has the data of only one. For all data, use raftkv export"
@@ -34,6 +34,7 @@ class RdbExport:
         server: TargetServer = "redis",
         only_functions: bool = False,
         memory_bytes_max: int = 0,
+        has_low_priority: bool = True,
     ) -> None:
         """`output`: the descriptor of an empty file. `memory_bytes_max`: 0 for no limit. Raises NotDone and OSError."""
         if member.replica.groups.are_several and not only_functions:
@@ -44,15 +45,16 @@ class RdbExport:
             "only_functions": only_functions,
             "memory_bytes_max": memory_bytes_max,
         }
-        command = [sys.executable, "-m", "raftkv.cli.export_process", json.dumps(options)]
+        command = [*module_command("raftkv.cli.export_process"), json.dumps(options)]
         files = Files()
         with files.closing(files.open_read(_newest_snapshot(member))) as source:
             self._process = subprocess.Popen(command, stdin=source, stdout=output, stderr=subprocess.PIPE, bufsize=0)
         assert self._process.stderr is not None
         self._pipe, self._messages = self._process.stderr, b""
         os.set_blocking(self._pipe.fileno(), False)
-        with suppress(OSError):
-            os.setpriority(os.PRIO_PROCESS, self._process.pid, PRIORITY)
+        if has_low_priority:
+            with suppress(OSError):
+                os.setpriority(os.PRIO_PROCESS, self._process.pid, PRIORITY)
 
     @property
     def is_running(self) -> bool:

@@ -87,7 +87,7 @@ def load_extension(name: Extension | str) -> Extension:
 
 def _imported(name: str, wrong: Callable[[str], ConfigError]) -> object:
     module_name, _, attribute = name.partition(":")
-    if os.getcwd() not in sys.path:
+    if not module_name.startswith("raftkv.") and os.getcwd() not in sys.path:
         # Do the same as `python -m`: a state machine in the current directory can be served without being installed.
         sys.path.insert(0, os.getcwd())
     try:

@@ -166,7 +166,7 @@ def apply_log_in_new_process(factory: MachineFactory, log: list[LoggedCommands],
         "TZ": f"XST{hash_seed % 12}",
     }
     done = subprocess.run(
-        [sys.executable, "-m", __name__],
+        [sys.executable, "-P", "-m", __name__],
         input=msgspec.msgpack.encode((pickled, log)),
         capture_output=True,
         check=False,
