@@ -250,11 +250,15 @@ class IncomingSnapshot(Protocol):
 class SnapshotStore(Protocol):
     """The snapshots of one member.
 
-    One thread calls `list` and `open`. Another thread may call all other methods at the same time.
+    One thread calls `list`, `is_deleted` and `open`. Another thread may call all other methods at the same time.
     """
 
     def list(self) -> list[SnapshotInfo]:
         """Return the complete snapshots, newest first. Does not touch the disk."""
+
+    def is_deleted(self, info: SnapshotInfo) -> bool:  # noqa: ARG002
+        """Whether somebody has deleted the file of a snapshot from `list`."""
+        return False
 
     def create(self, meta: SnapshotMeta) -> SnapshotWriter:
         """Begin a new snapshot. Raises OSError."""

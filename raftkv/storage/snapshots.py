@@ -112,6 +112,13 @@ class SnapshotFiles(SnapshotStore):
     def list(self) -> list[SnapshotInfo]:
         return [*self._infos]
 
+    def is_deleted(self, info: SnapshotInfo) -> bool:
+        try:
+            self.files.close(self.files.open_read(self.path(_position(info))))
+        except OSError as error:
+            return error.errno == errno.ENOENT
+        return False
+
     def open(self, info: SnapshotInfo) -> SnapshotFile:
         path = self.path(_position(info))
         file = SnapshotFile(self.files, path)
@@ -168,6 +175,7 @@ class SnapshotFiles(SnapshotStore):
         return info
 
     def _new_file(self, position: LogPosition) -> UnfinishedFile:
+        self.files.make_directory(self.directory)  # if somebody has deleted it, only a snapshot can rescue the data
         path = f"{self.path(position)}.{next(self._file_numbers)}{TEMPORARY}"
         free_bytes, _ = self.files.free_and_total_bytes(self.directory)
         keep_free_bytes = min(self._log_room_bytes, free_bytes // 2)

@@ -228,12 +228,15 @@ class Snapshots(Part):
     def request(self, applied: int) -> int:
         """Have a snapshot taken that contains entry `applied`. Returns a number for `outcome_of`."""
         self._requested += 1
-        if self.newest is not None and self.newest.meta.index >= applied and not self.taker.in_flight:
-            self._served, self._outcome = self._requested, self.newest.meta.index
+        if self.newest_index >= applied and self._can_reuse_newest():
+            self._served, self._outcome = self._requested, self.newest_index
         else:
             self.taker.wanted = True
             self.wake()
         return self._requested
+
+    def _can_reuse_newest(self) -> bool:
+        return self.newest is not None and not self.taker.in_flight and not self.store.is_deleted(self.newest)
 
     def begin_at_once(self) -> int:
         """Begin a snapshot of exactly the present state. It takes the place of one that is being taken. Returns a
@@ -242,7 +245,7 @@ class Snapshots(Part):
         if self.end_other_walk is not None or self.refusal:
             return 0
         self._requested += 1
-        if self.newest is not None and self.newest.meta.index == state.applied and not self.taker.in_flight:
+        if self.newest_index == state.applied and self._can_reuse_newest():
             self._served, self._outcome = self._requested, state.applied
         elif self.taker.in_flight and self._covered[0] == state.applied:
             self._serving = self._requested
