@@ -108,3 +108,20 @@ def find_file_system(fdinfo: bytes, mountinfo: bytes) -> str:
     mount_id = re.search(rb"^mnt_id:\s*(\d+)$", fdinfo, re.MULTILINE)
     found = mount_id and re.search(rb"^%b .*? - (\S+)" % mount_id[1], mountinfo, re.MULTILINE)
     return found[1].decode("ascii", "replace") if found else ""
+
+
+def is_mount_point(path: str) -> bool:
+    """Whether a file or directory is mounted at this real path. `os.path.ismount` misses a bind mount within one file
+    system, which is usual in a container."""
+    return os.path.ismount(path) or _mount_id(path) not in (None, _mount_id(os.path.dirname(path)))
+
+
+def _mount_id(path: str) -> bytes | None:
+    with suppress(OSError):
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            with open(f"/proc/self/fdinfo/{fd}", "rb") as fdinfo:
+                return next((line for line in fdinfo if line.startswith(b"mnt_id:")), None)
+        finally:
+            os.close(fd)
+    return None

@@ -34,10 +34,9 @@ ARCHIVE_S_MAX: Final = 60.0
 
 
 class LogRepair:
-    def __init__(self, member: Member, wal: Wal, code_obstacle: Callable[[], str], wake: Callable[[], None]) -> None:
-        """`code_obstacle`: returns why user code allows no snapshot now. `wake`: has the event loop take a turn."""
+    def __init__(self, member: Member, wal: Wal, wake: Callable[[], None]) -> None:
+        """`wake`: has the event loop take a turn."""
         self._member, self._wal = member, wal
-        self._code_obstacle = code_obstacle
         self._wake = wake
         self._replica, self._scrub = member.replica, member.scrub
         self._node, self._snapshots = member.replica.node, member.replica.snapshots
@@ -66,7 +65,7 @@ class LogRepair:
         status = self._replica.status()
         if self._member.histories.differing or status.divergence or self._replica.consistency.majority.is_disputed:
             return "its data differs from that of another member"
-        if obstacle := self._code_obstacle() or self._snapshots.refusal:
+        if obstacle := self._snapshots.code_obstacle() or self._snapshots.refusal:
             return obstacle
         if not status.has_compared:
             return "it has not compared its data with the other members yet"

@@ -1,8 +1,11 @@
 """The saves of ``raftkv-server``: SAVE, BGSAVE and the `save` points write Redis's dump file.
 
 One task runs them, one after another. Each takes a snapshot, has a child process export it, and renames the result.
+A thread would compete with clients for the interpreter lock. The task polls, because the replica has no trio events.
 A command never joins the running save, which may lack the client's writes: all that arrive meanwhile share the next.
-A failure keeps the old dump, and never stops writes.
+
+A failure never stops writes. But redis-cli exits with 0 after an error, and a backup job would then copy the old dump.
+So a failed command sets it aside before it replies.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Protocol
 
 import trio
@@ -63,11 +67,18 @@ class DumpFile(Protocol):
     def begin(self) -> int:
         """Create a temporary file, and return its descriptor."""
 
-    def publish(self) -> None:
+    def publish(self, *, is_automatic: bool) -> None:
         """Make the temporary file the dump, durably."""
 
     def end(self) -> None:
         """Close the temporary file, and delete it unless it was published."""
+
+    def withdraw(self) -> str:
+        """Set the dump aside until a save succeeds. Return where the last good dump is, if there is one."""
+
+
+class _Superseded(Exception):
+    """A command has arrived during an automatic save. It would have to wait for a process with a low priority."""
 
 
 @dataclass
@@ -85,7 +96,6 @@ class Saves:
 
     points: returns the value of `save`.
     is_copying: whether the child process of a SYNC runs. Two children might not fit into the memory.
-    code_obstacle: tells why user code allows no automatic snapshot, if that is so.
     wake: has the event loop take a turn.
     """
 
@@ -96,12 +106,11 @@ class Saves:
         *,
         points: Callable[[], str],
         is_copying: Callable[[], bool],
-        code_obstacle: Callable[[], str],
         wake: Callable[[], None],
     ) -> None:
         self.file = file
         self._member, self._replica = member, member.replica
-        self._points, self._is_copying, self._code_obstacle, self._wake = points, is_copying, code_obstacle, wake
+        self._points, self._is_copying, self._wake = points, is_copying, wake
         self._schedule = SavePoints(member.now_ms())
         self._running: Save | None = None
         self._next: Save | None = None
@@ -109,6 +118,7 @@ class Saves:
         self._requested, self._scope, self._busy = trio.Event(), trio.CancelScope(), trio.Lock()
         self._saved_changes = self._count = self._warning_due_ms = 0
         self._took_s = -1
+        self._has_dump = False
         self._warnings: list[str] = []
 
     # ---- for commands
@@ -155,6 +165,8 @@ class Saves:
                     save, self._next, self._requested = self._next, None, trio.Event()
                     if save or self._is_due():
                         await self._attempt(save or Save(is_automatic=True))
+                    elif self._has_dump and self._replica.groups.are_several:
+                        await self._withdraw()  # from here on, SAVE replies OK without a dump
 
     def cancel(self) -> None:
         """Give up the running save, and refuse all later ones."""
@@ -179,8 +191,12 @@ class Saves:
         self._running, save.began_ms = save, self._member.now_ms()
         try:
             await self._save(save)
+        except _Superseded:
+            self._running = None
+            return
         except (NotDone, OSError) as error:
-            save.error = str(error)
+            note = "" if save.is_automatic else await self._withdraw()
+            save.error = f"{error}. {note}" if note else str(error)
         else:
             save.error = ""
         now_ms, log = self._member.now_ms(), self._member.log
@@ -190,16 +206,27 @@ class Saves:
             self._schedule.pause(took_ms, now_ms)
         if not save.error:
             self._count += 1
+            self._has_dump = True
             self._schedule.on_saved(now_ms)
             log.info("dump_saved", file=self.file.path, took_ms=took_ms)
         elif not save.is_automatic or now_ms >= self._warning_due_ms:
             self._warning_due_ms = now_ms + WARNING_INTERVAL_MS
             log.warning("dump_not_saved", file=self.file.path, reason=save.error)
 
+    async def _withdraw(self) -> str:
+        """Set the dump aside, and return a sentence that says where it is."""
+        self._has_dump = False
+        self._schedule.on_set_aside(self._member.now_ms())
+        try:
+            path = await in_thread(self.file.withdraw)
+        except OSError as error:
+            return f"Do not copy {self.file.path}, which is old and could not be set aside: {error.strerror}"
+        return path and f"The last good dump is {path}"
+
     async def _save(self, save: Save) -> None:
         """Raises NotDone and OSError. A command takes its snapshot in any case, because some remedies need one."""
         if save.is_automatic:
-            if reason := self._code_obstacle():
+            if reason := self._replica.snapshots.code_obstacle():
                 raise NotDone(reason)
             _free_memory_bytes(CHILD_BYTES + HEADROOM_BYTES)
             await self._check_disk(files=2)
@@ -210,7 +237,7 @@ class Saves:
         if self.file.obstacle:
             raise NotDone(self.file.obstacle)
         await self._check_disk(files=1)
-        await self._write()
+        await self._write(save)
         self._saved_changes = changes
         await self._advance_lastsave(save)
 
@@ -221,17 +248,21 @@ class Saves:
         if lacking_bytes > 0:
             raise NotDone(f"the disk has no room for a dump. Free at least {lacking_bytes // MIB + 1} MiB")
 
-    async def _write(self) -> None:
+    async def _write(self, save: Save) -> None:
         server = await in_thread(self.file.target_server)
         output = await in_thread(self.file.begin)
         try:
             await self._until(lambda: not self._is_copying())
             limit_bytes = _free_memory_bytes(CHILD_BYTES) - HEADROOM_BYTES
-            self._export = RdbExport(self._member, output, server=server, memory_bytes_max=limit_bytes)
+            self._export = RdbExport(
+                self._member, output, server=server, memory_bytes_max=limit_bytes, has_low_priority=save.is_automatic
+            )
             with closing(self._export):
-                await self._until(lambda: not self.is_exporting)
+                await self._until(lambda: not self.is_exporting or (save.is_automatic and self._next is not None))
+                if self.is_exporting:
+                    raise _Superseded
                 warnings = self._export.finish()
-            await in_thread(self.file.publish)
+            await in_thread(partial(self.file.publish, is_automatic=save.is_automatic))
         finally:
             with trio.CancelScope(shield=True):
                 await in_thread(self.file.end)

@@ -40,11 +40,9 @@ from raftkv.server.embed import run_server
 from raftkv.server.file_modes import exposed_settings_file
 from raftkv.server.forced_stop import ForcedStop
 from raftkv.server.handle import EmbeddedServer
-from raftkv.server.last_snapshot import AtStop
 from raftkv.server.machine_loading import SHIPPED, make_machine
 from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.server.settings_reloading import reload
-from raftkv.server.supervisor import NORMAL
 from raftkv.settings import Settings
 from raftkv.storage.files import permission_advice
 
@@ -62,16 +60,14 @@ def run(
     load: Callable[[], Settings] | None = None,
     file: str = "",
     beside: Task | None = None,
-    at_stop: AtStop | None = None,
     hooks: ProgramHooks = NO_HOOKS,
 ) -> int:
     """Serve one member until it is told to stop. Returns the exit code of the process. SIGHUP calls `load` to read the
-    settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member.
-    `at_stop`: runs when a signal has stopped it."""
+    settings again. `file`: the path of the settings file, if there is one. `beside`: runs as long as the member."""
     log = open_log(settings.log, settings.node.id)
     for reason in exposed_settings_file(file):
         log.warning("file_exposed", reason=reason)
-    serve = partial(_serve, settings, load or (lambda: settings), log, beside, at_stop, hooks)
+    serve = partial(_serve, settings, load or (lambda: settings), log, beside, hooks)
     return trio.run(_main, serve, log, hooks, strict_exception_groups=True)
 
 
@@ -100,7 +96,6 @@ async def _serve(
     load: Callable[[], Settings],
     log: Any,
     beside: Task | None,
-    at_stop: AtStop | None,
     hooks: ProgramHooks,
 ) -> None:
     _tune_process()
@@ -130,7 +125,7 @@ async def _serve(
             async for number in signals:
                 if number != signal.SIGHUP:
                     log.info("stopping", signal=signal.Signals(number).name)
-                    await server._stop(NORMAL, at_stop)
+                    await server.stop()
                     return
                 used = await reload(used, load, server._supervisor.change_settings, log)
 

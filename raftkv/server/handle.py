@@ -33,7 +33,6 @@ from raftkv.machine.declared.typed_calls import Declared, DeclaredSteps, P, R, T
 from raftkv.net.listeners import Listeners
 from raftkv.raft.state import Role
 from raftkv.server.incarnation import Incarnation
-from raftkv.server.last_snapshot import AtStop
 from raftkv.server.supervisor import NORMAL, Supervisor
 from raftkv.settings import split_address
 from raftkv.wire.arguments import Argument, encode_arguments
@@ -267,14 +266,14 @@ class EmbeddedServer:
             await self._stop(reason)
 
     @bridged
-    async def _stop(self, reason: str, at_stop: AtStop | None = None) -> None:
+    async def _stop(self, reason: str) -> None:
         if not self._stopping:
             self._stopping = True
             self._supervisor.on_stopping(reason)
             self._ports.close_clients()
             try:
                 if self._supervisor.member is not None:
-                    await self._supervisor.member.stop(at_stop)
+                    await self._supervisor.member.stop()
             finally:
                 self._scope.cancel()
         await self._stopped.wait()

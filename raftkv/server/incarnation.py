@@ -80,7 +80,7 @@ from raftkv.runtime.watchdog import Watchdog
 from raftkv.server.clean_stop import drain
 from raftkv.server.first_clients import prepare_for_clients
 from raftkv.server.given_password import will_need_password
-from raftkv.server.last_snapshot import AtStop, LastSnapshot
+from raftkv.server.last_snapshot import LastSnapshot
 from raftkv.server.long_scripts import LongScripts
 from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.settings import Settings
@@ -333,7 +333,6 @@ class Incarnation:
             file,
             points=lambda: frontend.unused_settings["save"],
             is_copying=frontend.copies.is_copying,
-            code_obstacle=self._code_obstacle,
             wake=self.calls.wake,
         )
         frontend.copies.use_saves(saves)
@@ -427,7 +426,7 @@ class Incarnation:
                 nursery.start_soon(
                     self.frontend.scrub.run, plan.settings.storage, plan.settings.node.data_dir, self._store
                 )
-                nursery.start_soon(LogRepair(self.frontend, self._store, self._code_obstacle, self.calls.wake).run)
+                nursery.start_soon(LogRepair(self.frontend, self._store, self.calls.wake).run)
             if self._backups is not None:
                 nursery.start_soon(self._backups.run)
             if self._saves is not None:
@@ -468,9 +467,6 @@ class Incarnation:
                 await trio.lowlevel.checkpoint()
                 self.replica.applier.apply_committed()
                 self._replay_log.on_tick(clock.now_ms())
-
-    def _code_obstacle(self) -> str:
-        return "" if self._early_snapshots is None else self._early_snapshots.obstacle
 
     async def _link(self, peers: Peers, listeners: list[trio.SocketListener]) -> None:
         with self._linking:
@@ -523,7 +519,7 @@ class Incarnation:
         with blamed_on_settings(settings):
             await check_same_cluster(settings, addresses_in(settings.cluster.join), plan.identity.cluster_id, plan.log)
 
-    async def stop(self, at_stop: AtStop | None = None) -> None:
+    async def stop(self) -> None:
         """Do what a clean stop needs before the incarnation is cancelled."""
         with self._stopping:
             if self._saves is not None:
@@ -531,9 +527,9 @@ class Incarnation:
             await self._drain()
             if self._saves is not None:
                 await self._saves.wait_ended()
-            if at_stop is not None and not self._plan.waits:
+            if (at_stop := self._plan.hooks.at_stop) is not None and not self._plan.waits:
                 self._close_clients()
-                await at_stop(LastSnapshot(self.frontend, self.calls.wake, self._code_obstacle))
+                await at_stop(LastSnapshot(self.frontend, self.calls.wake))
             if self._early_snapshots is not None:
                 await self._early_snapshots.take_last(self._close_clients, self._close_links)
 

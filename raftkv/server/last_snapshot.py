@@ -20,17 +20,21 @@ class LastSnapshot:
     """Takes a snapshot of a member that has stopped serving clients.
 
     wake: has the event loop take a turn.
-    obstacle: tells why user code allows no snapshot, if that is so.
     """
 
-    def __init__(self, frontend: Frontend, wake: Callable[[], None], obstacle: Callable[[], str]) -> None:
+    def __init__(self, frontend: Frontend, wake: Callable[[], None]) -> None:
         self._frontend, self._replica = frontend, frontend.replica
-        self._wake, self._obstacle = wake, obstacle
+        self._wake = wake
 
     @property
     def is_only_member(self) -> bool:
         """Otherwise the others may go on writing."""
         return self._frontend.is_only_member
+
+    @property
+    def has_save_points(self) -> bool:
+        """Whether Redis would overwrite its dump at this stop. CONFIG SET may have changed that."""
+        return bool(self._frontend.unused_settings["save"])
 
     async def take(self) -> str:
         """Return the path of a snapshot with every acknowledged write. Raises NotDone."""
@@ -40,7 +44,7 @@ class LastSnapshot:
         await self._until(lambda: replica.applied == node.log.last_index)
         if not self.is_only_member:  # the replay may have added shards
             raise NotDone("the cluster has other members")
-        if reason := self._obstacle() or await take_now(replica, replica.applied, self._wake):
+        if reason := replica.snapshots.code_obstacle() or await take_now(replica, replica.applied, self._wake):
             raise NotDone(f"there is no snapshot, because {reason}")
         return snapshot_paths(Files(), self._frontend.settings.node.data_dir)[0]
 

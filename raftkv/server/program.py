@@ -6,6 +6,7 @@ from raftkv.datadir.redis_files.cleanup import clear_recorded_files
 from raftkv.runtime.member import Member
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.saves import DumpFile
+from raftkv.server.last_snapshot import AtStop
 from raftkv.storage.files import Files
 from raftkv.storage.log_scan import LogReplay
 
@@ -15,6 +16,7 @@ class ProgramHooks:
     none: it has opened no data, so Redis's files may be the only copy."""
 
     dump_file: DumpFile | None = None
+    at_stop: AtStop | None = None
 
     def check_log(self, identity: MemberIdentity, log: LogReplay) -> None:
         """Called in a thread, before any file is changed. Raise Fatal to refuse the data."""

@@ -12,6 +12,7 @@ from raftkv.storage.files import Files
 
 DIRECTORY, AOF = FoundFile("appendonlydir", "d", True), FoundFile("appendonly.aof", "a", True)
 DUMP, EXPORT = FoundFile("dump.rdb", "r"), FoundFile("dump.rdb", "e", is_export=True)
+STOP = AOF._replace(is_export=True)
 
 
 @pytest.mark.parametrize(
@@ -22,6 +23,11 @@ DUMP, EXPORT = FoundFile("dump.rdb", "r"), FoundFile("dump.rdb", "e", is_export=
         ([EXPORT], None, {"appendonly": True}, "IMPORT"),
         ([DIRECTORY, AOF, DUMP], None, {}, "SET_ASIDE SET_ASIDE IMPORT"),
         ([DIRECTORY, AOF, DUMP], None, {"appendonly": True}, "IMPORT SET_ASIDE SET_ASIDE"),
+        ([STOP, DUMP], None, {"appendonly": True}, "REFUSE_TWO_SOURCES REFUSE_TWO_SOURCES"),
+        ([STOP, DUMP], None, {}, "SET_ASIDE IMPORT"),
+        ([STOP._replace(is_empty=True), DUMP], None, {"appendonly": True}, "IMPORT SET_ASIDE"),
+        ([STOP, EXPORT._replace(is_empty=True)], None, {"appendonly": True}, "IMPORT SET_ASIDE"),
+        ([STOP, EXPORT._replace(checksum="a")], None, {"appendonly": True}, "IMPORT SET_ASIDE"),
         ([AOF], None, {}, "REFUSE_APPEND_ONLY"),
         ([DUMP], None, {"founds_alone": False}, "REFUSE_NOT_ALONE"),
         ([EXPORT], None, {"founds_alone": False}, "REFUSE_NOT_ALONE"),

@@ -30,8 +30,18 @@ def test_the_first_dump_needs_points_but_no_change():
     assert not schedule.is_due("", 0, 61_000)
 
 
-@pytest.mark.parametrize(("took_ms", "pause_ms"), [(0, 5000), (8000, 400_000)])
+@pytest.mark.parametrize(("took_ms", "pause_ms"), [(0, 5000), (8000, 400_000), (600_000, 3_600_000)])
 def test_a_pause_follows_each_automatic_save(took_ms, pause_ms):
     schedule = SavePoints(0)
     schedule.pause(took_ms, 10_000)
     assert [schedule.is_due("1 1", 1, 10_000 + pause_ms + ms) for ms in (-1, 0)] == [False, True]
+
+
+def test_a_dump_is_due_a_minute_after_it_was_set_aside():
+    schedule = SavePoints(0)
+    schedule.on_saved(100_000)
+    schedule.pause(30_000, 100_000)
+    schedule.on_set_aside(200_000)
+    schedule.on_set_aside(230_000)
+    assert [schedule.is_due(DEFAULT, 0, now_ms) for now_ms in (259_999, 260_000)] == [False, True]
+    assert not schedule.is_due("", 0, 260_000)

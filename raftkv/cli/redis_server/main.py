@@ -73,6 +73,4 @@ def _serve(arguments: list[str]) -> int:
     settings = configuration.settings
     check_other_images(configuration, env, open_log(settings.log, settings.node.id))
     with taking_over(Persistence.of(configuration.value_of), settings) as hooks:
-        return app.run(
-            settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, hooks.at_stop, hooks
-        )
+        return app.run(settings, lambda: translate(reader.read(), env).settings, file, announce_readiness, hooks)

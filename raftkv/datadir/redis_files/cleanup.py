@@ -72,11 +72,16 @@ def set_aside(files: Files, path: str, suffix: str = "") -> str:
     """Move a file or directory into the directory set-aside beside it, durably, and add `suffix` to its name. Return
     its new path. Raises OSError."""
     kept = set_aside_path(files, path + suffix)
-    files.make_directory(os.path.dirname(kept))
-    files.rename(path, kept)
-    files.fsync_directory(os.path.dirname(kept))
-    files.fsync_directory(os.path.dirname(path))
+    move(files, path, kept)
     return kept
+
+
+def move(files: Files, path: str, target: str) -> None:
+    """Rename a file or directory durably, and create the target's directory if needed. Raises OSError."""
+    files.make_directory(os.path.dirname(target))
+    files.rename(path, target)
+    files.fsync_directory(os.path.dirname(target))
+    files.fsync_directory(os.path.dirname(path))
 
 
 def set_aside_path(files: Files, path: str) -> str:

@@ -9,14 +9,14 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import msgspec
 
 from raftkv.datadir.redis_files.guard import guards_in
 from raftkv.datadir.redis_files.rules import FileRecord
-from raftkv.storage.files import Files
+from raftkv.storage.files import NO_SPACE, Files
 
 RECORD: Final = "REDIS_FILES"
 _READ_BYTES: Final = 1 << 20
@@ -39,6 +39,18 @@ def store_record(files: Files, data_dir: str, record: FileRecord) -> None:
     relative = _with_paths(record, lambda path: os.path.relpath(path, os.path.realpath(data_dir)))
     text = json.dumps(msgspec.structs.asdict(relative))  # msgspec cannot encode a path that is not UTF-8
     files.replace_whole(data_dir, RECORD, f"{text}\n".encode())
+
+
+def record_stop(files: Files, data_dir: str, imported: Mapping[str, str]) -> None:
+    """Record a stop that has written no file so far. On a full disk, an empty record says the same. Raises OSError."""
+    files.make_directory(data_dir)  # somebody may have deleted it
+    try:
+        store_record(files, data_dir, FileRecord(imported, {}))
+    except OSError as error:
+        if error.errno not in NO_SPACE:
+            raise
+        files.close(files.create(f"{data_dir}/{RECORD}"))
+        files.fsync_directory(data_dir)
 
 
 def _with_paths(record: FileRecord, convert: Callable[[str], str]) -> FileRecord:

@@ -15,12 +15,13 @@ import msgspec
 
 
 class FoundFile(NamedTuple):
-    """A file of Redis, or its directory of append-only files. is_export: raftkv has written it."""
+    """A file of Redis, or its directory of append-only files. is_export: raftkv has written it, or it is empty."""
 
     path: str
     checksum: str
     is_append_only: bool = False
     is_export: bool = False
+    is_empty: bool = False
 
 
 class FileRecord(msgspec.Struct, frozen=True):
@@ -49,6 +50,9 @@ class FileAction(Enum):
     REFUSE_APPEND_ONLY = auto()
     """Redis would ignore the file, so it may be stale."""
 
+    REFUSE_TWO_SOURCES = auto()
+    """A stop leaves one file, so one of these two was put there to be restored. Redis would ignore the dump."""
+
 
 def decide(
     found: Sequence[FoundFile],
@@ -73,6 +77,8 @@ def decide(
         if not loadable:
             return dict.fromkeys(found, FileAction.REFUSE_APPEND_ONLY)
         source = max(loadable, key=lambda file: file.is_append_only)
+        if any(_hides(source, file) for file in found):
+            return dict.fromkeys(found, FileAction.REFUSE_TWO_SOURCES)
         # The source goes last. If Redis starts after a crash in between, it does not find only the stale files.
         return {file: FileAction.SET_ASIDE for file in found if file != source} | {source: FileAction.IMPORT}
     actions = {}
@@ -85,3 +91,9 @@ def decide(
         else:
             actions[file] = FileAction.REFUSE_CONFLICT
     return actions
+
+
+def _hides(source: FoundFile, other: FoundFile) -> bool:
+    """Whether the import of a stop's append-only file would ignore a dump with other data."""
+    is_from_stop = source.is_append_only and source.is_export and not source.is_empty
+    return is_from_stop and not other.is_empty and other.checksum != source.checksum

@@ -22,12 +22,12 @@ from raftkv.archive.descriptions import shown_args
 from raftkv.cli.redis_server.data.capacity import ImportCapacity
 from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, Persistence
 from raftkv.cli.redis_server.data.private_member import PrivateMember
-from raftkv.cli.redis_server.data.refusals import incomplete_import
+from raftkv.cli.redis_server.data.refusals import incomplete_import, remains_of_member
 from raftkv.client.connection import background_tasks
 from raftkv.datadir.backup import restore_state
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.redis_files.cleanup import set_aside
-from raftkv.datadir.redis_files.record import checksum_of, store_record
+from raftkv.datadir.redis_files.record import RECORD, checksum_of, store_record
 from raftkv.datadir.redis_files.rules import FileRecord, FoundFile
 from raftkv.errors import CommandError, MemberFailed, NotDone, YourFault
 from raftkv.health.report import read_info
@@ -36,11 +36,13 @@ from raftkv.migration.applying import count_keys
 from raftkv.migration.carrier import Carrier
 from raftkv.migration.importing import import_append_only, import_rdb_files
 from raftkv.migration.loading import INDEXES, Report
+from raftkv.portable.disks import is_mount_point
 from raftkv.runtime import clock
 from raftkv.settings import Settings
 from raftkv.storage.directory import LOCK, TEMPORARY, DirectoryLock
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
+from raftkv.storage.snapshots import snapshot_paths
 
 WATCH_INTERVAL_S: Final = 0.25
 PROGRESS_INTERVAL_MS: Final = 2000
@@ -83,7 +85,10 @@ class FirstImport:
     def _check_data_dir(self) -> None:
         """The import replaces the directory. It may have what a first start has left that was killed early."""
         names = self._files.list(self._data_dir)
-        if os.path.ismount(self._data_dir) or not all(name.endswith((LOCK, TEMPORARY, ".wal")) for name in names):
+        is_mounted = is_mount_point(self._data_dir)
+        if not is_mounted and (RECORD in names or snapshot_paths(self._files, self._data_dir)):
+            raise remains_of_member(self._source.path, self._data_dir)
+        if is_mounted or not all(name.endswith((LOCK, TEMPORARY, ".wal")) for name in names):
             raise YourFault(
                 f"{self._source.path} cannot be imported into {self._data_dir}, which is a mount point or has other"
                 f" files. Nothing was changed. What to do: start in {self._persistence.dir} without --dir, and with"

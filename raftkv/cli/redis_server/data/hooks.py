@@ -30,8 +30,6 @@ _NOT_LOADED: Final = (
 
 
 class RedisFileHooks(ProgramHooks):
-    """at_stop: the work of a clean stop."""
-
     def __init__(self, persistence: Persistence, settings: Settings, log: Any) -> None:
         self._persistence, self._settings, self._log = persistence, settings, log
         self._data_dir = settings.node.data_dir
@@ -47,6 +45,8 @@ class RedisFileHooks(ProgramHooks):
         dumps = self._dumps
         dumps.mounted = clear_recorded_files(Files(), self._data_dir, self._log, lambda: self.on_tick(member))
         self.on_tick(member)
+        if dumps.obstacle and dumps.path not in dumps.mounted:
+            self._log.warning("redis_file_ignored", file=dumps.path, reason="it is a mount point, and was not imported")
         for path in dumps.movable_paths():
             try:
                 if not dumps.is_saved(path) and is_backup(path):

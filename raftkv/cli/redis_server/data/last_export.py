@@ -1,8 +1,9 @@
 """Gives the data back at a clean stop, as the file that Redis would load.
 
-1. Free Redis's names. This run's dump is deleted if the export replaces it, because the disk may not hold both.
+1. Set the files under Redis's names aside.
 2. Record the stop. A dump that appears from then on was put there to be restored, even if the stop gets killed.
 3. Export, and remove the guard.
+4. Delete this run's dump if Redis would have overwritten it, which it does only with `save` points.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from typing import Any
 from raftkv.cli.redis_server.data.dumps import MOUNTED, PUT_THERE, Dumps
 from raftkv.cli.redis_server.data.guarding import GuardFile
 from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persistence
-from raftkv.datadir.redis_files.record import checksum_of, store_record
+from raftkv.datadir.redis_files.record import checksum_of, record_stop, store_record
 from raftkv.datadir.redis_files.rules import FileRecord
-from raftkv.errors import RaftkvError
+from raftkv.errors import NotDone, RaftkvError
 from raftkv.runtime import clock
 from raftkv.runtime.threads import in_thread
 from raftkv.server.last_snapshot import LastSnapshot
-from raftkv.storage.files import Files
+from raftkv.storage.files import NO_SPACE, Files
 
 
 class LastExport:
@@ -31,16 +32,14 @@ class LastExport:
         """A failure is only logged, because the member's own data is intact."""
         path, log, began_ms = self._persistence.export_path, self._log, clock.now_ms()
         try:
-            if reason := self._obstacle(snapshot):
-                await self._record_stop()
-                log.info("redis_file_skipped", reason=reason)
-                return
-            await in_thread(self._delete_own_dump)
+            dump = await in_thread(self._dumps.set_saved_aside)
             await self._record_stop()
-            log.info("redis_file_writing", file=path)
-            keys = await in_thread(self._write, await snapshot.take(), path)
-            self._guard.remove()
-            log.info("redis_file_written", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
+            if reason := self._obstacle(snapshot):
+                log.info("redis_file_skipped", reason=reason)
+            else:
+                log.info("redis_file_writing", file=path)
+                keys = await self._export(snapshot, replaced=dump if snapshot.has_save_points else "")
+                log.info("redis_file_written", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
         except Exception as error:
             log.exception(
                 "redis_file_failed",
@@ -50,26 +49,39 @@ class LastExport:
                 " again",
                 exc_info=None if isinstance(error, OSError | RaftkvError) else error,
             )
+        with suppress(OSError):
+            await in_thread(self._dumps.make_room)
 
     def _obstacle(self, snapshot: LastSnapshot) -> str:
         if self._persistence.export_path is None:
             return 'save is "", and appendonly is no'
         if not snapshot.is_only_member:
             return "the cluster has other members"
-        return MOUNTED if self._persistence.export_path in self._dumps.mounted else ""
+        return MOUNTED if self._dumps.is_mounted(self._persistence.export_path) else ""
 
-    def _delete_own_dump(self) -> None:
-        if self._dumps.is_saved(self._dumps.path):
-            self._files.unlink(self._dumps.path)
-            self._files.fsync_directory(self._persistence.dir)
+    async def _export(self, snapshot: LastSnapshot, replaced: str) -> int:
+        """Return the number of keys. `replaced`: the path of the dump that the export replaces, if there is one."""
+        dumps, path = self._dumps, self._persistence.export_path
+        try:
+            keys = await in_thread(self._write, await snapshot.take(), path)
+        except (NotDone, OSError) as error:
+            if not (replaced and dumps.is_automatic and self._lacks_room(error, replaced)):
+                raise
+            await in_thread(dumps.delete_saved, replaced, "the disk cannot hold this automatic save and the export")
+            keys = await in_thread(self._write, await snapshot.take(), path)
+        self._guard.remove()
+        with suppress(OSError):
+            await in_thread(dumps.delete_saved, replaced, "the export has replaced it")
+        return keys
+
+    def _lacks_room(self, error: NotDone | OSError, dump: str) -> bool:
+        """Whether the disk has caused this failure. That of a snapshot has no error number."""
+        return error.errno in NO_SPACE if isinstance(error, OSError) else not self._dumps.has_room_for_copy(dump)
 
     async def _record_stop(self) -> None:
         await in_thread(self._free_names)
         self._guard.update()  # it may have been set aside with other files of its directory
-        await in_thread(self._record, {})
-
-    def _record(self, written: dict[str, str]) -> None:
-        store_record(self._files, self._data_dir, FileRecord(self._dumps.mounted, written))
+        await in_thread(record_stop, self._files, self._data_dir, self._dumps.mounted)
 
     def _free_names(self) -> None:
         for path in self._dumps.movable_paths():
@@ -91,7 +103,7 @@ class LastExport:
                 )
                 output.flush()
                 files.fdatasync(output.fileno())
-            self._record({path: checksum_of(files, unfinished)})
+            store_record(files, self._data_dir, FileRecord(self._dumps.mounted, {path: checksum_of(files, unfinished)}))
             self._free_names()  # a file may have come during the export
             files.rename(unfinished, path)
         except BaseException:

@@ -23,6 +23,7 @@ from raftkv.runtime import clock
 from raftkv.server import app
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.last_snapshot import LastSnapshot
+from raftkv.server.program import ProgramHooks
 from raftkv.settings import RedisConf, Settings
 
 _CLIENT_VARIABLES: Final = ("RAFTKV_CLIENT_USER", "RAFTKV_TLS_CLIENTS")
@@ -122,7 +123,9 @@ def _serve(settings: Settings, writer: Connection) -> None:
             writer.send(error)
 
     threading.Thread(target=_exit_with_parent, daemon=True).start()
-    sys.exit(app.run(settings, beside=send_address, at_stop=send_snapshot))
+    hooks = ProgramHooks()
+    hooks.at_stop = send_snapshot
+    sys.exit(app.run(settings, beside=send_address, hooks=hooks))
 
 
 def _exit_with_parent() -> None:

@@ -11,6 +11,7 @@ from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persiste
 from raftkv.datadir.redis_files.cleanup import SET_ASIDE_DIRECTORY, set_aside_path
 from raftkv.datadir.redis_files.rules import FileAction, FoundFile
 from raftkv.errors import YourFault
+from raftkv.portable.disks import is_mount_point
 from raftkv.runtime.joining import peer_address
 from raftkv.settings import AUTO_ID, FIRST_GROUP, Settings
 from raftkv.storage.files import Files
@@ -51,6 +52,16 @@ def check_actions(
             "To import it, start without cluster-join, cluster-members and cluster-wait, and let the others join.\n"
             f"To start without it, run this, and start again:\n{_move_command(paths)}"
         )
+    if FileAction.REFUSE_TWO_SOURCES in actions.values():
+        remedies = [
+            f"To restore {path}, with the data of {date_of(path)}, run this, and start again:\n"
+            + _move_command(each for each in paths if each != path)
+            for path in reversed(paths)
+        ]
+        raise YourFault(
+            f"There is data in {' and '.join(paths)}, but a stop of raftkv leaves only one file. Nothing was changed.\n"
+            + "\n".join(remedies)
+        )
     if unknown := [file for file, action in actions.items() if action is FileAction.REFUSE_CONFLICT]:
         theirs = [file.path for file in unknown]
         ours = [path for path in (*_with_guard(paths, persistence), data_dir) if path not in theirs]
@@ -76,11 +87,21 @@ def incomplete_import(source: str, missing: Iterable[str], persistence: Persiste
     )
 
 
-def missing_member(persistence: Persistence, data_dir: str) -> YourFault:
+def remains_of_member(source: str, data_dir: str) -> YourFault:
     return YourFault(
-        f"raftkv has run in {persistence.dir}, but its data in {data_dir} is gone, and there is no dump."
+        f"{data_dir} has only a part of a member's files: the others were deleted. Nothing was changed.\n"
+        f"To import {source}, with the data of {date_of(source)}, run this, and start again:\n"
+        f"{_move_command([data_dir])}"
+    )
+
+
+def missing_member(persistence: Persistence, data_dir: str) -> YourFault:
+    dump = persistence.dbfilename
+    return YourFault(
+        f"raftkv has run in {persistence.dir}, but its data in {data_dir} is gone, and there is no {dump}."
         f" {persistence.appenddirname} has no data, so a copy of it is no backup. Nothing was changed.\n"
-        f"To restore the data, put back that directory or {persistence.dbfilename}, and start again.\n"
+        f"To restore the data, put back that directory or {dump}, and start again. Earlier dumps may be in"
+        f" {persistence.path(SET_ASIDE_DIRECTORY)}.\n"
         f"To start empty, run this, and start again:\n{_move_command(_with_guard([], persistence))}"
     )
 
@@ -126,6 +147,12 @@ def _with_guard(paths: list[str], persistence: Persistence) -> list[str]:
 
 def _move_command(paths: Iterable[str]) -> str:
     targets = {path: set_aside_path(Files(), path) for path in paths}
-    commands = [["mkdir", "-p", *sorted({os.path.dirname(target) for target in targets.values()})]]
-    commands += [["mv", path, target] for path, target in targets.items()]
-    return "    " + " && ".join(map(shlex.join, commands))
+    commands = [shlex.join(["mkdir", "-p", *sorted({os.path.dirname(target) for target in targets.values()})])]
+    advice = ""
+    for path, target in targets.items():
+        command = shlex.join(["mv", path, target])
+        if is_mount_point(path):  # an empty file may remain in its place
+            advice += f"(First unmount {path}, or remove that mount from the container.)\n"
+            command = f"(test ! -e {shlex.quote(path)} || {command})"
+        commands.append(command)
+    return f"{advice}    {' && '.join(commands)}"

@@ -62,10 +62,7 @@ def _prepare_start(persistence: Persistence, settings: Settings, log: Any) -> No
     files, data_dir = Files(), os.path.realpath(settings.node.data_dir)
     check_names(persistence, data_dir)
     _remove_unfinished(files, persistence, data_dir)
-    found = [
-        FoundFile(path, checksum_of(files, path), path != persistence.path(persistence.dbfilename), is_backup(path))
-        for path in persistence.present_paths(files)
-    ]
+    found = [_examine(files, path, persistence) for path in persistence.present_paths(files)]
     record = load_record(files, data_dir) if _has_member(files, data_dir) else None
     founds_alone, has_guard = would_found_alone(settings), bool(persistence.guard_paths(files))
     actions = decide(found, record, appendonly=persistence.appendonly, founds_alone=founds_alone, has_guard=has_guard)
@@ -79,6 +76,16 @@ def _prepare_start(persistence: Persistence, settings: Settings, log: Any) -> No
             from raftkv.cli.redis_server.data.first_import import FirstImport
 
             FirstImport(file, persistence, settings, log).run(actions, data_dir + IMPORTING)
+
+
+def _examine(files: Files, path: str, persistence: Persistence) -> FoundFile:
+    return FoundFile(
+        path,
+        checksum_of(files, path),
+        is_append_only=path != persistence.path(persistence.dbfilename),
+        is_export=is_backup(path),
+        is_empty=not os.path.getsize(path),
+    )
 
 
 def _warn_of_missing_member(actions: Mapping[FoundFile, FileAction], log: Any, *, founds_alone: bool) -> None:

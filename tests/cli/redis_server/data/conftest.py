@@ -15,6 +15,12 @@ def volume(tmp_path):
 
 
 @pytest.fixture
+def lacks(tmp_path):
+    """The file for the fault of this name (`faulty.py`)."""
+    return tmp_path / "lacks"
+
+
+@pytest.fixture
 def make_members(tmp_path):
     """Returns a function that gives the volume of each of so many founders, with its flags."""
 

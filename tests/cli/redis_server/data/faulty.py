@@ -6,7 +6,10 @@ only: a regular expression. Only the operations count whose name and arguments i
 after: the path of a file. Only the operations count that happen while it exists.
 mounted: the path of a file that behaves like a mount point.
 holds_saves: the path of a file. While it exists, a save waits before its rename.
+holds_children: the path of a file. The child of a save only adds its process ID there, and waits.
 memory_bytes, free_bytes: what the machine seems to have.
+lacks: the path of a file. While it exists, the machine lacks what the file says: "memory" for a save, "disk" for a
+    save, or "export", which is the space for the export of a stop.
 pauses: once the private member runs, log its address, and wait for SIGUSR1.
 """
 
@@ -16,6 +19,7 @@ import multiprocessing
 import os
 import re
 import signal
+from pathlib import Path
 from unittest import mock
 
 from tests.support.waiting import wait_until
@@ -26,7 +30,18 @@ OTHERS = ("unlink", "rmdir", "fsync", "ftruncate")
 
 
 def install(
-    kind="", at=0, only="", *, after="", mounted="", holds_saves="", memory_bytes=0, free_bytes=0, pauses=False
+    kind="",
+    at=0,
+    only="",
+    *,
+    after="",
+    mounted="",
+    holds_saves="",
+    holds_children="",
+    memory_bytes=0,
+    free_bytes=0,
+    lacks="",
+    pauses=False,
 ):
     server, count = os.getpid(), multiprocessing.RawValue("i")
 
@@ -53,12 +68,35 @@ def install(
         mock.patch(f"raftkv.{module}.available_bytes", return_value=memory_bytes).start()
     if free_bytes:
         mock.patch("raftkv.storage.files.Files.free_and_total_bytes", return_value=(free_bytes, 1 << 30)).start()
+    if lacks:
+        cause_shortages(Path(lacks))
     if pauses:
         pause_import()
     if mounted:
         refuse_renames(mounted)
+    if holds_children:
+        command = ["sh", "-c", 'echo $$ >> "$0"; exec sleep 600', holds_children]
+        mock.patch("raftkv.runtime.rdb_export.module_command", return_value=command).start()
     if holds_saves:
         hold_saves(holds_saves)
+
+
+def cause_shortages(path):
+    from raftkv.cli.redis_server.data.dumps import Dumps
+    from raftkv.migration import exporting
+    from raftkv.runtime import saves
+    from raftkv.storage.disk_space import DiskSpace
+
+    def replace(owner, name, shortage, fake):
+        def call(*arguments, **options):
+            return fake() if path.exists() and path.read_text() == shortage else real(*arguments, **options)
+
+        real = getattr(owner, name)
+        setattr(owner, name, call)
+
+    replace(saves, "available_bytes", "memory", lambda: 0)
+    replace(Dumps, "_space", "disk", lambda: DiskSpace(free=0, reserve=1 << 20, total=1 << 30))
+    replace(exporting, "export", "export", mock.Mock(side_effect=OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))))
 
 
 def refuse_renames(path):
@@ -68,15 +106,16 @@ def refuse_renames(path):
         rename(source, target)
 
     rename, os.rename = os.rename, busy_rename
+    os.path.ismount = lambda each: each == path
 
 
 def hold_saves(path):
     from raftkv.cli.redis_server.data.dumps import Dumps
 
-    def held_publish(self):
+    def held_publish(self, **options):
         print(json.dumps({"event": "held"}), flush=True)
         wait_until("the save may go on", lambda: not os.path.exists(path))
-        publish(self)
+        publish(self, **options)
 
     publish, Dumps.publish = Dumps.publish, held_publish
 

@@ -1,14 +1,17 @@
 """Random histories of one volume: runs of Redis, raftkv-server and `raftkv serve`, with saves, kills, copied dumps,
-unpacked archives and changes of `appendonly`. The test knows nothing of the record. It only remembers who has written
-which file, and checks these rules:
+unpacked archives, failed saves and exports, and changes of `appendonly` and `save`. The test knows nothing of the
+record. It only remembers who has written which file, and checks these rules:
 
-1. The dump is the last save of this run.
+1. The dump is the last save of this run. After a failed save there is none, and the old one stays until one succeeds.
 2. After raftkv-server has served, Redis has all data or refuses to start.
 3. No file of Redis is lost. One of raftkv is lost only to a save, a stop, a start after its stop, or three newer ones.
 4. A start succeeds unless Redis or a user has put files there.
+5. A stop deletes this run's dump only after an export, and only with `save` points.
+6. A dump that is put beside the file of a stop is not ignored.
 """
 
 import re
+import shutil
 from contextlib import suppress
 from random import Random
 from typing import NamedTuple
@@ -17,6 +20,7 @@ import pytest
 
 from raftkv.migration.rdb_file import EXPORT_MARK
 from tests.cli.redis_server.data.volume import MANIFEST, NAMES, dump_of
+from tests.integration.cluster import ReplyError
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -39,6 +43,13 @@ class History:
         self.armed = volume.path.with_name("armed")
         """While this file exists, one of the next file operations kills the server."""
 
+        self.lacks = volume.path.with_name("lacks")
+        self.saved = None
+        """The content of this run's dump, while it has its name."""
+
+        self.last_good = None
+        """The content of the dump that a failed save has set aside, until a save succeeds."""
+
         self.last_stop = {}
         """The file of the member's last stop."""
 
@@ -51,14 +62,20 @@ class History:
     def step(self):
         servers = [self.run_redis, self.run_server] * 2 + [self.run_server, self.kill_server, self.run_serve]
         restores = [self.unpack_archive] * 3 if self.archives and not self.is_disturbed else []
+        if self.last_stop and not self.is_disturbed:
+            restores += [self.restore_dump] * 4
         action = self.random.choice([*servers, *restores, self.copy_dump, self.change_appendonly])
         print(action.__name__, f"appendonly={self.appendonly}", self.volume.names())
         before = self.volume.redis_files("set-aside").items() - self.last_stop.items()
         action()
         if action not in (self.run_redis, self.copy_dump, self.unpack_archive):
             self.check_kept(content for _, content in before)
+        assert self.last_good is None or self.has(self.last_good), "the last good dump is lost"
         if dump := self.volume.redis_files().get("dump.rdb"):
             self.dumps.append(dump)
+
+    def has(self, content):
+        return content in self.volume.redis_files("set-aside").values()
 
     def check_kept(self, contents):
         left = list(self.volume.redis_files("set-aside").values())
@@ -116,7 +133,7 @@ class History:
             self.keys, self.is_disturbed = expected, False
 
     def start_server(self):
-        fault = {"kind": "kill", "at": self.random.randint(1, 20), "after": str(self.armed)}
+        fault = {"kind": "kill", "at": self.random.randint(1, 20), "after": str(self.armed), "lacks": str(self.lacks)}
         return self.volume.server("--appendonly", self.appendonly, **fault)
 
     def run_server(self):
@@ -144,19 +161,32 @@ class History:
             run = self.start_server()
         self.use_server(run.ready(), archive.keys)
 
+    def restore_dump(self):
+        """The user puts a dump beside or over the file of a stop, and follows the remedy that keeps the dump."""
+        self.copy_dump()
+        expected = self.volume.keys_of_redis()
+        if self.random.random() < 0.7:
+            shutil.rmtree(self.volume / "member")
+        run = self.start_server()
+        if not run.serves():
+            run.follow_remedy(int("To keep the other data" in run.refusal()))
+            run = self.start_server()
+        self.use_server(run.ready(), expected)
+
     def use_server(self, run, expected):
         assert not self.volume.redis_files(), "a file is stale"
         self.is_disturbed = False
         self.use_member(run, expected)
-        copied = []
-        for action in self.random.choices(["save", "save", "fetch", "copy"], k=self.random.randrange(3)):
-            if action == "save":
-                self.save(run)
+        copied, self.saved = [], None
+        for action in self.random.choices(["save", "fail", "fetch", "copy"], [4, 2, 1, 1], k=self.random.randrange(4)):
+            print(f"  {action}")
+            if action in ("save", "fail"):
+                self.save(run) if action == "save" else self.fail_to_save(run)
                 self.check_kept(copied)
                 copied = []
             else:
                 run.fetch(self.volume / "dump.rdb") if action == "fetch" else self.copy_dump()
-                copied = [(self.volume / "dump.rdb").read_bytes()]
+                copied, self.saved = [(self.volume / "dump.rdb").read_bytes()], None
             self.is_disturbed = any(EXPORT_MARK not in each for each in copied)
             self.keys = self.keys | {self.write(run)}
         self.end_server(run)
@@ -164,21 +194,41 @@ class History:
 
     def save(self, run):
         run("SAVE")
+        self.saved, self.last_good = (self.volume / "dump.rdb").read_bytes(), None
         assert self.volume.keys_of_redis() == self.keys
         self.archives.append(Archive(self.volume.archive(), self.keys, self.appendonly, "dump.rdb"))
 
+    def fail_to_save(self, run):
+        self.lacks.write_text("memory")
+        run.failed_save()
+        self.lacks.unlink()
+        assert not self.volume.redis_files(), "a job would copy an old dump"
+        self.saved, self.last_good = None, self.saved or self.last_good
+
     def end_server(self, run):
-        end = self.random.choice(["stop", "stop", "kill", "killed stop", "killed save"])
-        print(f"  {end}")
+        ends = ["stop", "kill", "failed stop", "killed stop", "killed save", "killed failed save"]
+        [end], has_points = self.random.choices(ends, [4, 1, 1, 1, 1, 1]), self.random.random() < 0.6
+        print(f"  {end}, {has_points=}")
+        if not has_points:
+            run("CONFIG", "SET", "save", "")
+        if "failed" in end:
+            self.lacks.write_text("export" if end == "failed stop" else "memory")
         if end.startswith("killed"):
             self.armed.touch()
-        if end == "killed save":
-            with suppress(OSError):
+        if end.endswith("save"):
+            with suppress(OSError, ReplyError):
                 run("SAVE")
-        is_complete = end.endswith("stop") and run.terminate() == 0
+        is_complete = end.endswith("stop") and run.terminate() == 0 and end != "failed stop"
         assert is_complete or end != "stop", run.output
         run.kill()
         self.armed.unlink(missing_ok=True)
+        self.lacks.unlink(missing_ok=True)
+        may_replace = end == "killed save" or (end.endswith("stop") and has_points)
+        if self.saved and not self.has(self.saved):
+            assert may_replace, "a dump that Redis would keep is lost"
+            assert self.volume.redis_files(), "the dump is lost, and nothing has replaced it"
+        if end == "killed save" and self.volume.redis_files():
+            self.last_good = None
         if run.events("redis_file_writing"):
             self.last_stop, self.is_disturbed = self.volume.redis_files(), False
         if is_complete:

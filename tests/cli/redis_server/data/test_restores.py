@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.cli.redis_server.data.volume import Volume
+from tests.cli.redis_server.data.volume import Volume, dump_of
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 
@@ -44,6 +44,55 @@ def test_a_saved_dump_that_is_put_back_after_a_stop_gets_the_choice(volume, faul
     refused = volume.server()
     assert "To keep the other data" in refused.refusal()
     refused.follow_remedy(1)
+    assert volume.server().ready()("GET", "key") == b"backup"
+
+
+@pytest.mark.parametrize(("remedy", "expected"), [(0, b"backup"), (1, b"newer")])
+def test_a_dump_beside_the_append_only_file_of_a_stop_gets_the_choice(volume, remedy, expected):
+    server = volume.server("--appendonly", "yes").ready()
+    server("SET", "key", "newer")
+    server.stop()
+    shutil.rmtree(volume / "member")
+    (volume / "dump.rdb").write_bytes(dump_of(key=b"backup"))
+    refused = volume.server("--appendonly", "yes")
+    assert "leaves only one file" in refused.refusal()
+    assert volume.names() == ["appendonly.aof", "dump.rdb"]
+    refused.follow_remedy(remedy)
+    assert volume.server("--appendonly", "yes").ready()("GET", "key") == expected
+
+
+@pytest.mark.parametrize("has_member", [False, True])
+@pytest.mark.parametrize("leaves_file", [False, True])
+def test_the_remedy_for_a_mounted_dump_is_to_unmount_it(volume, has_member, leaves_file):
+    flags, dump = ("--appendonly", "yes"), volume / "dump.rdb"
+    server = volume.server(*flags).ready()
+    server("SAVE")
+    server("SET", "key", "newer")
+    server.kill()
+    assert volume.server(*flags, mounted=str(dump)).ready().stop().events("redis_file_ignored")
+    if not has_member:
+        shutil.rmtree(volume / "member")
+    refused = volume.server(*flags, mounted=str(dump))
+    assert f"First unmount {dump}" in refused.refusal()
+    dump.unlink()
+    if leaves_file:
+        dump.touch()
+    refused.follow_remedy(0 if has_member else 1)
+    assert volume.server(*flags).ready()("GET", "key") == b"newer"
+
+
+def test_a_dump_that_was_set_aside_after_a_crash_is_found(volume):
+    server = volume.server().ready()
+    server("SET", "key", "backup")
+    server("SAVE")
+    server.kill()
+    server = volume.server().ready()
+    [event] = wait_until("it has logged", lambda: server.events("redis_file_set_aside"))
+    assert event["level"] == "warning"
+    server.kill()
+    shutil.rmtree(volume / "member")
+    assert os.path.dirname(event["kept_as"]) in volume.server().refusal()
+    shutil.copy(event["kept_as"], volume / "dump.rdb")
     assert volume.server().ready()("GET", "key") == b"backup"
 
 

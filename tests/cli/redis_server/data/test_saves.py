@@ -3,10 +3,16 @@
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
-from tests.cli.redis_server.data.volume import dump_of
+from raftkv.cli.redis_server.data.dumps import Dumps
+from raftkv.cli.redis_server.data.persistence import Persistence
+from raftkv.runtime.logs import library_log
+from raftkv.settings import Settings
+from raftkv.storage.files import Files
+from tests.cli.redis_server.data.volume import LAST_GOOD, dump_of
 from tests.integration.cluster import Client, ReplyError
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
@@ -67,6 +73,49 @@ def test_a_bgsave_during_an_automatic_save_gets_the_next_one(volume, tmp_path):
 
 
 @long
+def test_a_write_during_a_save_counts_for_the_next_one(volume, tmp_path):
+    def write():
+        wait_until("the save has exported", lambda: server.events("held"))
+        server("SET", "later", 1)
+        hold.unlink()
+
+    (hold := tmp_path / "hold").touch()
+    server = volume.server(holds_saves=str(hold)).ready()
+    save_in_background(server, write)
+    assert server.info("rdb_changes_since_last_save") == "1"
+
+
+def test_a_dump_is_durable_before_it_replaces_the_old_one(tmp_path):
+    persistence = Persistence(str(tmp_path), "dump.rdb", "aof", "log.aof", appendonly=False, saves=True)
+    dumps = Dumps(persistence, Settings(), library_log(1))
+    output = dumps.begin()
+    with mock.patch.object(dumps, "_files", wraps=Files()) as files:
+        dumps.publish(is_automatic=False)
+    dumps.end()
+    assert files.mock_calls == [
+        mock.call.fdatasync(output),
+        mock.call.rename(mock.ANY, dumps.path),
+        mock.call.fsync_directory(str(tmp_path)),
+    ]
+
+
+@long
+def test_a_requested_save_has_normal_priority_and_waits_for_no_automatic_one(volume, tmp_path):
+    def priority_of_child(number):
+        pid = wait_until("the child runs", lambda: pids.read_text().split()[number:])[0]
+        server("PING")  # the turn that started the child has ended
+        return os.getpriority(os.PRIO_PROCESS, int(pid))
+
+    (pids := tmp_path / "pids").touch()
+    server = volume.server("--save", "1 0", holds_children=str(pids)).ready()
+    normal = os.getpriority(os.PRIO_PROCESS, server.process.pid)
+    assert priority_of_child(0) >= 10
+    server("BGSAVE")
+    assert priority_of_child(1) == normal
+    assert not server.stop().events("dump_not_saved")
+
+
+@long
 def test_config_set_changes_the_points_but_not_the_stop(volume):
     server = volume.server("--save", "").ready()
     server("SET", "saved", 1)
@@ -114,15 +163,19 @@ def test_the_warnings_of_saves_are_logged_once(volume):
 def test_a_sharded_cluster_writes_no_dump(volume, make_members):
     [(first, flags)] = make_members(1).items()
     server = first.server(*flags).ready()
+    server("SAVE")
     joining = ("--node-id", 2, "--peer-port", *free_ports(1), "--cluster-join", f"127.0.0.1:{first.port}")
     second = volume.server(*joining, "--cluster-group", 2).ready()
     assert server("SAVE") == second("SAVE") == b"OK"
-    assert first.names() == volume.names() == ["member"]
+    wait_until("the old dump is set aside", (first / LAST_GOOD).exists)
+    assert first.redis_files() == volume.redis_files() == {}
+    assert b"rdb_last_save_error" not in server("INFO")
 
 
 @long
 def test_a_stop_cancels_a_save(volume):
     server = volume.server().ready()
+    server("SAVE")
     server("SET", "saved", 1)
     with Client(server.port, TIMEOUT_S) as client:
         client.send_all([["SAVE"]])
@@ -156,7 +209,7 @@ def test_a_follower_saves_every_acknowledged_write_or_nothing(make_members):
         server.kill()
     with pytest.raises(ReplyError, match="no quorum"):
         follower("SAVE")
-    assert volume.keys_of_redis() == keys
+    assert list(volume.redis_files("set-aside")) == [LAST_GOOD]
     follower.fetch(volume / "dump.rdb")
     assert volume.keys_of_redis() == {*keys, b"later"}
 
@@ -179,10 +232,11 @@ def test_a_save_without_room_is_skipped_and_writes_go_on(volume, limit, problem)
 
 @long
 @pytest.mark.deep
-def test_a_large_stream_fails_the_save_instead_of_exceeding_the_memory(volume):
-    server = volume.server("--maxmemory", "1gb", memory_bytes=400 << 20).ready()
-    for _ in range(1500):
-        server("XADD", "stream", "*", "field", os.urandom(100_000))
+def test_a_large_document_fails_the_save_instead_of_exceeding_the_memory(volume):
+    server = volume.server("--maxmemory", "1gb", memory_bytes=280 << 20).ready()
+    server("JSON.SET", "document", "$", "[]")
+    for _ in range(60):
+        server("JSON.ARRAPPEND", "document", "$", f'"{os.urandom(500_000).hex()}"')
     with pytest.raises(ReplyError, match="a large value does not fit"):
         server("SAVE")
     assert volume.names() == ["member"]

@@ -228,6 +228,7 @@ def test_a_mounted_dump_is_imported_once_and_stays(volume, dump, appendonly):
         for command in ("SAVE", "BGSAVE"):
             with pytest.raises(ReplyError, match="mount point"):
                 server(command)
+        assert b"rdb_last_save_error" not in server("INFO")
         getattr(server, end)()
         assert not server.events("redis_file_failed")
     assert dump.read_bytes() == DUMP

@@ -7,6 +7,8 @@ import shutil
 import subprocess
 import sys
 
+import pytest
+
 from raftkv.datadir.redis_files.guard import GUARD
 from raftkv.health.report import read_info
 from tests.integration.cluster import Client, ReplyError
@@ -18,6 +20,7 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 
 NAMES = ("appendonlydir", "appendonly.aof", "dump.rdb")
 MANIFEST = "appendonlydir/appendonly.aof.manifest"
+LAST_GOOD = "set-aside/dump.rdb.raftkv-last"
 
 
 def dump_of(*more_records, **strings):
@@ -46,6 +49,12 @@ class Run:
 
     def fetch(self, path):
         subprocess.run(["redis-cli", "-p", str(self.port), "--rdb", path], check=True, capture_output=True)
+
+    def failed_save(self):
+        """Send SAVE, and return its error."""
+        with pytest.raises(ReplyError, match="was not saved") as failure:
+            self("SAVE")
+        return str(failure.value)
 
     def serves(self):
         """Wait until it has its data, or has ended."""
