@@ -155,7 +155,7 @@ class _RdbWriter:
         self._registry, self._left_out = registry, left_out
         self._output, self._warn, self._on_bytes = output, warn, on_bytes
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
-        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms)
+        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms, _temporary_file)
         self._parts: list[bytes] = [_HEADERS[server]]
         self._size = self._checksum = 0
         self._database = -1
@@ -297,13 +297,17 @@ class _FlushingWriter(FieldWriter):
         self.parts.clear()
 
 
+def _temporary_file() -> IO[bytes]:
+    return tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)
+
+
 class _PendingValue:
     """A value whose last record has not come yet. Its encoder writes to `body`. Without one, its `pieces` are kept."""
 
     def __init__(self, encoder: ChunkEncoder | None) -> None:
         self.encoder = encoder
         self.pieces: list[bytes] = []
-        self.body: IO[bytes] = BytesIO() if encoder is None else tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)  # noqa: SIM115
+        self.body: IO[bytes] = BytesIO() if encoder is None else _temporary_file()
 
     def add(self, pieces: list[bytes]) -> None:
         if self.encoder is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import IO, Final, Literal, NamedTuple
 
 from raftkv.redis.engine.values import Splittable
@@ -16,11 +16,12 @@ _COPIED_BYTES: Final = 1 << 20
 
 
 class ExportTarget(NamedTuple):
-    """time_ms: the running time of the backup. date_ahead_ms: see `FieldWriter`."""
+    """time_ms: the running time of the backup. date_ahead_ms: see `FieldWriter`. temporary_file: opens one."""
 
     server: TargetServer
     time_ms: int
     date_ahead_ms: int
+    temporary_file: Callable[[], IO[bytes]]
 
 
 class ChunkEncoder(ABC):

@@ -7,7 +7,6 @@ they are stored as sorted runs, and merged. Memory is needed for each run, of wh
 from __future__ import annotations
 
 import heapq
-import os
 import struct
 from collections import defaultdict
 from collections.abc import Iterator
@@ -34,7 +33,7 @@ class _Run:
 
 
 class PendingFile:
-    """The pending entries of a stream's groups and consumers."""
+    """The pending entries of a stream's groups and consumers. All are added before any is read."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -43,7 +42,7 @@ class PendingFile:
     def add(self, group: ConsumerGroup, consumer: Consumer, items: PendingItems) -> None:
         items = sorted(items)
         first_id, first = items[0]
-        runs, start = self._runs[consumer], self._file.seek(0, os.SEEK_END)
+        runs, start = self._runs[consumer], self._file.tell()
         if not runs or runs[-1].end != start or runs[-1].last_id > first_id:
             runs.append(_Run(first.consumer, start, start))
             self._runs[group].append(runs[-1])

@@ -36,7 +36,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from tempfile import SpooledTemporaryFile
 from typing import IO, Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
@@ -72,7 +71,6 @@ _NEVER: Final = -1
 """The date of the last delivery to a consumer that has never got an entry."""
 
 _PIECE_LENGTH_BYTES: Final = 8
-_PENDING_IN_MEMORY_BYTES_MAX: Final = 1 << 20
 
 _PendingOf = Callable[[ConsumerGroup | Consumer], tuple[int, Iterable[tuple[int, Pending]]]]
 """Gives the number of pending entries of a group or a consumer, and these in the order of their IDs."""
@@ -92,7 +90,7 @@ class StreamRdb(RdbCodec):
         return write_stream(writer, value)
 
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
-        return _Encoder() if is_large else None
+        return _Encoder(target) if is_large else None
 
 
 def _form(type_number: int) -> RdbForm:
@@ -249,6 +247,9 @@ class _Encoder(ChunkEncoder):
 
     type_number = type_numbers.STREAM_2
 
+    def __init__(self, target: ExportTarget) -> None:
+        self._target = target
+
     def encode(self, pieces: list[bytes]) -> Iterator[bytes]:
         for piece in pieces:
             yield len(piece).to_bytes(_PIECE_LENGTH_BYTES)
@@ -268,7 +269,7 @@ class _Encoder(ChunkEncoder):
         _write_nodes(writer, head.nodes, nodes())
         if head.has_producers:
             Producers.skip_pieces(pieces)
-        with SpooledTemporaryFile(_PENDING_IN_MEMORY_BYTES_MAX) as file:
+        with self._target.temporary_file() as file:
             pending = PendingFile(file)
             stream.groups = dict(_simplified_groups(pieces, pending, writer.date_ahead_ms))
             _write_after_nodes(writer, stream, pending.pending_of)
