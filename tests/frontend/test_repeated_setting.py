@@ -81,3 +81,26 @@ def test_a_repetition_fails_without_a_leader(three):
     three.advance(3000)
     client.send(f"{SET} Exe".encode().split())
     assert isinstance(client.wait(), Error)
+
+
+def test_a_repetition_counts_although_an_earlier_one_is_in_flight(three):
+    follower = three.connect(at=2)
+    assert follower.ask(f"{SET} Ex") == OK
+    three.unreachable = {2}
+    assert [follower.ask(f"{SET} Ex"), three.connect(at=1).ask(f"{SET} Kg"), follower.ask(f"{SET} Ex")] == [OK] * 3
+    three.unreachable = set()
+    three.relink(1, 2)
+    three.advance(500)
+    assert values(three, 1, 2, 3) == {b"xE"}
+
+
+def test_a_second_repetition_does_not_revert_a_later_change(three):
+    client = three.connect(at=2)
+    three.unreachable = {2}
+    assert client.pipeline(f"{SET} Exe", f"{SET} Exe") == [OK, OK]
+    client.send(f"{SET} AK".encode().split())
+    three.unreachable = set()
+    three.relink(1, 2)
+    assert client.wait() == OK
+    three.advance(500)
+    assert values(three, 1, 2, 3) == {b"AK"}
