@@ -1135,12 +1135,14 @@ class RedisConf:
     replicated: the state machine's settings in a cluster that this member founds.
     more_hosts: loopback addresses on which clients are served, besides `client.host`. See `OPTIONAL_HOST`.
     has_password: `client.requirepass` was given, even if empty (`server/given_password.py`).
+    process_bytes: what is added to `maxmemory` (`frontend/handlers/config_maxmemory.py`).
     """
 
     unused: Mapping[str, str] = field(default_factory=dict, repr=False)
     replicated: Mapping[str, bytes] = field(default_factory=dict)
     more_hosts: tuple[str, ...] = ()
     has_password: bool = False
+    process_bytes: int = 0
 
     def differences(self, other: RedisConf) -> list[str]:
         """Return the names of the directives that have another value in `other`."""

@@ -74,7 +74,7 @@ def test_a_command_starts_the_server_and_a_stop_reaches_it(engine, conf, form):
 def test_the_common_flags_hold(engine):
     server = start(engine, command="--maxmemory 128mb --maxmemory-policy allkeys-lru --appendonly yes --save 60 1")
     expected = {
-        "maxmemory": str((128 + 96) << 20),
+        "maxmemory": str(128 << 20),
         "maxmemory-policy": "allkeys-lru",
         "appendonly": "yes",
         "save": "60 1",

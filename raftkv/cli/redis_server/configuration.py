@@ -152,6 +152,7 @@ class _Translation:
             replicated=self._change.of_machine,
             more_hosts=more_hosts,
             has_password=is_given and settings.client.user in ("", "default"),  # otherwise it is another user's
+            process_bytes=PROCESS_BYTES,
         )
         settings = replace(settings, redis_conf=redis_conf)
         return ServerConfiguration(settings, self._without_effect(), maxmemory, has_dir="dir" in self._last)

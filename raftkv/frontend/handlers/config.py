@@ -25,7 +25,15 @@ from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple, printable
 from raftkv.errors import ConfigError
 from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState, Frontend
 from raftkv.frontend.handlers.acl import FOLLOW_MS_MAX
-from raftkv.frontend.handlers.config_names import APPENDFSYNC, BUFFER_LIMITS, NAMES, NOTIFY_STREAM, ConfigName
+from raftkv.frontend.handlers.config_maxmemory import limit_for
+from raftkv.frontend.handlers.config_names import (
+    APPENDFSYNC,
+    BUFFER_LIMITS,
+    MAXMEMORY,
+    NAMES,
+    NOTIFY_STREAM,
+    ConfigName,
+)
 from raftkv.frontend.handlers.config_values import BadValue, buffer_limits, whole_number
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
@@ -114,7 +122,8 @@ def set_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     change = ConfigChange()
     for name, text in chosen:
         try:
-            change.add(name, str(name.read(text)))
+            value = str(name.read(text))
+            change.add(name, str(limit_for(int(value), client.frontend.settings)) if name is MAXMEMORY else value)
         except BadValue as error:
             return _failed(name, str(error))
     if (refusal := _too_new(client.frontend, chosen, change)) is not None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv import old_names
+from raftkv.frontend.handlers.config_maxmemory import shown_maxmemory
 from raftkv.frontend.handlers.config_values import (
     INTEGER_MAX,
     event_classes,
@@ -107,6 +108,13 @@ APPENDFSYNC: Final = ConfigName(
 )
 """It has no effect: `storage.fsync` decides."""
 
+MAXMEMORY: Final = ConfigName(
+    "maxmemory",
+    lambda settings: str(shown_maxmemory(settings)),
+    "redis.memory_bytes_max",
+    lambda text: memory_size(text, 0),
+)
+
 NOTIFY_STREAM: Final = ConfigName(
     "notify-stream", _show_constant(""), read=stream_and_patterns, replicated="notify_stream"
 )
@@ -149,7 +157,7 @@ _REDIS_NAMES: Final = (
     APPENDFSYNC,
     ConfigName("cluster-enabled", lambda settings: "yes" if settings.client.routing == "redirect" else "no"),
     _constant("daemonize", "no"),
-    _alias("maxmemory", "redis.memory_bytes_max", lambda text: memory_size(text, 0)),
+    MAXMEMORY,
     _alias("maxmemory-clients", "client.memory_max", share_or_size),
     _alias("maxmemory-policy", "redis.eviction_policy"),
     _alias("maxmemory-samples", "redis.eviction_samples"),

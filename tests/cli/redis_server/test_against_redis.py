@@ -13,6 +13,8 @@ import pytest
 from raftkv.cli.redis_server.configuration import translate
 from raftkv.cli.redis_server.directives import BadDirective, DirectiveReader
 from raftkv.commands.replies import OK, Error
+from raftkv.frontend.handlers.config_names import NAMES
+from raftkv.frontend.handlers.unused_names import WITH_EFFECT
 from tests.support import programs
 from tests.support.ports import free_ports
 from tests.support.raftkv_server import READY, ServerProcess
@@ -37,6 +39,33 @@ VALUES = {
     "latency-tracking-info-percentiles": ["50", "1 99.5", ""],
 }
 """Some are invalid, and others become invalid without quotes."""
+
+HONORED = {
+    "acl-pubsub-default": "allchannels",
+    "appenddirname": "logs",
+    "appendfilename": "log.aof",
+    "appendfsync": "everysec",
+    "appendonly": "YES",
+    "client-output-buffer-limit": "replica 2mb 1mb 5 pubsub 1mb 512kb 10",
+    "client-query-buffer-limit": "2mb",
+    "cluster-slot-stats-enabled": "yes",
+    "dbfilename": "my.rdb",
+    "dir": ".",
+    "enable-debug-command": "yes",
+    "latency-tracking-info-percentiles": "50.0 99.50",
+    "loglevel": "verbose",
+    "maxmemory": "64mb",
+    "maxmemory-clients": "10mb",
+    "maxmemory-policy": "Allkeys-LFU",
+    "notify-keyspace-events": "Exg",
+    "protected-mode": "no",
+    "save": "900 1 300 10",
+    "slowlog-max-len": "1000000",
+    "tls-auth-clients": "optional",
+    "tls-cert-file": "member.pem",
+    "tls-protocols": "TLSv1.3",
+}
+"""Values for the directives with an effect. The others get a number, or keep their default."""
 
 
 @contextmanager
@@ -129,6 +158,29 @@ def test_every_name_is_accepted_with_its_default_or_refused_with_a_reason(kind, 
         different = {name for name, value in defaults.items() if server.ask(f"config get {name}")[1] != value.encode()}
         assert different == {"port", "proto-max-bulk-len", "tls-protocols"}
         assert bool(server.events("directives_without_effect")) == (kind == "valkey"), "it has other defaults"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("kind", ["redis-server", NEWER_SERVERS[0]])
+def test_directives_read_back_as_in_redis_and_setting_them_again_changes_nothing(kind, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    given = {
+        name: HONORED.get(name, "7" if default.isdecimal() else default)
+        for name, default in values_in_real_server(kind, []).items()
+        if name in (*HONORED, *WITH_EFFECT) or NAMES[name].setting or NAMES[name].replicated
+        if name not in ("port", "bind")
+    }
+    arguments = [word for name, value in given.items() for word in (f"--{name}", value)]
+    theirs = values_in_real_server(kind, arguments)
+    with ServerProcess(tmp_path, *arguments) as server:
+        server.wait_until_ready()
+        ours = {name: server.ask(f"config get {name}")[1].decode() for name in given}
+        different = {name for name, value in ours.items() if value != theirs[name]}
+        assert different == {"loglevel", "slowlog-max-len", "tls-cert-file"}, "the reference lists these"
+        before = server.ask("config get *")
+        refused = {name for name, value in ours.items() if server.ask(f'config set {name} "{value}"') != OK}
+        assert server.ask("config get *") == before
+        assert refused == {"databases", "aclfile", "dir", "enable-debug-command"}
 
 
 @pytest.mark.processes

@@ -42,7 +42,7 @@ def test_a_member_runs_with_the_directives_and_reloads_them(tmp_path):
     file.write_text(text)
     with ServerProcess(tmp_path, "--maxmemory", "2mb", file=file) as server:
         server.wait_until_ready()
-        expected = given | {"maxmemory": str(98 << 20), "dir": str(tmp_path.resolve()), "appendonly": "no"}
+        expected = given | {"maxmemory": str(2 << 20), "dir": str(tmp_path.resolve()), "appendonly": "no"}
         assert {name: shown(server, name) for name in expected} == expected
         assert server.ask("hset h a 1 b 2", "object encoding h") == b"hashtable"
         assert server.ask("config set io-threads 4 maxmemory 1gb") == OK

@@ -1,0 +1,33 @@
+"""The conversion between Redis's `maxmemory` and the setting `redis.memory_bytes_max`.
+
+The setting limits the whole process, so ``raftkv-server`` adds `RedisConf.process_bytes` to a value that was chosen for
+Redis. Provisioning tools compare CONFIG GET with the value that they want, so it subtracts that amount again. The log
+and INFO have the sum. For other members, both names mean the same.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftkv.portable.resources import available_bytes
+from raftkv.settings import MIB, Settings
+
+_RAISED_BYTES_MIN: Final = MIB
+"""Even an empty Redis exceeds a lower value. Tests set one to provoke -OOM."""
+
+_HEADROOM_BYTES: Final = 64 * MIB
+"""The addition stops this far below the member's memory, because the given value may already allow for the process."""
+
+
+def shown_maxmemory(settings: Settings) -> int:
+    limit_bytes, process_bytes = settings.redis.memory_bytes_max, settings.redis_conf.process_bytes
+    return limit_bytes - process_bytes if limit_bytes > process_bytes else limit_bytes
+
+
+def limit_for(maxmemory: int, settings: Settings) -> int:
+    """Return the limit that CONFIG SET commits for this value."""
+    if maxmemory == shown_maxmemory(settings):
+        return settings.redis.memory_bytes_max
+    if maxmemory < _RAISED_BYTES_MIN:
+        return maxmemory
+    return max(maxmemory, min(maxmemory + settings.redis_conf.process_bytes, available_bytes() - _HEADROOM_BYTES))
