@@ -153,7 +153,7 @@ groups:
         expr: raftkv_tls_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends soon, and then nobody can connect with TLS"
+          summary: "A certificate in the chain of {{ $labels.instance }} ends soon, and then nobody can connect with TLS"
 
       - alert: RaftkvStateDiffers
         expr: raftkv_state_differs == 1

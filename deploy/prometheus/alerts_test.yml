@@ -123,7 +123,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a}
             exp_annotations:
-              summary: "The certificate of a ends soon, and then nobody can connect with TLS"
+              summary: "A certificate in the chain of a ends soon, and then nobody can connect with TLS"
       - {eval_time: 15m, alertname: RaftkvSnapshotFailed}
       - eval_time: 25m
         alertname: RaftkvSnapshotFailed
@@ -492,13 +492,13 @@ tests:
   - name: a failed save
     interval: 1m
     input_series:
-      - {series: 'raftkv_problem{job="raftkv", instance="a", kind="save_failed", severity="warning"}', values: "1x40"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="save_failed", severity="warning"}', values: "1x40"}
     alert_rule_test:
       - {eval_time: 4m, alertname: RaftkvSaveFailed}
       - eval_time: 6m
         alertname: RaftkvSaveFailed
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv}
+          - exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
               summary: "A member could not save its dump, so backup jobs get no current data"
               description: "raftkv status names the member and the cause. Remove the cause, and send SAVE."

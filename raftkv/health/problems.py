@@ -642,8 +642,10 @@ def _partial_writes(group: Group, _groups: Groups) -> Iterator[Problem]:
 def _hosts(group: Group, _groups: Groups) -> Iterator[Problem]:
     skewed = [each.id for each in group.reports if abs(each.clock_offset_ms) > WRONG_CLOCK_MS]
     yield from _at_members("wrong_clock", group, "has a wrong clock at {}", skewed)
-    text = f"has a TLS certificate with less than {CERTIFICATE_DAYS_MIN} days left at {{}}"
-    yield from _at_members("certificate_expiring", group, text, _members_with(group, _has_expiring_certificate))
+    if expiring := _members_with(group, _has_expiring_certificate):
+        names = {member: group.member_resources[member].certificate_ending_first for member in expiring}
+        text = f"has a TLS certificate with less than {CERTIFICATE_DAYS_MIN} days left at {_named_with(names)}"
+        yield _problem("certificate_expiring", group, text, expiring)
     unchecked = [each.id for each in group.reports if each.resources is None]
     text = "was not checked for memory, disk and archive problems: no INFO from {}"
     yield from _at_members("unchecked", group, text, unchecked)

@@ -104,6 +104,7 @@ class Resources(msgspec.Struct, frozen=True):
     has_keyspace: bool = True
     outbox: OutboxUsage | None = None
     save_error: str = ""
+    certificate_ending_first: str = ""
 
 
 class ReportedMove(msgspec.Struct, frozen=True):
@@ -224,7 +225,8 @@ def read_info(text: str) -> dict[str, str]:
 
 
 def _resources(info: Info, machine: str) -> Resources:
-    evicts = info.get("maxmemory") != "0" and info.get("maxmemory_policy", "noeviction") != "noeviction"
+    has_maxmemory = info.get("maxmemory_configured", info.get("maxmemory")) != "0"
+    evicts = has_maxmemory and info.get("maxmemory_policy", "noeviction") != "noeviction"
     if "shard_memory_is_full" in info:
         memory_is_full = info["shard_memory_is_full"] == "1"
     else:  # a member before 0.5.0
@@ -240,7 +242,7 @@ def _resources(info: Info, machine: str) -> Resources:
         container_limit_bytes=_number(info, "container_memory_limit"),
         memory_percent_max=_number(info, "redis.memory_percent_max") or 0,
         memory_is_full=memory_is_full,
-        has_automatic_limit=info.get("maxmemory") == "0" and bool(_number(info, "maxmemory_effective")),
+        has_automatic_limit=not has_maxmemory and bool(_number(info, "maxmemory_effective")),
         evicts=evicts,
         disk_free_bytes=_number(info, "disk_free_bytes") or 0,
         disk_reserve_bytes=_number(info, "disk_reserve_bytes") or 0,
@@ -255,6 +257,7 @@ def _resources(info: Info, machine: str) -> Resources:
         divergence=_divergence(info),
         other_histories=_members(info, "raft_history_differs"),
         certificate_days_left=_number(info, "tls_certificate_days_left"),
+        certificate_ending_first=info.get("tls_certificate_ending_first", ""),
         unresolved_errors=tuple(info.get("unresolved_errors", "").replace(",", " ").split()),
         move_stalled_s=_number(info, "shard_move_stalled_seconds") or 0,
         last_shed_age_s=_number(info, "last_shed_age_seconds"),

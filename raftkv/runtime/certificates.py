@@ -18,6 +18,7 @@ from typing import Any, Final, Literal
 
 from raftkv.errors import ConfigError, ProtocolError, Unavailable
 from raftkv.runtime import clock
+from raftkv.runtime.certificate_chain import Certificate, chain_of
 from raftkv.settings import BY_NAME, Settings, TlsSettings
 from raftkv.storage.files import Files
 from raftkv.storage.text_files import plain_path
@@ -32,9 +33,6 @@ WARNING_DAYS: Final = 14
 DAY_S: Final = 86_400
 FILE_BYTES_MAX: Final = 1024 * 1024
 _FILES: Final = ("tls.cert_file", "tls.key_file", "tls.ca_cert_file")
-_NO_CHECK_TIME: Final = 0x200000
-"""X509_V_FLAG_NO_CHECK_TIME of OpenSSL, for which Python has no name. A member whose certificate has ended must still
-start: it has data, and clients without TLS."""
 _VERIFY_MODES: Final = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}
 
 
@@ -47,13 +45,17 @@ class Contexts:
 
     def __init__(self, settings: TlsSettings) -> None:
         self.clients = _context(settings, ssl.PROTOCOL_TLS_SERVER)
-        self.begins, ends = _validity(self.clients, settings)
-        """When the certificate begins to be valid, as text."""
+        chain = _chain(self.clients, settings)
+        self.first_end = min(chain, key=lambda each: each.ends_s)
+        """The certificate of the chain that ends first."""
 
-        self.begins_s, self.ends_s = ssl.cert_time_to_seconds(self.begins), ssl.cert_time_to_seconds(ends)
+        self.begins: str = chain[0].fields["notBefore"]
+        """When the member's own certificate begins to be valid, as text."""
+
+        self.begins_s, self.ends_s = ssl.cert_time_to_seconds(self.begins), chain[0].ends_s
         """When it begins and ends (Unix time)."""
 
-        # `_validity` connects a client without a certificate, so `clients` must not ask for one before.
+        # `_chain` connects a client without a certificate, so `clients` must not ask for one before.
         self.clients.verify_mode = _VERIFY_MODES[settings.auth_clients]
         self.listening = _context(settings, ssl.PROTOCOL_TLS_SERVER)
         self.dialling = _context(settings, ssl.PROTOCOL_TLS_CLIENT)
@@ -119,7 +121,11 @@ class Certificates:
         elif days_left < WARNING_DAYS:
             self._warned_s = now_s
             reason = "nobody can connect with TLS when it has ended; put a new one into its place"
-            self._log.warning("certificate_ends", file=file, days_left=days_left, reason=reason)
+            ending = self.contexts.first_end
+            file = getattr(self._settings, BY_NAME[ending.setting].attribute)
+            self._log.warning(
+                "certificate_ends", file=file, certificate=ending.name, days_left=days_left, reason=reason
+            )
 
     @property
     def for_clients(self) -> ssl.SSLContext | None:
@@ -128,8 +134,8 @@ class Certificates:
 
     @property
     def days_left(self) -> int | None:
-        """How many days the certificate is still valid. Negative: it has ended. None: TLS is off."""
-        return None if self.contexts is None else (self.contexts.ends_s - clock.wall_ms() // 1000) // DAY_S
+        """How many days the whole chain is still valid. Negative: it has ended. None: TLS is off."""
+        return None if self.contexts is None else (self.contexts.first_end.ends_s - clock.wall_ms() // 1000) // DAY_S
 
 
 def make_contexts(settings: TlsSettings) -> Contexts | None:
@@ -196,31 +202,15 @@ def _reason(error: OSError, settings: TlsSettings) -> str:
     return f"is no good PEM file with a certificate ({error.reason or error.strerror})"
 
 
-def _validity(context: ssl.SSLContext, settings: TlsSettings) -> tuple[str, str]:
-    """When the certificate of `context` begins and ends to be valid. For this, a client in memory does a handshake. It
-    trusts this one certificate, whoever has signed it. Raises ConfigError if the handshake fails."""
-    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname = False
-    trusting.verify_flags = ssl.VerifyFlags(trusting.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN | _NO_CHECK_TIME)
-    with plain_path(settings.cert_file) as cert_file:
-        trusting.load_verify_locations(cert_file)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = trusting.wrap_bio(to_client, to_server)
-    server = context.wrap_bio(to_server, to_client, server_side=True)
-    turns = [client, server]
+def _chain(context: ssl.SSLContext, settings: TlsSettings) -> list[Certificate]:
+    """Raises ConfigError if a handshake with `context` fails."""
     try:
-        while turns:
-            end = turns.pop(0)
-            try:
-                end.do_handshake()
-            except ssl.SSLWantReadError:
-                turns.append(end)
+        with plain_path(settings.cert_file) as cert_file:
+            return chain_of(context, cert_file)
     except ssl.SSLCertVerificationError as error:
         raise _wrong("tls.cert_file", settings, f"cannot be used: {error.verify_message}") from error
     except ssl.SSLError as error:
         raise _wrong("tls.cert_file", settings, f"cannot be used: {error.reason or error.strerror}") from error
-    certificate = client.getpeercert() or {}
-    return str(certificate["notBefore"]), str(certificate["notAfter"])
 
 
 def check_names(certificate: Mapping[str, Any] | None, member_id: int, settings: Settings) -> None:

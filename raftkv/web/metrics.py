@@ -76,7 +76,7 @@ _GAUGES: Final = """
     backup_safe_time backup_safe_time_seconds  The archive has all writes up to this Unix time
     backup_safe_age_seconds backup_safe_age_seconds  How long ago that was; without an archive, since the start
     backup_is_failing backup_is_failing  1 if the archive cannot be written. INFO persistence says why
-    tls_certificate_days_left tls_certificate_days_left  Days until the certificate ends, if TLS is on
+    tls_certificate_days_left tls_certificate_days_left  Days until a certificate of the chain ends, if TLS is on
     timer_stuck_seconds timer_stuck_seconds  How long the deadline of a custom state machine has stayed in the past
     effects_pending effects_pending  Durable effects in the outbox
     outbox_max outbox_max  At this number of pending effects, writes are refused

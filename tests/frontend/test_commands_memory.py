@@ -16,7 +16,7 @@ MB = 1 << 20
 HEALTHY = {
     "used_memory": 500 * MB,
     "used_memory_rss": 520 * MB,
-    "maxmemory": 1000 * MB,
+    "maxmemory_configured": 1000 * MB,
     "total_system_memory": 4000 * MB,
     "mem_clients_normal": 2 * MB,
     "mem_not_counted_for_evict": 16 * MB,
@@ -91,11 +91,11 @@ def test_the_doctor_explains_a_full_memory(cluster: Cluster) -> None:
     ("changed", "words"),
     [
         ({}, []),
-        ({"maxmemory": 0}, []),
+        ({"maxmemory_configured": 0}, []),
         ({"mem_withheld_for_fragmentation": 50 * MB}, ["Fragmentation keeps 50.00M"]),
         ({"used_memory": 950 * MB, "used_memory_rss": 960 * MB}, ["95 % of the limit"]),
-        ({"maxmemory": 0, "used_memory": 3500 * MB, "used_memory_rss": 3500 * MB}, ["only 3.91G"]),
-        ({"maxmemory": 8000 * MB}, ["only 3.91G"]),
+        ({"maxmemory_configured": 0, "used_memory": 3500 * MB, "used_memory_rss": 3500 * MB}, ["only 3.91G"]),
+        ({"maxmemory_configured": 8000 * MB}, ["only 3.91G"]),
         ({"mem_clients_normal": 200 * MB}, ["Clients take up 200.00M"]),
         ({"mem_not_counted_for_evict": 200 * MB}, ["take up 200.00M"]),
         ({"used_memory_rss": 900 * MB}, ["400.00M more are free"]),

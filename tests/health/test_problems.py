@@ -176,6 +176,11 @@ def test_each_cause_of_failed_saves_is_named_once() -> None:
     assert problem.text == "shard 2 could not save its dump at members 4, 5 (no memory) and member 6 (no room)"
 
 
+def test_the_expiring_certificate_is_named() -> None:
+    [problem] = assess(with_info(tls_certificate_days_left="4", tls_certificate_ending_first="'{ca}'")).problems
+    assert problem.text.endswith("days left at member 4 ('{ca}')")
+
+
 @pytest.mark.parametrize("case", HARMLESS)
 def test_what_is_no_problem(case) -> None:
     assert assess(HARMLESS[case]).summary == "healthy: 6 members, no problems"

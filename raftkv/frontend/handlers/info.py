@@ -154,8 +154,13 @@ def _unresolved(frontend: Frontend) -> Fields:
 
 
 def _certificate(frontend: Frontend) -> Fields:
-    days = frontend.certificates.days_left
-    return {} if days is None else {"tls_certificate_days_left": days}
+    certificates = frontend.certificates
+    if certificates.contexts is None:
+        return {}
+    return {
+        "tls_certificate_days_left": certificates.days_left,
+        "tls_certificate_ending_first": certificates.contexts.first_end.name,
+    }
 
 
 def _clients(frontend: Frontend) -> Fields:
@@ -181,7 +186,7 @@ def _memory(sources: InfoSources) -> Fields:
     used_bytes = min(in_ram_bytes, frontend.memory.shared_used_bytes(state, frontend.now_ms()))
     peak_bytes = max(in_ram_bytes, peak_resident_bytes())
     system_bytes = available_bytes()
-    limit_bytes = frontend.settings.redis.memory_bytes_max
+    limit_bytes = _reported_maxmemory(frontend)
     beside = overhead(sources)
     beside_bytes = sum(each if isinstance(each, int) else sum(each.values()) for each in beside.values())
     dataset_bytes = max(0, used_bytes - beside_bytes)
@@ -203,6 +208,7 @@ def _memory(sources: InfoSources) -> Fields:
         "container_memory_limit": container_limit_bytes(),
         "maxmemory": limit_bytes,
         "maxmemory_human": human(limit_bytes),
+        "maxmemory_configured": frontend.settings.redis.memory_bytes_max,
         "maxmemory_effective": frontend.memory_limit_bytes,
         "maxmemory_policy": frontend.settings.redis.eviction_policy,
         "mem_not_counted_for_evict": beside["replication.backlog"],
@@ -216,6 +222,15 @@ def _memory(sources: InfoSources) -> Fields:
         "lazyfree_pending_objects": len(lazy_free.waiting),
         "lazyfreed_objects": lazy_free.freed,
     }
+
+
+def _reported_maxmemory(frontend: Frontend) -> int:
+    """The limit for Redis's monitors, which under ``raftkv-server`` may be the automatic one. Other members report that
+    as 0, by which tools up to 0.13.0 recognize it. With an eviction policy, any tool would expect it to evict."""
+    settings = frontend.settings
+    if settings.redis_conf.process_bytes and settings.redis.eviction_policy == "noeviction":
+        return frontend.memory_limit_bytes
+    return settings.redis.memory_bytes_max
 
 
 def overhead(sources: InfoSources) -> dict[str, int | Mapping[str, int]]:
@@ -241,7 +256,7 @@ def human(size_bytes: int) -> str:
 
 
 def _persistence(sources: InfoSources) -> Fields:
-    """The log is what Redis calls the append-only file. It is always on, and if it had failed, nobody would answer."""
+    """The log is what Redis calls the append-only file. It is always on, and any failure but a full disk is fatal."""
     frontend = sources.frontend
     status, snapshots = sources.status, frontend.replica.snapshots
     return {
@@ -260,7 +275,7 @@ def _persistence(sources: InfoSources) -> Fields:
         "aof_rewrite_in_progress": 0,
         "aof_rewrite_scheduled": 0,
         "aof_last_bgrewrite_status": "ok",
-        "aof_last_write_status": "ok",
+        "aof_last_write_status": "ok" if status.has_disk_room else "err",
         "snapshot_last_time": last_save(frontend),
         "snapshot_last_status": "err" if snapshots.last_failed else "ok",
         "snapshots_taken": snapshots.taken,

@@ -119,7 +119,7 @@ def findings(sizes: Mapping[str, int], *, evicts: bool) -> Iterator[tuple[str, s
     """Yield each problem with some advice. `sizes`: the numbers of INFO memory. `evicts`: whether keys are deleted when
     memory is full."""
     used_bytes, in_ram_bytes = sizes["used_memory"], sizes["used_memory_rss"]
-    limit_bytes, system_bytes = sizes["maxmemory"], sizes["total_system_memory"]
+    limit_bytes, system_bytes = sizes["maxmemory_configured"], sizes["total_system_memory"]
     much_bytes = max(MUCH_BYTES, int(used_bytes * MUCH_SHARE))
     if limit_bytes and used_bytes > limit_bytes * NEARLY_FULL:
         yield (

@@ -1,0 +1,105 @@
+"""What Redis's provisioning tools and monitors see of ``raftkv-server``."""
+
+import os
+from contextlib import closing
+
+import pytest
+
+from raftkv.cli.redis_server.configuration import translate
+from raftkv.cli.redis_server.directives import DirectiveReader
+from raftkv.commands.replies import OK
+from raftkv.frontend.handlers import config_maxmemory
+from raftkv.health.report import read_info
+from raftkv.settings import DEFAULTS, MIB
+from tests.cli.redis_server.data.volume import Volume
+from tests.integration.cluster import ReplyError
+from tests.support.forked import run_raftkv
+from tests.support.raftkv_server import ServerProcess
+from tests.support.waiting import wait_until
+
+
+@pytest.fixture
+def volume(tmp_path):
+    with closing(Volume(tmp_path)) as made:
+        yield made
+
+
+def info_of(server):
+    return read_info(server("INFO").decode())
+
+
+def with_limit(limit_bytes):
+    return translate(DirectiveReader(["--redis-memory-bytes-max", str(limit_bytes)]).read(), {}).settings
+
+
+@pytest.mark.parametrize(("given_mib", "limit_mib"), [(0, 0), (1, 97), (64, 160), (128, 192), (200, 200), (999, 999)])
+def test_the_addition_stops_below_the_members_memory(given_mib, limit_mib, monkeypatch):
+    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
+    assert config_maxmemory.limit_for(given_mib * MIB, with_limit(100 * MIB)) == limit_mib * MIB
+    assert config_maxmemory.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
+
+
+@pytest.mark.parametrize("limit_bytes", [0, 1, 64 * MIB, 96 * MIB, 96 * MIB + 1, 200 * MIB, 2**63 - 1])
+def test_setting_the_shown_value_keeps_the_limit(limit_bytes, monkeypatch):
+    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
+    settings = with_limit(limit_bytes)
+    assert config_maxmemory.limit_for(config_maxmemory.shown_maxmemory(settings), settings) == limit_bytes
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_repeating_maxmemory_evicts_no_key(tmp_path):
+    for new_keys in (400, 0):
+        with ServerProcess(tmp_path, "--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru") as server:
+            server.wait_until_ready()
+            with server.connect() as connection:
+                for number in range(new_keys):
+                    connection.call(b"SET", b"%d" % number, os.urandom(100_000))
+            assert int(server.ask("config get maxmemory")[1]) == 64 * MIB
+            assert server.ask("config set maxmemory 64mb") == OK
+            assert int(read_info(server.ask("info memory").decode())["maxmemory"]) == 160 * MIB
+            assert server.ask("set one more", "dbsize") == 401
+            assert not server.events("setting_overridden")
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_only_a_tiny_maxmemory_refuses_the_first_write(volume):
+    server = volume.server().ready()
+    server("CONFIG", "SET", "maxmemory", "32mb")
+    assert server("SET", "key", 1) == b"OK"
+    server("CONFIG", "SET", "maxmemory", "1")
+    with pytest.raises(ReplyError, match="OOM"):
+        server("SET", "key", 2)
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_the_usual_memory_alert_fires_before_the_automatic_limit_refuses_writes(volume):
+    server = volume.server("--save", "", memory_bytes=400 * MIB).ready()
+    while int((info := info_of(server))["used_memory"]) <= 0.92 * int(info["maxmemory_effective"]):
+        server("SET", os.urandom(8), os.urandom(200_000))
+    assert info["maxmemory"] == info["maxmemory_effective"]
+    assert server("CONFIG", "GET", "maxmemory")[1] == b"0"
+    assert b"of the automatic limit" in server("MEMORY", "DOCTOR")
+    assert "add memory" in run_raftkv("status", f"127.0.0.1:{server.port}")[1]
+    server("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    assert info_of(server)["maxmemory"] == "0"
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_raftkv_serve_reports_the_automatic_limit_as_0(volume):
+    info = info_of(volume.serve().ready())
+    assert info["maxmemory"] == "0" != info["maxmemory_effective"]
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_a_full_disk_is_a_failed_write_of_the_append_only_file(volume):
+    server = volume.server("--storage-quota-bytes", 100 * MIB).ready()
+    (volume / "member/filler").write_bytes(os.urandom(MIB) * 110)
+    wait_until("the disk is full", lambda: server.info("aof_last_write_status") == "err")
+    assert server("PING") == b"PONG"
+    (volume / "member/filler").unlink()
+    wait_until("the disk has room", lambda: server.info("aof_last_write_status") == "ok")
