@@ -112,8 +112,10 @@ def find_file_system(fdinfo: bytes, mountinfo: bytes) -> str:
 
 def is_mount_point(path: str) -> bool:
     """Whether a file or directory is mounted at this real path. `os.path.ismount` misses a bind mount within one file
-    system, which is usual in a container."""
-    return os.path.ismount(path) or _mount_id(path) not in (None, _mount_id(os.path.dirname(path)))
+    system, and can take any file of an overlay for a mount point."""
+    if os.path.isdir(path) and os.path.ismount(path):
+        return True
+    return _mount_id(path) not in (None, _mount_id(os.path.dirname(path)))
 
 
 def _mount_id(path: str) -> bytes | None:

@@ -106,7 +106,7 @@ def refuse_renames(path):
         rename(source, target)
 
     rename, os.rename = os.rename, busy_rename
-    os.path.ismount = lambda each: each == path
+    mock.patch("raftkv.portable.disks._mount_id", lambda each: b"%d" % (each == path)).start()
 
 
 def hold_saves(path):

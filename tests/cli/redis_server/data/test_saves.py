@@ -233,9 +233,10 @@ def test_a_save_without_room_is_skipped_and_writes_go_on(volume, limit, problem)
 @long
 @pytest.mark.deep
 def test_a_large_document_fails_the_save_instead_of_exceeding_the_memory(volume):
-    server = volume.server("--maxmemory", "1gb", memory_bytes=280 << 20).ready()
+    server = volume.server("--maxmemory", "1gb", memory_bytes=270 << 20).ready()
+    server("CONFIG", "SET", "json-bytes-max", 32 << 20)
     server("JSON.SET", "document", "$", "[]")
-    for _ in range(60):
+    for _ in range(32):
         server("JSON.ARRAPPEND", "document", "$", f'"{os.urandom(500_000).hex()}"')
     with pytest.raises(ReplyError, match="a large value does not fit"):
         server("SAVE")
@@ -250,6 +251,7 @@ def test_only_the_newest_old_dumps_are_kept(volume):
         server("SET", "round", f"round {number}.")
         server("SAVE")
         (server.kill if number % 3 else server.stop)()
+        assert not server.events("redis_file_failed")
     volume.server().ready().kill()
     kept = b"".join(volume.redis_files("set-aside").values())
     assert [number for number in range(20) if b"round %d." % number in kept] == [16, 17, 19]
