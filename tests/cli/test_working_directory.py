@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from raftkv.server.machine_loading import load_class
 from tests.integration.cluster import Client, ReplyError
 from tests.support.forked import ROOT
 from tests.support.ports import free_ports
@@ -42,3 +43,9 @@ def test_files_with_the_names_of_modules_are_not_executed(tmp_path, program):
         finally:
             process.terminate()
     assert not list(tmp_path.glob("*.executed"))
+
+
+def test_a_shipped_machine_does_not_expose_later_imports(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    load_class("redis")
+    assert str(tmp_path) not in sys.path
