@@ -23,9 +23,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from benchmarks import commands_table
 from benchmarks.command_lines import LINES, commands_in, preparation
-from benchmarks.commands_table import CPU, REDIS, ratios, times_us
 from benchmarks.conditions import conditions, first_line, version_in
 from benchmarks.loadgen import Generator, GeneratorFailed, Workload, build
 from benchmarks.loads import CLIENTS
@@ -38,6 +36,8 @@ from benchmarks.targets import OURS
 
 RATIO_MAX: Final = 15
 TIMEOUT_S: Final = 60
+CPU: Final = "cpu_us"
+REDIS: Final = "redis"
 OLD: Final = "old"
 
 
@@ -100,6 +100,17 @@ def start(stack: ExitStack, kind: type[Peer]) -> Peer:
     return peer
 
 
+def times_us(result: Result, row: str) -> dict[str, float]:
+    return {sample.load: sample.values[CPU] for sample in result.samples if sample.row == row}
+
+
+def ratios(result: Result, row: str = OURS) -> dict[str, float]:
+    """Return line -> CPU time divided by Redis's, the highest first."""
+    ours_us, theirs_us = times_us(result, row), times_us(result, REDIS)
+    found = {line: ours_us[line] / theirs_us[line] for line in ours_us}
+    return dict(sorted(found.items(), key=lambda each: -each[1]))
+
+
 def show(result: Result, rows: list[str]) -> None:
     """Print all lines, the worst first."""
     times = {f"{row} µs": times_us(result, row) for row in rows}
@@ -119,14 +130,11 @@ def main(
     rounds: Annotated[int, typer.Option(min=1)] = 3,
     seconds: Annotated[float, typer.Option(min=0, help="The duration of a round.")] = 0.07,
     old: Annotated[Path | None, typer.Option(exists=True, file_okay=False, help="Another version's checkout.")] = None,
-    update_docs: Annotated[bool, typer.Option("--update-docs", help="Publish the result in the manual.")] = False,
 ) -> None:
     """Compare the CPU time of every command with Redis's. The exit code is 1 if one takes over 15 times as much."""
     lines = [line for line in LINES if not beginnings or any(f"{line} ".startswith(f"{each} ") for each in beginnings)]
     if not lines:
         raise typer.BadParameter("no line of benchmarks/command_lines.py begins so")
-    if update_docs and (beginnings or pipeline > 1):
-        raise typer.BadParameter("--update-docs needs all lines, and no pipeline")
     kinds: dict[str, type[Peer]] = {OURS: Raftkv, REDIS: RedisReplicas}
     if old:
         kinds[OLD] = of_checkout(old.resolve())
@@ -146,9 +154,7 @@ def main(
     if result.samples:
         show(result, list(kinds))
     if result.failures:
-        raise SystemExit("error: some lines were not measured. The docs are unchanged.")
-    if update_docs:
-        commands_table.publish(result)
+        raise SystemExit("error: some lines were not measured")
     raise typer.Exit(int(max(ratios(result).values()) > RATIO_MAX))
 
 

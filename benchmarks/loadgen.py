@@ -204,7 +204,7 @@ def redis_benchmark(
     flags: Sequence[str] = (),
 ) -> LoadResult:
     """Run one test (``set`` or ``get``) of redis-benchmark. Raises GeneratorFailed."""
-    command = [*_redis_benchmark(port, clients, pipeline, requests, keyspace), *flags]
+    command = [*redis_benchmark_argv(port, clients, pipeline, requests, keyspace), *flags]
     return parse_redis_benchmark(_output([*command, "-t", kind], 120))
 
 
@@ -218,10 +218,10 @@ def redis_benchmark_set(
 ) -> dict[str, LoadResult]:
     """Run the default tests of redis-benchmark. Returns test -> result. Raises GeneratorFailed, also when a reply was
     an error."""
-    return parse_redis_benchmark_set(_output(_redis_benchmark(port, clients, pipeline, requests, keyspace), 600))
+    return parse_redis_benchmark_set(_output(redis_benchmark_argv(port, clients, pipeline, requests, keyspace), 600))
 
 
-def _redis_benchmark(port: int, clients: int, pipeline: int, requests: int, keyspace: int) -> list[str]:
+def redis_benchmark_argv(port: int | str, clients: int, pipeline: int, requests: int, keyspace: int) -> list[str]:
     numbers = {"-p": port, "-c": clients, "-P": pipeline, "-n": requests, "-r": keyspace}
     options = [word for name, number in numbers.items() for word in (name, str(number))]
     return ["redis-benchmark", "-h", "127.0.0.1", *options, "--csv"]

@@ -104,14 +104,15 @@ OTHER_MEASUREMENTS = {
     "restart": "all members killed and started, to the GET of a known key",
 }
 COMMANDS = "commands"
-"""The name of the load that runs each test of redis-benchmark's default set, without and with a pipeline."""
+COMMAND_PIPELINES = {COMMANDS: 1, "commands-p16": PIPELINE}
+"""The workloads that run each test of redis-benchmark's default set, with the length of their pipelines."""
 
-NAMES = [load.name for load in LOADS] + [COMMANDS] + list(OTHER_MEASUREMENTS)
+NAMES = [*(load.name for load in LOADS), *COMMAND_PIPELINES, *OTHER_MEASUREMENTS]
 
 
-def command_load(test: str, pipeline: int) -> str:
+def command_load(workload: str, test: str) -> str:
     """Return the name under which the samples of one such test are kept."""
-    return f"{COMMANDS}-p{pipeline} {test}"
+    return f"{workload} {test}"
 
 
 @dataclass(frozen=True)
@@ -121,7 +122,7 @@ class Plan:
     rounds: int = ROUNDS_MIN
     load_s: float = ROUND_S_MIN
     warmup_s: float = 0.5
-    prefill_s_max: float = 2.0
+    prefill_s_max: float = 1.0
     command_requests: int = 20_000
     failovers: int = 10
     footprint_keys: int = 1_000_000

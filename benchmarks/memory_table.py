@@ -7,8 +7,6 @@ as the first redis-server on PATH.
 
 from __future__ import annotations
 
-import re
-import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -17,13 +15,15 @@ from typing import Annotated, Final
 import typer
 
 from benchmarks import pages
+from benchmarks.conditions import conditions
 from benchmarks.data_types import SECONDS_MAX, Run
 from benchmarks.loadgen import Generator, GeneratorFailed, build
 from benchmarks.peers.base import CHECKOUT, Peer
 from benchmarks.resp import RespClient, pack
-from benchmarks.samples import Result, Sample
+from benchmarks.samples import Result, Sample, Samples
 
-PUBLISHED: Final = pages.PUBLISHED_MEMORY
+PUBLISHED: Final = Path("benchmarks/published_memory.json")
+CONDITIONS: Final = ("CPU", "raftkv", "Python", "Redis")
 
 FLAGS: Final = ("--storage-log-cache-bytes-max=100000", f"--snapshot-log-bytes-max={2**40}")
 """The log cache and the buffers of a snapshot do not grow with the data, but would distort so small a measurement."""
@@ -46,8 +46,11 @@ TYPES: Final[dict[str, tuple[str, Callable[[int], str]]]] = {
 _SIX_FIELDS: Final = " ".join(f"field:{number} value:{number}" for number in range(6))
 """The load generator takes 16 words at most."""
 
+SMALL_KEY: Final = "String of 3 bytes"
+"""The row that the README shows."""
+
 KEYS: Final = {
-    pages.SMALL_KEY: (1_000_000, "SET __key__ xxx"),
+    SMALL_KEY: (1_000_000, "SET __key__ xxx"),
     "String of 3 bytes, with a TTL": (1_000_000, "SET __key__ xxx EX 86400"),
     "String of 100 bytes": (1_000_000, f"SET __key__ {'x' * 100}"),
     "Hash of seven fields, one value of 255 bytes": (200_000, f"HSET __key__ {_SIX_FIELDS} data {'x' * 255}"),
@@ -109,14 +112,15 @@ def table(result: Result, name: str) -> str:
 def keys_table(result: Result, name: str) -> str:
     rows = [each for each in result.samples if each.row in KEYS]
     lines = [[each.row, f"{each.values[name]:,.0f}", f"{each.values['redis']:,.0f}"] for each in rows]
-    return pages.markdown(
-        ["Bytes per key, with a name of 16 bytes", "raftkv", f"Redis {result.conditions['Redis']}"], lines
-    )
+    return pages.markdown(["Bytes per key, with a name of 16 bytes", "raftkv", "Redis"], lines)
 
 
 def blocks(result: Result) -> dict[str, str]:
-    title = f"Bytes per element, with those of Redis {result.conditions['Redis']} in parentheses:"
-    return {"memory": f"{keys_table(result, 'raftkv')}\n\n{title}\n\n{table(result, 'raftkv')}"}
+    title = "Bytes per element, with those of Redis in parentheses:"
+    parts = [keys_table(result, "raftkv"), title, table(result, "raftkv"), pages.condition_list(result, CONDITIONS)]
+    [small] = Samples(result.samples).of(SMALL_KEY, "key")
+    small_key = "A small key takes {raftkv:.0f} bytes of memory, and {redis:.0f} in Redis.".format_map(small.values)
+    return {"memory": "\n\n".join(parts), "small_key": small_key}
 
 
 def main(
@@ -126,20 +130,19 @@ def main(
     update_docs: Annotated[bool, typer.Option(help="Write the tables into the manual.")] = False,
 ) -> None:
     """Measure the memory of keys and collections."""
-    version = re.findall(r"v=(\S+)", subprocess.check_output(["redis-server", "--version"], text=True))[0]
-    if update_docs and not version.startswith("8."):
-        raise typer.BadParameter(f"--update-docs needs Redis 8, but the first redis-server on PATH is {version}")
     with tempfile.TemporaryDirectory() as scratch:
+        about = conditions(Path(scratch))
+        if update_docs and not (version := about["Redis"]).startswith("8."):
+            raise typer.BadParameter(f"--update-docs needs Redis 8, but the first redis-server on PATH is {version}")
         run = Run(Generator(build(Path(scratch))), [old.resolve(), CHECKOUT] if old else [CHECKOUT], ELEMENTS)
         samples = [measure_keys(run, row) for row in KEYS] + [sample for row in TYPES for sample in measure(run, row)]
-    result = Result({"Redis": version}, samples)
+    result = Result(about, samples)
     typer.echo(blocks(result)["memory"])
     if old is not None:
         typer.echo(f"\nOLD:\n\n{keys_table(result, 'old')}\n\n{table(result, 'old')}")
     if update_docs:
         result.write(CHECKOUT / PUBLISHED)
-        overview = pages.blocks(Result.read(CHECKOUT / pages.PUBLISHED))["overview"]  # reads that file
-        pages.write_blocks(blocks(result) | {"overview": overview})
+        pages.write_blocks(blocks(result))
 
 
 if __name__ == "__main__":

@@ -29,6 +29,7 @@ from benchmarks.resp import ask
 from benchmarks.samples import Result, Sample, Samples, rounded
 
 PUBLISHED: Final = Path("benchmarks/published_replacing.json")
+CONDITIONS: Final = ("CPU", "Disk", "raftkv", "Python", "Python build", "Redis", "Rounds")
 KEYS: Final = 1_000_000
 TIMEOUT_S: Final = 1200
 EMPTY_STARTS_PER_ROUND: Final = 5
@@ -149,7 +150,7 @@ def blocks(result: Result) -> dict[str, str]:
         f"Without data, a start takes {_median(result, OURS, NO_DATA, 'cpu_s'):.2f} s of CPU time, which is"
         f" {_empty_cpu_ratio(result):.2f} times that of `{SERVE}`."
     )
-    shown = pages.condition_list(result, ("CPU", "Disk", "raftkv", "Python", "Python build", "Redis", "Rounds"))
+    shown = pages.condition_list(result, CONDITIONS)
     return {"replacing": f"{table}\n\n{empty}\n\n{shown}"}
 
 

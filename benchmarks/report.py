@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.loads import LOADS, OTHER_MEASUREMENTS, PIPELINE, command_load
+from benchmarks.loads import COMMAND_PIPELINES, LOADS, OTHER_MEASUREMENTS, command_load
 from benchmarks.samples import Samples, Summary
 from benchmarks.targets import OURS, RATE, Verdict
 
@@ -103,20 +103,14 @@ def commands_table(samples: Samples) -> Table:
     title = "redis-benchmark's default set: raftkv's operations/s, raftkv : redis, and the command : SET (both raftkv)"
     table = Table(title=title, title_justify="left")
     table.add_column("command")
-    for pipeline in (1, PIPELINE):
-        for heading in ("ops/s", ": redis", ": SET"):
-            table.add_column(f"-P {pipeline} {heading}", justify="right")
-    prefix = command_load("", 1)
-    for test in (load.removeprefix(prefix) for load in samples.loads() if load.startswith(prefix)):
-        cells: list[str] = []
-        for pipeline in (1, PIPELINE):
-            load = command_load(test, pipeline)
-            cells += [
-                median_text(samples.summary(OURS, load, RATE), 0),
-                median_text(samples.ratio(OURS, "redis", load, RATE), 2),
-                median_text(samples.ratio_of_loads(OURS, load, command_load("SET", pipeline), RATE), 2),
-            ]
-        table.add_row(test, *cells)
+    for heading in ("ops/s", ": redis", ": redis-replicas", ": SET"):
+        table.add_column(heading, justify="right")
+    workloads = {each.load: each.workload for each in samples.all if each.workload in COMMAND_PIPELINES}
+    for load, workload in workloads.items():
+        ratios = [samples.ratio(OURS, other, load, RATE) for other in ("redis", "redis-replicas")]
+        ratios.append(samples.ratio_of_loads(OURS, load, command_load(workload, "SET"), RATE))
+        rate = median_text(samples.summary(OURS, load, RATE), 0)
+        table.add_row(load, rate, *(median_text(ratio, 2) for ratio in ratios))
     return table
 
 

@@ -30,7 +30,7 @@ from benchmarks.loads import CLIENTS, PIPELINE
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.peers.redis import redis8
 from benchmarks.processes import PeerFailed, ServerProcess, free_ports, wait_until
-from benchmarks.replacing_redis import TIMEOUT_S, call, new_directory
+from benchmarks.replacing_redis import CONDITIONS, TIMEOUT_S, call, new_directory
 from benchmarks.resp import ask
 from benchmarks.samples import Result, Sample, Samples, rounded
 
@@ -138,7 +138,7 @@ def blocks(result: Result) -> dict[str, str]:
         ["History", *(heading for title in FIGURES.values() for heading in (title, REDIS))],
         [[history.title, *cells(history)] for history in HISTORIES],
     )
-    shown = pages.condition_list(result, ("CPU", "Disk", "raftkv", "Python", "Python build", "Redis"))
+    shown = pages.condition_list(result, CONDITIONS)
     return {"restarts": f"{table}\n\n{shown}"}
 
 

@@ -28,8 +28,7 @@ from benchmarks.jobs.clients import Round
 from benchmarks.loadgen import Generator, GeneratorFailed, LoadResult, redis_benchmark_set
 from benchmarks.loads import (
     CLIENTS,
-    COMMANDS,
-    FEW_CLIENT_LOADS,
+    COMMAND_PIPELINES,
     KEYSPACE,
     LOADS,
     LONG_STRING_BITS,
@@ -48,6 +47,8 @@ from tests.support.certificates import CertificateAuthority
 
 Progress = Callable[[str], None]
 LOADS_BY_NAME = {load.name: load for load in LOADS}
+FOLLOWER_LOADS = ("set", "get", "set-c1", "get-c1", "script")
+"""Only these are also sent to a follower, to keep a run short."""
 ATTEMPTS_MAX = 3
 
 
@@ -82,8 +83,9 @@ def schedule(peers: list[type[Peer]], only: set[str], plan: Plan) -> list[Visit]
         for load in LOADS:
             if load.name in only:
                 visits += [Visit(peer, load.name, at) for peer in peers if has_load(peer, load)]
-        if COMMANDS in only:
-            visits += [Visit(peer, COMMANDS, at) for peer in peers if peer.with_redis_benchmark]
+        for name in COMMAND_PIPELINES:
+            if name in only:
+                visits += [Visit(peer, name, at) for peer in peers if peer.with_redis_benchmark]
         if "failover" in only and share(plan.failovers, plan.rounds, at):
             visits += [Visit(peer, "failover", at) for peer in peers if peer.with_failover]
     if only & {"memory", "restart"}:
@@ -118,8 +120,11 @@ class Runner:
                 self._load(visit.peer, load, visit.round, progress)
             else:
                 with self._started(visit.peer, with_tls=False) as peer:
-                    parts = {COMMANDS: self._commands, "failover": self._failovers, "footprint": self._footprint}
-                    parts[visit.part](peer, visit.round, progress)
+                    if visit.part in COMMAND_PIPELINES:
+                        self._commands(peer, visit.part, visit.round, progress)
+                    else:
+                        parts = {"failover": self._failovers, "footprint": self._footprint}
+                        parts[visit.part](peer, visit.round, progress)
         except (PeerFailed, GeneratorFailed, Unavailable, OSError) as failure:
             if visit.peer.is_refusal(str(failure)):
                 self.samples.add(Sample.of_refusal(visit.peer.name, visit.load, str(failure)))
@@ -151,7 +156,7 @@ class Runner:
             with self._started(kind, with_tls=load.with_tls) as peer:
                 samples = list(self._attempt(peer, load, at, final_rows))
             for sample in samples:
-                if not sample.has_high_steal or sample.errors or attempt == ATTEMPTS_MAX:
+                if not self.samples.has_high_steal(sample) or sample.errors or attempt == ATTEMPTS_MAX:
                     self.samples.add(sample)
                     final_rows.add(sample.row)
             if all(sample.row in final_rows for sample in samples):
@@ -160,9 +165,8 @@ class Runner:
     def _attempt(self, peer: Peer, load: Load, at: int, final_rows: set[str]) -> Iterator[Sample]:
         keyspace = self._prepare(peer, load)
         rows = peer.rows()
-        with_follower = load.kind in ("set", "get", "script") and load not in FEW_CLIENT_LOADS  # to keep a run short
         for row, port in rows.items():
-            if row not in final_rows and (row == peer.main_row or with_follower):
+            if row not in final_rows and (row == peer.main_row or load.name in FOLLOWER_LOADS):
                 meter = self.new_meter(peer)
                 round_ = Round(peer.tls_port if load.with_tls else port, self.plan, self.generator, meter.start)
                 if load.name in JOBS:
@@ -231,18 +235,21 @@ class Runner:
 
     # ---- the rest
 
-    def _commands(self, peer: Peer, at: int, progress: Progress) -> None:
-        for pipeline in (1, PIPELINE):
-            progress(f"round {at + 1}: {peer.name}, every command, -P {pipeline}")
-            results = redis_benchmark_set(
-                peer.main_port,
-                clients=CLIENTS,
-                pipeline=pipeline,
-                requests=self.plan.command_requests * (1 if pipeline == 1 else 4),
-                keyspace=KEYSPACE,
-            )
-            for test, result in results.items():
-                self.samples.add(sample_of(peer.main_row, command_load(test, pipeline), at, result, {}))
+    def _commands(self, peer: Peer, workload: str, at: int, progress: Progress) -> None:
+        progress(f"round {at + 1}: {peer.name}, {workload}")
+        pipeline, meter = COMMAND_PIPELINES[workload], self.new_meter(peer)
+        results = redis_benchmark_set(
+            peer.main_port,
+            clients=CLIENTS,
+            pipeline=pipeline,
+            requests=self.plan.command_requests * (1 if pipeline == 1 else 4),
+            keyspace=KEYSPACE,
+        )
+        steal_share = meter.steal_share()
+        for test, result in results.items():
+            sample = sample_of(peer.main_row, command_load(workload, test), at, result, {})
+            sample.values["steal_share"] = steal_share
+            self.samples.add(sample)
 
     def _failovers(self, peer: Peer, at: int, progress: Progress) -> None:
         for trial in range(share(self.plan.failovers, self.plan.rounds, at)):

@@ -13,7 +13,10 @@ from pathlib import Path
 
 import msgspec
 
-STEAL_SHARE_MAX = 0.05
+STEAL_SHARE_MAX = 0.15
+EXTRA_STEAL_SHARE_MAX = 0.05
+"""How much more steal time a sample may have than the best of its row and load. Frequent syncs cause steal time of
+their own on a virtual disk, so a low fixed limit would reject every sample of etcd's writes."""
 
 
 @dataclass(frozen=True)
@@ -33,13 +36,18 @@ class Sample:
         return cls(row, load, 0, {"refused": 1}, note=reply)
 
     @property
-    def has_high_steal(self) -> bool:
-        return self.values.get("steal_share", 0) > STEAL_SHARE_MAX
+    def workload(self) -> str:
+        """The name for `--only`. The load of a test of redis-benchmark has the test's name after it."""
+        return self.load.partition(" ")[0]
+
+    @property
+    def steal_share(self) -> float:
+        return self.values.get("steal_share", 0)
 
 
 @dataclass(frozen=True)
 class Result:
-    """The content of a result file."""
+    """The content of a result file. Each of the ``warnings`` ends with the name of the workload that it concerns."""
 
     conditions: dict[str, str]
     samples: list[Sample]
@@ -80,8 +88,6 @@ def rounded(number: float) -> str:
 class Samples:
     """All samples of a run."""
 
-    NO_OTHERS = "They are left out, except where there are no others"
-
     def __init__(self, samples: Iterable[Sample] = ()) -> None:
         self.all = list(samples)
 
@@ -91,8 +97,12 @@ class Samples:
     def of(self, row: str, load: str) -> list[Sample]:
         return [sample for sample in self.all if sample.row == row and sample.load == load]
 
+    def has_high_steal(self, sample: Sample) -> bool:
+        lowest = min(each.steal_share for each in (sample, *self.of(sample.row, sample.load)))
+        return sample.steal_share > min(lowest + EXTRA_STEAL_SHARE_MAX, STEAL_SHARE_MAX)
+
     def with_low_steal(self, row: str, load: str) -> list[Sample]:
-        return [sample for sample in self.of(row, load) if not sample.has_high_steal]
+        return [sample for sample in self.of(row, load) if not self.has_high_steal(sample)]
 
     def counted(self, row: str, load: str) -> list[Sample]:
         """Return the samples that make up the figures: those without high steal time, or all if there are none."""
@@ -101,10 +111,10 @@ class Samples:
     def steal_note(self) -> str:
         """Return a sentence on how many samples have high steal time, and whether they count."""
         metered = sum("steal_share" in sample.values for sample in self.all)
-        high = [sample for sample in self.all if sample.has_high_steal]
-        note = f"{len(high)} of {metered} samples have over {STEAL_SHARE_MAX:.0%} steal time"
+        high = [sample for sample in self.all if self.has_high_steal(sample)]
+        note = f"{len(high)} of {metered} samples have high steal time"
         if noisy := [f"{each.row} {each.load}" for each in high if not self.with_low_steal(each.row, each.load)]:
-            return f"{note}. {self.NO_OTHERS}: {', '.join(dict.fromkeys(noisy))}."
+            return f"{note}. They are left out, except where there are no others: {', '.join(dict.fromkeys(noisy))}."
         return f"{note}, and are left out." if high else f"{note}."
 
     def rows(self, load: str) -> list[str]:
@@ -145,16 +155,6 @@ class Samples:
             if value in sample.values:
                 rounds.setdefault(sample.round, []).append(sample.values[value])
         return {at: statistics.median(numbers) for at, numbers in rounds.items()}
-
-
-class PublishedSamples(Samples):
-    """The samples as the manual counts them. A figure with high steal time would look slow beside one without it, so a
-    row that has no other samples gets no figure."""
-
-    NO_OTHERS = "They are left out, and cells stay empty where there are no others"
-
-    def counted(self, row: str, load: str) -> list[Sample]:
-        return self.with_low_steal(row, load)
 
 
 def _divided(ours: dict[int, float], theirs: dict[int, float]) -> Summary | None:

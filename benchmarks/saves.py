@@ -23,6 +23,7 @@ from benchmarks import pages
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.processes import PeerFailed, ServerProcess
 from benchmarks.replacing_redis import (
+    CONDITIONS,
     KEYS,
     OURS,
     PROGRAMS,
@@ -99,7 +100,7 @@ def blocks(result: Result) -> dict[str, str]:
         [f"{result.conditions['Keys']} strings", *FIGURES.values()],
         [[program, *(cell(program, figure) for figure in FIGURES)] for program in PROGRAMS],
     )
-    return {"saves": f"{table}\n\n{pages.condition_list(result, ('CPU', 'raftkv', 'Redis', 'Rounds'))}"}
+    return {"saves": f"{table}\n\n{pages.condition_list(result, CONDITIONS)}"}
 
 
 def main(

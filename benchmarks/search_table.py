@@ -32,9 +32,9 @@ def blocks(result: Result) -> dict[str, str]:
     indexes = [[title, *_index_cells(figures[workload])] for workload, title in INDEXES.items()]
     queries = [[title, *_query_cells(figures[workload], name)] for title, (workload, name) in QUERIES.items()]
     parts = [
-        pages.condition_list(result, CONDITIONS),
         pages.markdown(["Index", *COLUMNS, "Longest pause"], indexes),
         pages.markdown(["Query", "raftkv", "For comparison"], queries),
+        pages.condition_list(result, CONDITIONS),
     ]
     return {"search": "\n\n".join(parts)}
 

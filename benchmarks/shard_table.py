@@ -64,10 +64,12 @@ def blocks(result: Result) -> dict[str, str]:
         redis = samples.summary(REDIS, name, CAPACITY)
         assert redis is not None
         ratios = [samples.ratio(column, REDIS, name, CAPACITY) for column in COLUMNS]
-        cells = [f"**{each.median:.2f}**<br>({each.low:.2f} to {each.high:.2f})" if each else "" for each in ratios]
+        cells = [
+            f"**{each.median:.2f}**<br>({each.low:.2f}\N{EN DASH}{each.high:.2f})" if each else "" for each in ratios
+        ]
         lines.append([LOADS[name].label, rounded(redis.median), *cells])
     table = pages.markdown(["Load", "Capacity of Redis", *COLUMNS], lines)
-    return {"shards": f"{pages.condition_list(result, list(result.conditions))}\n\n{table}"}
+    return {"shards": f"{table}\n\n{pages.condition_list(result, list(result.conditions))}"}
 
 
 def main(

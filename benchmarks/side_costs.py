@@ -22,8 +22,7 @@ import hiredis
 import typer
 
 from benchmarks.command_lines import commands_in
-from benchmarks.commands import OLD, TIMEOUT_S, start
-from benchmarks.commands_table import REDIS
+from benchmarks.commands import OLD, REDIS, TIMEOUT_S, start
 from benchmarks.peers.base import Peer
 from benchmarks.peers.raftkv import Raftkv, of_checkout
 from benchmarks.peers.redis import RedisReplicas

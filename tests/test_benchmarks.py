@@ -16,15 +16,14 @@ import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from random import Random
 from unittest.mock import Mock
 
 import pytest
 from rich.console import Console
 
-from benchmarks import capacity, pages
+from benchmarks import capacity
 from benchmarks.applications import APPLICATIONS, load_scripts, prepare_mix, prepare_xread
-from benchmarks.conditions import OPTIMIZED, CpuTicks
+from benchmarks.conditions import CpuTicks
 from benchmarks.jobs import JOBS, clients, patterns
 from benchmarks.loadgen import (
     SOURCE,
@@ -38,11 +37,11 @@ from benchmarks.loadgen import (
     parse_redis_benchmark_set,
 )
 from benchmarks.loads import NAMES, QUICK, Plan
-from benchmarks.peers import DEFAULT_PEERS, PEERS, Unavailable
+from benchmarks.peers import PEERS, Unavailable
 from benchmarks.report import load_rows, print_report, with_spread
 from benchmarks.resp import RespClient, as_mapping, ask, pack
 from benchmarks.runner import LOADS_BY_NAME, Runner, chosen_peers, sample_of, schedule, share
-from benchmarks.samples import Result, Sample, Samples, Summary, rounded, summarize
+from benchmarks.samples import Result, Sample, Samples, Summary, summarize
 from benchmarks.targets import Target, judge
 from tests.support.redis_server import start_redis_server
 
@@ -113,8 +112,8 @@ class TestStealTime:
     @pytest.mark.parametrize(
         ("readings", "errors", "starts", "kept"),
         [
-            ([0.05, 0], 0, 1, {"leader": 0.05, "follower": 0}),
-            ([0.06, 0.01, 0.02], 0, 2, {"leader": 0.02, "follower": 0.01}),
+            ([0.15, 0], 0, 1, {"leader": 0.15, "follower": 0}),
+            ([0.16, 0.01, 0.02], 0, 2, {"leader": 0.02, "follower": 0.01}),
             ([0, 0.2, 0.3, 0.4], 0, 3, {"leader": 0, "follower": 0.4}),
             ([0.2, 0.3], 1, 1, {"leader": 0.2, "follower": 0.3}),
         ],
@@ -133,7 +132,11 @@ class TestStealTime:
         samples = Samples([*with_steal("raftkv", 0, 0.05, 0.06), *rates("redis", 1, 1, 1)])
         assert samples.summary("raftkv", "set", RATE) == Summary(1.5, 1, 2, 2)
         assert samples.ratio("raftkv", "redis", "set", RATE) == Summary(1.5, 1, 2, 2)
-        assert samples.steal_note() == "1 of 3 samples have over 5% steal time, and are left out."
+        assert samples.steal_note() == "1 of 3 samples have high steal time, and are left out."
+
+    def test_steal_time_that_a_load_has_in_every_round_is_not_high(self) -> None:
+        samples = Samples([*with_steal("raftkv", 0, 0.09), *with_steal("etcd", 0.08, 0.12, 0.14)])
+        assert [each.steal_share for each in samples.all if samples.has_high_steal(each)] == [0.09, 0.14]
 
     def test_a_row_with_only_high_samples_keeps_them_and_is_named(self) -> None:
         samples = Samples([*with_steal("raftkv", 0, 0.2), *with_steal("redis", 0.2, 0.2)])
@@ -251,124 +254,13 @@ class TestReport:
         print_report(console, self.SAMPLES, judge(self.SAMPLES), {"kernel": "Tux 1.0"}, {"etcd": "not on [PATH]"})
         assert isinstance(console.file, io.StringIO)
         text = console.file.getvalue()
-        for part in ("SET, 50 clients", "400 (300 - 500)", "Tux 1.0", "not on [PATH]", "not measured", "5% steal"):
+        for part in ("SET, 50 clients", "400 (300 - 500)", "Tux 1.0", "not on [PATH]", "not measured", "high steal"):
             assert part in text
 
     def test_json_has_every_sample(self, tmp_path: Path) -> None:
         result = Result({"kernel": "Tux"}, self.SAMPLES.all, {"etcd": '{"row": 1}'})
         result.write(tmp_path / "raw.json")
         assert Result.read(tmp_path / "raw.json") == result
-
-
-class TestPages:
-    @pytest.fixture
-    def result(self) -> Result:
-        samples = []
-        for row, loads in pages.SHOWN.items():
-            for load in loads:
-                samples += rates(row, 1000, 9000, 2345.6, 2000, 3000, load=load)
-        for sample in samples:
-            sample.values.update(dict.fromkeys(("keys", "bytes_per_key", pages.LEADER_CPU), 1))
-        return Result(dict.fromkeys(pages.CONDITIONS, "any"), samples)
-
-    def test_figures_have_three_digits(self) -> None:
-        assert [rounded(number) for number in (0, 1.234, 999.6, 1_234_567)] == ["0", "1.23", "1,000", "1,230,000"]
-
-    def test_only_the_blocks_are_replaced(self, result: Result) -> None:
-        texts = pages.blocks(result)
-        page = pages.with_blocks("prose\n<!-- benchmark: throughput -->\nstale\n<!-- end -->\n" * 2, texts)
-        assert page.count("prose") == page.count("| SET | **2,350**<br>(1,000 to 9,000) |") == 2
-        assert "stale" not in page
-        assert pages.with_blocks(page, texts) == pages.with_blocks(page, {"search": "other"}) == page
-
-    def test_another_checkout_and_its_paths_are_not_published(self, result: Result) -> None:
-        with_old = Result(result.conditions, result.samples + rates("raftkv-old", 1), {"raftkv-old": "/a/path ended"})
-        assert pages.publishable(with_old) == result
-
-    def test_few_clients_are_shown_if_the_run_has_them(self, result: Result) -> None:
-        for sample in result.samples:
-            sample.values.update(p50_us=7, cpu_us=8)
-        section = pages.blocks(pages.publishable(result))["few_clients"]
-        assert all(pages.TITLES[load] in section for load in pages.FEW_CLIENTS)
-        assert Counter(re.findall(r"\*\*(\S+)\*\*", section)) == {"7": 9, "8": 5, "2,350": 2}
-        without = Result(result.conditions, [each for each in result.samples if each.load not in pages.FEW_CLIENTS])
-        assert pages.blocks(pages.publishable(without))["few_clients"] == ""
-
-    def test_the_overview_reports_only_the_steal_time_of_its_own_samples(self, result: Result) -> None:
-        for sample in result.samples:
-            sample.values["steal_share"] = 0.2 if sample.row == "etcd" or sample.round == 0 else 0
-        texts = pages.blocks(result)
-        assert texts["overview"].endswith("\n10 of 50 samples have over 5% steal time, and are left out.")
-        assert "no others: etcd set" in texts["conditions"]
-
-    def test_a_peer_with_only_high_steal_time_gets_no_cell_and_no_bar(self, result: Result) -> None:
-        for sample in Samples(result.samples).of("etcd", "set"):
-            sample.values["steal_share"] = 0.08
-        without = Result(result.conditions, [each for each in result.samples if not each.has_high_steal])
-        texts = pages.blocks(pages.publishable(result))
-        assert texts.pop("conditions").endswith("cells stay empty where there are no others: etcd set.")
-        assert texts.items() <= pages.blocks(without).items()
-        assert pages.charts(result) == pages.charts(without)
-
-    @pytest.mark.parametrize(("row", "load"), [("raftkv", "lock"), (pages.REDIS, "set")])
-    def test_raftkv_and_the_overview_need_samples_with_low_steal_time(self, result: Result, row, load) -> None:
-        for sample in Samples(result.samples).of(row, load):
-            sample.values["steal_share"] = 0.08
-        with pytest.raises(pages.Unpublishable, match=f"{row}, {load}: every round has high steal time"):
-            pages.publishable(result)
-
-    def test_four_rounds_are_refused(self, result: Result) -> None:
-        result.samples.pop()
-        with pytest.raises(pages.Unpublishable, match="4 of 5 rounds"):
-            pages.publishable(result)
-
-    @pytest.mark.parametrize(
-        ("build", "seconds", "left_out", "reason"),
-        [
-            ("debug", 3, "", "enable-optimizations"),
-            (OPTIMIZED, 2.9, "", "3 seconds"),
-            (OPTIMIZED, 3, "mix", "need mix"),
-        ],
-    )
-    def test_a_weak_method_is_refused(self, result, tmp_path, monkeypatch, build, seconds, left_out, reason) -> None:
-        monkeypatch.setattr(pages, "CHECKOUT", tmp_path)
-        samples = [sample for sample in result.samples if sample.load != left_out]
-        for sample in samples:
-            sample.values["seconds"] = seconds
-        Result({"Python build": build}, samples).write(tmp_path / "run.json")
-        with pytest.raises(SystemExit, match=reason):
-            pages.update_docs(tmp_path / "run.json")
-
-    def test_the_default_plan_can_be_published(self) -> None:
-        visits = schedule(list(DEFAULT_PEERS), set(pages.SHOWN["raftkv"]), Plan())
-        pages.check_method(OPTIMIZED, Plan().load_s, [visit.load for visit in visits])
-        for peer in DEFAULT_PEERS:
-            assert {visit.load for visit in visits if visit.peer is peer} >= set(pages.SHOWN[peer.name])
-
-    def test_each_ratio_of_the_readme_follows_from_the_figures_beside_it(self, result: Result) -> None:
-        random = Random(1)
-        for sample in result.samples:
-            sample.values.update({name: random.uniform(1, 5000) for name in sample.values})
-        figure = r"([\d,.]+)(?: \w+)? \| "
-        triples = re.findall(figure * 2 + r"([\d.]+) \|", pages.blocks(result)["overview"].replace(",", ""))
-        assert len(triples) == 2 * len(pages.OVERVIEW) + 1
-        for ours, theirs, ratio in triples:
-            assert f"{float(ours) / float(theirs):.2f}" == ratio
-
-    def test_errors_are_refused(self, result: Result) -> None:
-        result.samples.extend(rates("etcd", 1, errors=1))
-        with pytest.raises(pages.Unpublishable, match="etcd, set: some operations failed"):
-            pages.publishable(result)
-
-    def test_a_stalled_round_is_refused(self, result: Result) -> None:
-        result.samples.extend(rates("etcd", 0))
-        with pytest.raises(pages.Unpublishable, match="completed no operation"):
-            pages.publishable(result)
-
-    def test_a_change_of_leader_is_refused(self, result: Result) -> None:
-        result.warnings.append("the leader changed")
-        with pytest.raises(pages.Unpublishable, match="the leader changed"):
-            pages.publishable(result)
 
 
 class TestOtherPrograms:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from benchmarks import commands_table
+from benchmarks import commands
 from benchmarks.command_lines import LINES, commands_in, preparation
 from benchmarks.samples import Result, Sample
 from raftkv.commands.replies import Error
@@ -13,13 +13,12 @@ def test_a_line_expands_to_commands():
     assert commands_in("MSET [k# #.5]*2; GET [x]*3") == [[b"MSET", b"k0", b"0.5", b"k1", b"1.5"], [b"GET", b"xxx"]]
 
 
-def test_the_summary_has_the_geometric_mean_and_the_worst_ten():
+def test_the_summary_has_the_worst_line_first_and_the_geometric_mean_last(capsys):
     times = [("raftkv", power, 3 * 2**power) for power in range(11)] + [("redis", power, 3) for power in range(11)]
     samples = [Sample(row, f"GET {power}", 0, {"cpu_us": cpu_us}) for row, power, cpu_us in times]
-    text = commands_table.blocks(Result({"Redis": "8.8"}, samples))["commands"]
-    assert "**32.0**" in text
-    rows = [line for line in text.splitlines() if line.startswith("| `")]
-    assert (len(rows), rows[-1]) == (10, "| `GET 1` | 6 | 3 | 2.0 |")
+    commands.show(Result({"Redis": "8.8"}, samples), ["raftkv", "redis"])
+    _, worst, *_, mean = map(str.split, capsys.readouterr().out.splitlines())
+    assert (worst[:2], mean[-1]) == (["GET", "10"], "32")
 
 
 @pytest.mark.long

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import commands_table, memory_table, replacing_redis, restarts, saves, search_table, shard_table
+from benchmarks import memory_table, replacing_redis, restarts, saves, search_table, shard_table
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
+from benchmarks.selection import publishable
 from benchmarks.service import tables as service_tables
 from docs import references
 from raftkv.wire.peer import PeerMessage
@@ -22,6 +23,7 @@ PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benc
 SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.p*"))
 SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx", ".pxi")]
 DEPLOYMENT = sorted(path for top in ("deploy", "conf", ".ci") for path in (ROOT / top).rglob("*") if path.is_file())
+BENCHMARKS = (benchmark, memory_table, replacing_redis, restarts, saves, search_table, service_tables, shard_table)
 EXAMPLES = {"votes.py", "store.py", "compiled/NAME.pyx"}
 
 
@@ -92,19 +94,19 @@ def test_a_dead_reference_is_found(form: str) -> None:
     assert len(dead_references(form.format("docs"))) == 1
 
 
+def test_all_published_benchmarks_have_measured_the_same_version() -> None:
+    versions = {each.PUBLISHED.name: Result.read(ROOT / each.PUBLISHED).conditions.get("raftkv") for each in BENCHMARKS}
+    assert len(set(versions.values())) == 1, versions
+
+
 def test_tables_and_charts_match_the_published_benchmark() -> None:
     """`python -m benchmarks.pages` and `--update-docs` of the other benchmarks regenerate them."""
     result = Result.read(ROOT / benchmark.PUBLISHED)
-    assert benchmark.publishable(result) == result
+    assert publishable(result) == result
     text = "".join((ROOT / path).read_text("utf-8") for path in benchmark.PAGES)
-    blocks = benchmark.blocks(result) | search_table.blocks(Result.read(ROOT / search_table.PUBLISHED))
-    blocks |= memory_table.blocks(Result.read(ROOT / memory_table.PUBLISHED))
-    blocks |= commands_table.blocks(Result.read(ROOT / commands_table.PUBLISHED))
-    blocks |= replacing_redis.blocks(Result.read(ROOT / replacing_redis.PUBLISHED))
-    blocks |= restarts.blocks(Result.read(ROOT / restarts.PUBLISHED))
-    blocks |= saves.blocks(Result.read(ROOT / saves.PUBLISHED))
-    blocks |= shard_table.blocks(Result.read(ROOT / shard_table.PUBLISHED))
-    blocks |= service_tables.blocks(Result.read(ROOT / service_tables.PUBLISHED))
+    blocks = {}
+    for each in BENCHMARKS:
+        blocks |= each.blocks(Result.read(ROOT / each.PUBLISHED))
     assert set(benchmark.BLOCK.findall(text)) == set(blocks)
     assert benchmark.with_blocks(text, blocks) == text
     for path, chart in benchmark.charts(result).items():

@@ -107,7 +107,6 @@ class Redis(Peer):
 class RedisReplicas(Redis):
     name = "redis-replicas"
     about = "Redis 8, a primary and 2 replicas, all appendfsync always; no write waits for a replica"
-    with_redis_benchmark = False
     member_count = MEMBERS
 
     @classmethod
@@ -135,6 +134,7 @@ class RedisReplicas(Redis):
 class RedisWait(RedisReplicas):
     name = "redis-wait"
     about = "like redis-replicas, but each write (pipeline) is followed by WAIT 1 0"
+    with_redis_benchmark = False
     with_jobs = False
 
     def workload(self, kind: str) -> Workload | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 from pathlib import Path
 
 from benchmarks.applications import load_scripts
@@ -21,7 +22,7 @@ FILES = {MODULE: "redisraft.so", SERVER: "the redis-server of Redis 7.2"}
 """Environment variable -> the file that it names."""
 
 
-def path_from(variable: str) -> str:
+def _path_from(variable: str) -> str:
     return str(Path(os.environ[variable]).resolve())
 
 
@@ -43,9 +44,9 @@ class RedisRaft(Redis):
     def start(self) -> None:
         self._tls_port, *self.ports = free_ports(1 + self.member_count)
         for at, port in enumerate(self.ports):
-            argv = [path_from(SERVER), "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+            argv = [_path_from(SERVER), "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
             argv += ["--dir", str(self.member_directory(f"redisraft{at}"))]
-            argv += ["--loadmodule", path_from(MODULE), "--raft.addr", f"127.0.0.1:{port}"]
+            argv += ["--loadmodule", _path_from(MODULE), "--raft.addr", f"127.0.0.1:{port}"]
             self.add_process(f"redisraft{at}", argv if at else argv + self.tls_flags())
         wait_until(lambda: all(map(_status, self.ports)), self.processes, "RedisRaft answers")
         first, *others = self.ports
@@ -67,6 +68,22 @@ class RedisRaft(Redis):
 
     def leader(self) -> int | None:
         return next((at for at, port in enumerate(self.ports) if _status(port).get("role") == "leader"), None)
+
+
+def versions() -> str:
+    """Return the module's commit and its server's version, which a cluster is started to report. Raises Unavailable."""
+    RedisRaft.check_available()
+    with tempfile.TemporaryDirectory() as directory:
+        peer = RedisRaft(Path(directory))
+        try:
+            peer.start()
+            info = ask(peer.main_port, "INFO", "server").decode()
+            redis = info.partition("redis_version:")[2].split()[0]
+            return f"commit {_status(peer.main_port)['git_sha1']} in Redis {redis}"
+        except (PeerFailed, OSError) as failure:
+            raise Unavailable(f"RedisRaft does not start. Check {MODULE} and {SERVER}: {failure}") from failure
+        finally:
+            peer.stop()
 
 
 def _status(port: int) -> dict[str, str]:

@@ -21,6 +21,7 @@ from benchmarks.conditions import OPTIMIZED, conditions, first_line, package_ver
 from benchmarks.loads import ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.peers.base import CHECKOUT
 from benchmarks.samples import Result, Sample, Samples
+from benchmarks.selection import Unpublishable
 from benchmarks.service import tables
 from benchmarks.service.loads import LOADS, SLOW_PROVIDER, Driver
 from benchmarks.service.provider import Provider
@@ -105,8 +106,11 @@ def main(
     typer.echo(f"{tables.table(samples)}\n\n{samples.steal_note()}")
     if update_docs:
         result = Result(about, samples.all)
+        try:
+            pages.write_blocks(tables.blocks(result))
+        except Unpublishable as problem:
+            raise SystemExit(f"error: {problem}. The docs are unchanged. Repeat the run on an idle machine.") from None
         result.write(CHECKOUT / tables.PUBLISHED)
-        pages.write_blocks(tables.blocks(result))
 
 
 if __name__ == "__main__":

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 
 from benchmarks import pages
-from benchmarks.samples import PublishedSamples, Result, Samples, rounded
+from benchmarks.samples import Result, Samples, rounded
+from benchmarks.selection import Unpublishable
 from benchmarks.service.loads import LOADS, SLOW_PROVIDER
 from benchmarks.targets import OURS
 
@@ -16,6 +18,7 @@ FIGURES = {
     "p50_ms": "p50 latency, ms",
     "p99_ms": "p99 latency, ms",
 }
+PUBLISHED_FIGURES = ("cpu_us", "ops_per_second")
 AFTER_ROUNDS = "after-rounds"
 """The name of the sample with the figures that are measured once."""
 
@@ -26,7 +29,7 @@ SINGLE_FIGURES = {
 }
 
 
-def table(samples: Samples) -> str:
+def table(samples: Samples, shown: Collection[str] = FIGURES) -> str:
     others = [row for row in samples.rows(AFTER_ROUNDS) if row != OURS]
 
     def line(title: str, load: str, value: str) -> list[str]:
@@ -34,14 +37,16 @@ def table(samples: Samples) -> str:
         figures += [samples.ratio(OURS, other, load, value) for other in others]
         return [title, *(rounded(figure.median) if figure else "" for figure in figures)]
 
-    lines = [
-        line(f"{load.title}: {title}", name, value) for name, load in LOADS.items() for value, title in FIGURES.items()
-    ]
+    lines = [line(f"{load.title}: {FIGURES[value]}", name, value) for name, load in LOADS.items() for value in shown]
     lines += [line(title, AFTER_ROUNDS, value) for value, title in SINGLE_FIGURES.items()]
     return pages.markdown(["", OURS, *others, *(f"Ratio to {other}" for other in others)], lines)
 
 
 def blocks(result: Result) -> dict[str, str]:
-    samples = PublishedSamples(result.samples)
-    parts = [pages.condition_list(result, list(result.conditions)), samples.steal_note(), table(samples)]
-    return {"service": "\n\n".join(parts)}
+    """Raises Unpublishable if a cell has no valid sample."""
+    samples = Samples(result.samples)
+    for sample in samples.all:
+        if not samples.with_low_steal(sample.row, sample.load):
+            raise Unpublishable(f"{sample.row}, {sample.load}: every round has high steal time")
+    conditions = pages.condition_list(result, list(result.conditions))
+    return {"service": f"{table(samples, PUBLISHED_FIGURES)}\n\n{conditions}\n{samples.steal_note()}"}
