@@ -225,6 +225,16 @@ def test_the_kind_of_a_pipeline(commands: list[list[bytes]]) -> None:
     check("lowest_kind", commands, SPECS)
 
 
+@given(st.lists(st.lists(st.sampled_from([b"GET", b"PING", b"ping", b"Ping", b"ECHO", b""]), min_size=1, max_size=3)))
+def test_the_pings_of_a_pipeline(commands) -> None:
+    check("split_pings", commands)
+
+
+@given(st.lists(st.booleans(), max_size=6), st.lists(st.binary(), min_size=6), st.lists(st.integers(), min_size=6))
+def test_the_replies_around_pings(is_other, to_pings, to_others) -> None:
+    check("merge_replies", is_other, to_pings, tuple(to_others))
+
+
 @given(
     st.lists(st.lists(st.sampled_from([b"GET", b"GET", b"SET"]), max_size=2), max_size=4),
     st.lists(st.sampled_from([OK, None, b"1", Error("ERR x")]), max_size=4),

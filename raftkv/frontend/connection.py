@@ -10,7 +10,7 @@ A pipeline goes one way as a whole:
 - Otherwise, if there is any linearizable read, all reads wait for one read round.
 - Otherwise there are only dirty reads, which are answered from the local state at once.
 
-A pipeline with other commands, such as the connection's own, is taken apart by `dispatcher.py`. Single commands, short
+A pipeline with other commands than these and PING or ECHO is taken apart by `dispatcher.py`. Single commands, short
 pipelines and whole transactions take `fast_path.py`, together with those of other clients. A reply that is too long to
 be encoded at once leaves by `huge_replies.py`.
 
@@ -30,12 +30,14 @@ from raftkv.commands.command import DIRTY, KINDS, READ, Kind
 from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.frontend.access import may_be_for_other_group, moved, redirects_to_groups
+from raftkv.frontend.access import ARGS_MAX, may_be_for_other_group, moved, redirects_to_groups
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import HIDDEN, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
 from raftkv.frontend.lingering import LingeringConnection
+from raftkv.frontend.ping_replies import PingSlots, count_pings
+from raftkv.frontend.pings import split_pings
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
 from raftkv.group.request import Request
@@ -280,6 +282,14 @@ class ClientConnection(LingeringConnection):
                 count, lowest, cost = cut_pipeline(self, commands)
                 commands, self.queued = commands[:count], commands[count:] + self.queued
             self.last_command = commands[-1][0]
+            if (pings := split_pings(commands)) is not None:
+                if max(map(len, pings.commands)) > ARGS_MAX:  # the dispatcher refuses it
+                    return self._dispatch(commands)
+                self.pipeline = commands
+                count_pings(frontend, pings)
+                if not pings.others:
+                    return self.show(pings.replies, self.resp3)
+                self._slots, commands = PingSlots(pings), pings.others
             databases = dict.fromkeys(range(len(commands)), self.db) if self.db else IN_DATABASE_0
             return self._submit(KINDS[lowest], commands, databases, cost=cost)
         return self._dispatch(commands)

@@ -4,8 +4,8 @@ Commands for the machine are collected, and later go into the log or into a read
 commands are answered at once. Every reply has a slot, so that the client gets the replies in the order of its
 commands::
 
-    SET a 1 | PING | GET a          commands for the machine:   SET a 1, GET a
-    slots:   (machine) "+PONG" (machine)
+    SET a 1 | SELECT 2 | GET a      commands for the machine:   SET a 1, GET a
+    slots:   (machine) "+OK" (machine)
 
 Most of the connection's own commands need to find all commands before them finished. The pipeline ends before such a
 command, and the next pipeline begins with it. The pipeline also ends after a command that is answered later.
@@ -490,7 +490,7 @@ def cut_pipeline(client: ClientState, commands: list[list[bytes]]) -> tuple[int,
     """End a pipeline of the machine's commands after `PIPELINE_COST_MAX`. Returns how many commands may go together,
     their lowest kind, and their cost."""
     table, cost_of = client.frontend.commands, client.frontend.replica.keys.cost_of
-    lowest, cost = int(DIRTY), 0
+    lowest, cost = int(LOCAL), 0
     for position, argv in enumerate(commands):
         if argv[0] not in table.short_kinds:
             more = cost_of(argv, client.db) or 0

@@ -11,7 +11,8 @@ so the commands of all these clients go as one request::
 During the pass, `ClientConnection.on_event` only notes the client. At the end of the pass, `FastPath.go_on` receives
 the data of all these clients, parses the commands and sorts them by kind. WATCHes and whole transactions have batches
 of their own (`transaction_batch.py`), and so has PUBLISH. A blocking command joins a batch if it needs a first try, and
-otherwise blocks at once (`first_try.py`). Anything else takes the usual way, through `connection.py`.
+otherwise blocks at once (`first_try.py`). PING and ECHO join any batch (`pings.py`). Anything else takes the usual way,
+through `connection.py`.
 
 The clients of a batch share the RESP version in which another member would encode their replies, and whether reads may
 go to another member (READONLY). So there are four `FastPath` objects, one for each combination. Each user with
@@ -37,6 +38,8 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import ForMachine
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.parts.users import Account
+from raftkv.frontend.ping_replies import BatchWithoutPings, commands_to_route, count_pings
+from raftkv.frontend.pings import split_pings
 from raftkv.frontend.preparation import is_allowed, may_publish, prepare
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import exec_request, whole_transaction
@@ -90,7 +93,7 @@ class FastPath:
         self._resp3 = resp3
         self._readonly = readonly
         self._batches: dict[int, ClientBatch] = {}
-        """The commands of this pass, by kind. The batch of kind LOCAL has only PUBLISH."""
+        """The commands of this pass, by kind. The batch of kind LOCAL has only PUBLISH, PING and ECHO."""
 
         self._transactions: dict[tuple[Kind, bytes], TransactionBatch] = {}
         """The WATCHes and transactions of this pass, by kind and internal command. WATCHes need no log entry, unless
@@ -121,7 +124,11 @@ class FastPath:
         received_bytes = reads = 0
         requests = receive_each(list(map(_end_of, clients)), RECEIVE_BYTES)
         for client, request in zip(clients, requests, strict=True):
-            if not request or frontend.watching or (commands := whole_commands(request)) is None:
+            if (
+                not request
+                or frontend.watching
+                or (commands := whole_commands(request) or _inline_ping(request)) is None
+            ):
                 client.on_request(request)
                 continue
             size_bytes = len(request)
@@ -301,10 +308,16 @@ class FastPath:
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._without_node_commands(kind, batch)]
         if (routing := frontend.replica.groups.routing) is not None:
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._by_group(kind, batch)]
-        for kind, batch in by_kind:
+        for kind, whole in by_kind:
+            batch: ClientBatch | BatchWithoutPings = whole
+            if (pings := split_pings(whole.commands)) is not None:
+                count_pings(frontend, pings)
+                batch = BatchWithoutPings.of(whole, pings)
             commands = batch.commands
             frontend.stats.commands += len(commands)
-            if kind == DIRTY and (read := frontend.read_dirty(commands, batch.databases)) is not None:
+            if not commands:
+                batch.on_replies([], 0, 0)
+            elif kind == DIRTY and (read := frontend.read_dirty(commands, batch.databases)) is not None:
                 batch.on_replies(read, 0, len(commands))
             elif kind == LOCAL:
                 mark = frontend.meter.begin()
@@ -316,7 +329,7 @@ class FastPath:
                 if routing is None:
                     frontend.replica.router.submit(request)
                 else:
-                    routing.submit_to(batch.destination, request)
+                    routing.submit_to(whole.destination, request)
 
     def _by_group(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
         """Divide a batch for a spread database. Clients that may get -MOVED are left out, and take the usual way."""
@@ -324,12 +337,13 @@ class FastPath:
         routing, redirects = frontend.replica.groups.routing, redirects_to_groups(frontend)
         if routing is None or kind == LOCAL or not (redirects or routing.placement.spread):
             return [batch]
-        if destinations := routing.destinations(batch.commands, batch.databases, batch.counts):
+        commands = commands_to_route(batch)
+        if destinations := routing.destinations(commands, batch.databases, batch.counts):
             parts = batch.divided(destinations)
             for destination, part in parts.items():
                 part.destination = destination
         else:
-            parts = batch.divided(batch.group_of_each(routing.placement.routes_of(batch.commands, batch.databases)))
+            parts = batch.divided(batch.group_of_each(routing.placement.routes_of(commands, batch.databases)))
         for group, part in list(parts.items()) if redirects else ():
             if group != routing.number and len(part.databases) < len(part.commands):
                 part.commands = [*map(unwrap, part.commands)]  # the dispatcher adds the permissions again
@@ -346,6 +360,11 @@ class FastPath:
         return list(parts.values())
 
 
+def _inline_ping(request: bytes) -> list[list[bytes]] | None:
+    """Parse the one inline command that programs send: health checks and redis-benchmark do."""
+    return [[b"PING"]] if request == b"PING\r\n" else None
+
+
 def _blocking_may_be_redirected(client: FastPathClient, spec: Command, argv: list[bytes]) -> bool:
     frontend = client.frontend
     return redirection(client, spec, argv) is not None or (not client.db and may_be_for_other_group(frontend, [argv]))
@@ -356,7 +375,7 @@ def _watches_much(client: FastPathClient) -> bool:
     return bool(watched) and command_bytes([key for _, key in watched]) > WATCHED_BYTES_TOGETHER_MAX
 
 
-def _request_of(kind: Kind, batch: ClientBatch | TransactionBatch) -> Request:
+def _request_of(kind: Kind, batch: ClientBatch | BatchWithoutPings | TransactionBatch) -> Request:
     clients = batch.clients
     return Request(
         kind, batch.commands, batch.databases, batch.size_bytes, batch, clients, clients=len(clients), cost=batch.cost

@@ -9,6 +9,7 @@ from raftkv.commands.command import DIRTY, LOCAL, Command
 from raftkv.commands.specs import CATEGORIES
 from raftkv.compiled import has_compiled
 from raftkv.frontend.parts.audit import is_audited
+from raftkv.frontend.pings import PING_NAMES
 from raftkv.redis.registry import BUILT_IN
 from raftkv.runtime.member import Member
 from raftkv.settings import FRAME_SLACK_BYTES, Settings
@@ -34,9 +35,8 @@ class CommandTable(dict[bytes, Command]):
         self.kinds_with_blocking = {
             name: (abs(spec.arity) if spec.kind is DIRTY else spec.arity, int(spec.kind))
             for name, spec in commands.items()
-            if spec.kind is not LOCAL
+            if (name in PING_NAMES or (spec.kind is not LOCAL and name in machine.commands))
             and spec.name != "function"  # see `function_restore.py`
-            and name in machine.commands
             and not (member.audit is not None and is_audited(spec))
         }
         """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher. A dirty read
@@ -46,15 +46,21 @@ class CommandTable(dict[bytes, Command]):
         self.kinds = {name: each for name, each in self.kinds_with_blocking.items() if name not in self.blocking}
         """The index without the commands that can block."""
 
-        self.short_kinds = {name: self.kinds[name] for name in self.kinds if name.lower() not in machine.long_commands}
+        self.short_kinds = {
+            name: each
+            for name, each in self.kinds.items()
+            if name in PING_NAMES or name.lower() not in machine.long_commands
+        }
         """The same without the commands that may take long. Nobody has to ask for the cost of these."""
 
         self.without_fixed_keys = frozenset(
-            name for name, spec in commands.items() if not spec.key_specs or "no_mandatory_keys" in spec.flags
+            name
+            for name, spec in commands.items()
+            if (not spec.key_specs or "no_mandatory_keys" in spec.flags) and name not in PING_NAMES
         )
-        """The names of the commands that may come without a key."""
+        """The names of the commands that may reach the machine without a key."""
 
-        self.checked_in_multi = frozenset(
+        self.checked_in_multi = PING_NAMES.union(
             name
             for name, spec in commands.items()
             if spec.kind is DIRTY or spec.subcommands or spec.in_transaction != "queued" or "no_multi" in spec.flags
@@ -95,7 +101,7 @@ def lowest_kind(commands: list[list[bytes]], specs: dict[bytes, tuple[int, int]]
     """Return the lowest kind of `commands`, which decides how they are executed together. None: at least one of them
     is not in `specs` (`CommandTable.kinds`), or has a wrong number of arguments. Hot."""
     find = specs.get
-    lowest = int(DIRTY)
+    lowest = int(LOCAL)
     for argv in commands:
         found = find(argv[0])
         if found is None:

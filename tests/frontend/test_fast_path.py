@@ -114,7 +114,7 @@ def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster, monkey
     """They have a command of the connection, a long one, or one that does not exist."""
     monkeypatch.setattr(fast_path, "COST_MAX", -1)
     clients = idle(cluster, 3)
-    pipeline(clients[0], "get a", "ping")
+    pipeline(clients[0], "get a", "select 0")
     pipeline(clients[1], "get b", "getrange b 0 1")
     pipeline(clients[2], "get c", "publish x y")
     cluster.run()
@@ -122,7 +122,7 @@ def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster, monkey
     for request in desk.submitted:
         request.answer(*[b"x"] * len(request.commands))
     cluster.run()
-    assert [clients[0].receive(), clients[0].receive()] == [b"x", Simple("PONG")]
+    assert [clients[0].receive(), clients[0].receive()] == [b"x", OK]
     assert [clients[1].receive(), clients[1].receive()] == [b"x", b"x"]
     assert [clients[2].receive(), clients[2].receive()] == [b"x", 0]
 

@@ -1,7 +1,7 @@
 """Classifies, executes and counts a batch of commands (`frontend/table.py`, `redis/machine.py`, `machine/meter.py`)."""
 
 def lowest_kind(list commands not None, dict specs not None):
-    cdef Py_ssize_t arity, kind, length, last_length = -1, lowest = 2
+    cdef Py_ssize_t arity, kind, length, last_length = -1, lowest = 3
     name = None
     for argv in commands:
         if type(argv) is not list:

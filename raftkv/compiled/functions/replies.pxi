@@ -10,6 +10,18 @@ cdef enum:
 
 
 cdef object _status = None  # the function in resp_encode.py
+cdef object _last_simple = None
+cdef bytes _last_status = b""
+
+
+cdef bytes _status_of(object reply):
+    """Encode a `Simple`. A pipeline mostly repeats one constant, such as PONG or QUEUED."""
+    global _last_simple, _last_status
+    cdef bytes status = _last_status
+    if reply is not _last_simple:
+        status = _status(reply.text)
+        _last_simple, _last_status = reply, status
+    return status
 
 
 cdef Py_ssize_t _digits(Py_ssize_t number) noexcept:
@@ -46,7 +58,7 @@ cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
         size = PyBytes_Size(reply.data) if type(reply.data) is bytes else -1
         return size if size <= SHORT_VALUE_BYTES_MAX else -1
     if type(reply) is Simple:
-        return PyBytes_Size(_status(reply.text))
+        return PyBytes_Size(_status_of(reply))
     if type(reply) is float:
         return DOUBLE_BYTES_MAX
     if type(reply) is NullArray:
@@ -150,7 +162,7 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
             out = _put(_put(out, name, resp3), item, resp3)
         return out
     if type(reply) is Simple:
-        status = _status(reply.text)
+        status = _status_of(reply)
         memcpy(out, PyBytes_AsString(status), PyBytes_Size(status))
         return out + PyBytes_Size(status)
     if type(reply) is float:

@@ -4,10 +4,24 @@ cdef enum:
     ARGS_MAX = 1023
     ARG_BYTES_MAX = 4096
     NAME_BYTES_MAX = 32
+    NAME_SLOTS = 256
 
-cdef bytes _last_name = b""
-# The name of the last command. Most commands have the name of the one before. They share one object, which Python finds
-# faster in a dict than a new one.
+cdef list _recent_names = [b""] * NAME_SLOTS
+
+
+cdef bytes _command_name(const char *data, Py_ssize_t size):
+    """Commands with the same name mostly share one object, which Python finds faster in a dict than a new one."""
+    cdef size_t slot = 0
+    cdef Py_ssize_t at
+    if size > NAME_BYTES_MAX:
+        return PyBytes_FromStringAndSize(data, size)
+    for at in range(size):
+        slot = (31 * slot + <unsigned char>data[at]) % NAME_SLOTS
+    cdef bytes name = _recent_names[slot]
+    if size != PyBytes_Size(name) or memcmp(data, PyBytes_AsString(name), size):
+        name = PyBytes_FromStringAndSize(data, size)
+        _recent_names[slot] = name
+    return name
 
 
 cdef Py_ssize_t _after_header(
@@ -34,9 +48,7 @@ cdef Py_ssize_t _after_header(
 
 cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
     """Read one command, and move `position` behind it. Returns None if it is not complete or not in the usual form."""
-    global _last_name
     cdef Py_ssize_t at, number, count = 0, size = 0
-    cdef bytes arg
     at = _after_header(data, position[0], end, c'*', ARGS_MAX, &count)
     if at < 0 or count == 0:
         return None
@@ -45,15 +57,7 @@ cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
         at = _after_header(data, at, end, c'$', ARG_BYTES_MAX, &size)
         if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
             return None
-        if number:
-            arg = PyBytes_FromStringAndSize(data + at, size)
-        elif size == PyBytes_Size(_last_name) and not memcmp(data + at, PyBytes_AsString(_last_name), size):
-            arg = _last_name
-        else:
-            arg = PyBytes_FromStringAndSize(data + at, size)
-            if size <= NAME_BYTES_MAX:
-                _last_name = arg
-        argv.append(arg)
+        argv.append(PyBytes_FromStringAndSize(data + at, size) if number else _command_name(data + at, size))
         at += size + 2
     position[0] = at
     return argv

@@ -6,33 +6,31 @@ from typing import Final
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NOT_AN_INTEGER, wrong_words
-from raftkv.commands.replies import OK, Error, Reply, Simple, Verbatim, wrong_arity
+from raftkv.commands.replies import OK, Error, Reply, Verbatim
 from raftkv.commands.specs import help_reply
 from raftkv.frontend.cluster_view import redis_version
 from raftkv.frontend.frontend import ClientState
+from raftkv.frontend.pings import ping_reply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.runtime import clock
 
 command: Final = LocalSpecs("connection", acl="connection")
 
 
-PONG: Final = Simple("PONG")
 DATABASE_OUT_OF_RANGE: Final = Error("ERR DB index is out of range")
 _NO_INT: Final = Error("ERR value is out of range, value must between -2147483648 and 2147483647")
 
 
 @command("ping", -1, "fast", while_subscribed=True, is_quick=True)
 def ping(client: ClientState, argv: list[bytes]) -> Reply:
-    if len(argv) > 2:
-        return wrong_arity("ping")
-    if client.subscriptions and not client.resp3:
+    if client.subscriptions and not client.resp3 and len(argv) <= 2:
         return [b"pong", *(argv[1:] or [b""])]  # in the shape of a message
-    return argv[1] if len(argv) == 2 else PONG
+    return ping_reply(argv)
 
 
 @command("echo", 2, "loading stale fast", is_quick=True)
 def echo(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    return argv[1]
+    return ping_reply(argv)
 
 
 @command(
