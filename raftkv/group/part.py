@@ -33,7 +33,7 @@ from raftkv.group.settings import GroupSettings
 from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import Context
 from raftkv.raft.node import Node
-from raftkv.raft.state import Role
+from raftkv.raft.state import LEADER, Role
 from raftkv.wire.peer import PeerMessage
 
 Handlers = Mapping[type, Callable[[int, Any], None]]
@@ -104,7 +104,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         about to step down."""
         node = self.node
         return (
-            node.role is Role.LEADER
+            node.role is LEADER
             and self.state.applied >= node.term_start
             and self.state.applied >= self.barrier_index
             and node.transferring is None

@@ -54,7 +54,7 @@ from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
 from raftkv.raft.reads import ROUND_PATIENCE_MS
-from raftkv.raft.state import Role
+from raftkv.raft.state import LEADER
 
 ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
 """The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
@@ -132,7 +132,7 @@ class LeaderReads:
         while rounds:
             oldest = rounds[0]
             # The numbers of rounds begin again with each leadership, so only rounds of this one may be compared.
-            if node.role is not Role.LEADER or node.term != oldest.term:
+            if node.role is not LEADER or node.term != oldest.term:
                 self._pending.requeue(rounds.popleft().requests)
                 continue
             if oldest.number is None and oldest.replies is not None and not node.holds_lease:
@@ -327,7 +327,7 @@ class FollowerReads:
             for request in requests:
                 self.answered += request.clients
             answer(requests, self._reader.read_requests(requests))
-        if self._node.role is Role.LEADER:  # this member was elected since it asked, so some reads must ask again
+        if self._node.role is LEADER:  # this member was elected since it asked, so some reads must ask again
             self._group.pending.reads.add_all(self.requeue())
         if self.wants_turn:
             self._group.ask_turn()

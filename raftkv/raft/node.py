@@ -58,7 +58,18 @@ from raftkv.raft.messages import (
     VoteReply,
     VoteRequest,
 )
-from raftkv.raft.state import FORGOTTEN, Addressed, Mode, RaftState, Role, Unsynced
+from raftkv.raft.state import (
+    CANDIDATE,
+    FOLLOWER,
+    FORGOTTEN,
+    LEADER,
+    PRE_CANDIDATE,
+    REPLICATE,
+    Addressed,
+    RaftState,
+    Role,
+    Unsynced,
+)
 
 _ANSWERS = frozenset({VoteReply, AppendReply, HeartbeatReply, SnapshotReply})
 
@@ -91,11 +102,11 @@ class Node(RaftState):
     def on_tick(self, now_ms: int) -> None:
         """Time is now `now_ms`, in milliseconds of any clock that never goes back."""
         self.on_clock(now_ms)
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             reads.check_quorum(self)
         elif self.now_ms >= self.election_due_ms:
             election.on_election_timeout(self)
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._keep_leading()
 
     def _keep_leading(self) -> None:
@@ -166,7 +177,7 @@ class Node(RaftState):
 
     def propose(self, data: bytes) -> int:
         """Append a COMMANDS entry and return its index. Raises NotLeader, HandingOver."""
-        if self.role is not Role.LEADER:
+        if self.role is not LEADER:
             raise NotLeader(self.leader_id)
         if self.transferring is not None:
             raise HandingOver(f"leadership goes to member {self.transferring}")
@@ -196,7 +207,7 @@ class Node(RaftState):
 
     def begin_read_round(self) -> int:
         """Start a read round (`reads.py`) and return its number. Raises NotLeader."""
-        if self.role is not Role.LEADER:
+        if self.role is not LEADER:
             raise NotLeader(self.leader_id)
         return reads.begin_round(self)
 
@@ -207,7 +218,7 @@ class Node(RaftState):
     def campaign(self) -> None:
         """Stand for election, as if the election timeout had passed. This succeeds only if no leader is heard. Does
         nothing while a leader may count on this member for its lease."""
-        if self.role is not Role.LEADER and not self.has_granted_lease:
+        if self.role is not LEADER and not self.has_granted_lease:
             election.on_election_timeout(self)
 
     def trigger_election(self) -> None:
@@ -215,9 +226,9 @@ class Node(RaftState):
         happens at a candidate, or at a member that is no voter. The first election still waits for all voters.
 
         With leases, only the leader may make others vote although they hear a leader. Raises LeaseInForce."""
-        if self.role is Role.CANDIDATE or not self.may_campaign:
+        if self.role is CANDIDATE or not self.may_campaign:
             return
-        if self.awaits_all_voters or (self.settings.lease_drift_percent_max and self.role is not Role.LEADER):
+        if self.awaits_all_voters or (self.settings.lease_drift_percent_max and self.role is not LEADER):
             if self.has_granted_lease:
                 raise LeaseInForce(self.leader_id)
             self.campaign()
@@ -234,9 +245,9 @@ class Node(RaftState):
             self._durable_term = done.term
             self.sync_ms = self.now_ms - done.since_ms
         self.log.check()
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             replication.commit_what_a_quorum_has(self)
-        elif self.role is Role.CANDIDATE:
+        elif self.role is CANDIDATE:
             advance_if_elected(self)
 
     def on_link_reset(self, peer: int) -> None:
@@ -244,7 +255,7 @@ class Node(RaftState):
         progress = self.progress.get(peer)
         if progress is not None:
             # While probing, `next` stays: a new leader knows no match yet, and must not start again at the first entry.
-            progress.become_probe(progress.match + 1 if progress.mode is Mode.REPLICATE else progress.next)
+            progress.become_probe(progress.match + 1 if progress.mode is REPLICATE else progress.next)
 
     def on_link_lost(self, peer: int) -> None:
         """The connection to `peer` has ended, and there is no other one."""
@@ -259,7 +270,7 @@ class Node(RaftState):
         """Return the messages that tell all followers the commit index. Otherwise they would begin a long entry only
         when the leader has finished it. Other output stays, so this may be called while an entry is applied."""
         waiting, self._now = self._now, []
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             replication.send_commits(self)
         notices, self._now = self._now, waiting
         return notices
@@ -267,11 +278,11 @@ class Node(RaftState):
     @property
     def awaits_quiet(self) -> bool:
         """Whether `on_quiet` may have a commit index to send."""
-        return self.has_commit_to_tell and self.log.commit == self.log.last_index and self.role is Role.LEADER
+        return self.has_commit_to_tell and self.log.commit == self.log.last_index and self.role is LEADER
 
     def on_quiet(self) -> bool:
         """Nothing has arrived for a moment. Returns whether there is something to send now."""
-        if self.role is not Role.LEADER or not self.has_commit_to_tell:
+        if self.role is not LEADER or not self.has_commit_to_tell:
             return False
         replication.tell_commit(self)
         return bool(self._now)
@@ -289,8 +300,8 @@ class Node(RaftState):
         """Everything that has to be done because of the inputs since the last call.
 
         Raises StorageCorrupt if old entries that another member needs are damaged. Set `unreadable`, and call again."""
-        assert (self.role is Role.LEADER) == (self.leader_id == self.id)
-        if self.role is Role.LEADER:
+        assert (self.role is LEADER) == (self.leader_id == self.id)
+        if self.role is LEADER:
             assert self.vote == self.id
             replication.send_appends(self)
             if self.transferring is not None:
@@ -325,23 +336,23 @@ class Node(RaftState):
 
 
 _HANDLERS: dict[tuple[Role, type], Callable[[RaftState, int, Any], None]] = {
-    (Role.FOLLOWER, Append): replication.on_append,
-    (Role.PRE_CANDIDATE, Append): replication.on_append,
-    (Role.CANDIDATE, Append): replication.on_append,
-    (Role.LEADER, Append): replication.on_append,  # refused: two leaders in one term
-    (Role.FOLLOWER, Heartbeat): reads.on_heartbeat,
-    (Role.PRE_CANDIDATE, Heartbeat): reads.on_heartbeat,
-    (Role.CANDIDATE, Heartbeat): reads.on_heartbeat,
-    (Role.LEADER, Heartbeat): reads.on_heartbeat,  # refused: two leaders in one term
-    (Role.FOLLOWER, SnapshotChunk): replication.on_snapshot_chunk,
-    (Role.PRE_CANDIDATE, SnapshotChunk): replication.on_snapshot_chunk,
-    (Role.CANDIDATE, SnapshotChunk): replication.on_snapshot_chunk,
-    (Role.LEADER, SnapshotChunk): replication.on_snapshot_chunk,  # refused: two leaders in one term
-    (Role.FOLLOWER, TimeoutNow): transfer.on_timeout_now,
-    (Role.PRE_CANDIDATE, TimeoutNow): transfer.on_timeout_now,
-    (Role.PRE_CANDIDATE, VoteReply): election.on_vote_reply,
-    (Role.CANDIDATE, VoteReply): election.on_vote_reply,
-    (Role.LEADER, AppendReply): replication.on_append_reply,
-    (Role.LEADER, HeartbeatReply): reads.on_heartbeat_reply,
-    (Role.LEADER, SnapshotReply): replication.on_snapshot_reply,
+    (FOLLOWER, Append): replication.on_append,
+    (PRE_CANDIDATE, Append): replication.on_append,
+    (CANDIDATE, Append): replication.on_append,
+    (LEADER, Append): replication.on_append,  # refused: two leaders in one term
+    (FOLLOWER, Heartbeat): reads.on_heartbeat,
+    (PRE_CANDIDATE, Heartbeat): reads.on_heartbeat,
+    (CANDIDATE, Heartbeat): reads.on_heartbeat,
+    (LEADER, Heartbeat): reads.on_heartbeat,  # refused: two leaders in one term
+    (FOLLOWER, SnapshotChunk): replication.on_snapshot_chunk,
+    (PRE_CANDIDATE, SnapshotChunk): replication.on_snapshot_chunk,
+    (CANDIDATE, SnapshotChunk): replication.on_snapshot_chunk,
+    (LEADER, SnapshotChunk): replication.on_snapshot_chunk,  # refused: two leaders in one term
+    (FOLLOWER, TimeoutNow): transfer.on_timeout_now,
+    (PRE_CANDIDATE, TimeoutNow): transfer.on_timeout_now,
+    (PRE_CANDIDATE, VoteReply): election.on_vote_reply,
+    (CANDIDATE, VoteReply): election.on_vote_reply,
+    (LEADER, AppendReply): replication.on_append_reply,
+    (LEADER, HeartbeatReply): reads.on_heartbeat_reply,
+    (LEADER, SnapshotReply): replication.on_snapshot_reply,
 }

@@ -40,7 +40,7 @@ from raftkv.raft.election import become_follower
 from raftkv.raft.membership import are_enough
 from raftkv.raft.messages import Heartbeat, HeartbeatReply
 from raftkv.raft.replication import advance_commit, follow, send_heartbeats
-from raftkv.raft.state import RaftState, Role, agreed
+from raftkv.raft.state import LEADER, RaftState, agreed
 
 LEASE_SLACK_MS: Final = 2
 """Clocks are read in whole milliseconds."""
@@ -55,7 +55,7 @@ _round_of = attrgetter("round")
 def begin_round(state: RaftState) -> int:
     """Ask whether this member still leads. Returns the number of the round. The round is confirmed when
     `state.confirmed_round` has reached this number."""
-    assert state.role is Role.LEADER
+    assert state.role is LEADER
     _next_round(state)
     state.asked = _quickest(state)
     if state.asked:
@@ -94,7 +94,7 @@ def on_heartbeat_due(state: RaftState) -> None:
 def holds_lease(state: RaftState) -> bool:
     """Whether certainly no other member leads now."""
     settings = state.settings
-    if state.role is not Role.LEADER or state.lease_from_ms is None or state.lease_is_over:
+    if state.role is not LEADER or state.lease_from_ms is None or state.lease_is_over:
         return False
     assert state.lease_from_ms <= state.now_ms
     length_ms = settings.election_timeout_ms_min * (100 - settings.lease_drift_percent_max) // 100 - LEASE_SLACK_MS

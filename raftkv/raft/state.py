@@ -45,6 +45,9 @@ class Mode(enum.Enum):
     SNAPSHOT = "snapshot"
 
 
+PROBE, REPLICATE, SNAPSHOT = Mode.PROBE, Mode.REPLICATE, Mode.SNAPSHOT
+
+
 class Progress:
     """What a leader knows about one other member. All times are in milliseconds of the leader's clock."""
 
@@ -70,7 +73,7 @@ class Progress:
         self.next = next_index
         """The next entry to send. Invariant: `match < next <= log.last_index + 1`."""
 
-        self.mode = Mode.PROBE
+        self.mode = PROBE
         """Invariant: no entries are sent in mode SNAPSHOT."""
 
         self.awaits_reply = False
@@ -101,11 +104,11 @@ class Progress:
         """Invariant: the sum of the bytes in `inflight`."""
 
     def become_probe(self, next_index: int) -> None:
-        self._begin(Mode.PROBE)
+        self._begin(PROBE)
         self.next = max(next_index, self.match + 1)
 
     def become_snapshot(self) -> None:
-        self._begin(Mode.SNAPSHOT)
+        self._begin(SNAPSHOT)
 
     def _begin(self, mode: Mode) -> None:
         self.mode = mode
@@ -115,10 +118,10 @@ class Progress:
 
     def on_sent(self, last_index: int, size_bytes: int) -> None:
         """An Append has left. `last_index`: its last entry."""
-        assert self.mode is not Mode.SNAPSHOT
+        assert self.mode is not SNAPSHOT
         assert not self.awaits_reply  # one probe at a time
         assert self.match < self.next <= last_index + 1  # otherwise `next` would go back without a rejection
-        if self.mode is Mode.PROBE:
+        if self.mode is PROBE:
             assert not self.inflight
             self.awaits_reply = True
             return
@@ -134,7 +137,7 @@ class Progress:
         news = match_index > self.match
         self.match = max(self.match, match_index)
         self.next = max(self.next, self.match + 1)
-        self.mode = Mode.REPLICATE
+        self.mode = REPLICATE
         self.awaits_reply = False
         assert not self.inflight or self.inflight[-1][0] < self.next
         assert self.inflight or not self.inflight_bytes  # otherwise the window would shrink for ever
@@ -164,6 +167,10 @@ class Role(enum.Enum):
     LEADER = "leader"
 
     __hash__ = object.__hash__  # Enum's own hash is a Python function, and each message looks its handler up by role
+
+
+FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER
+"""Aliases for the hot path. In Python 3.11, looking up the member of an enum takes as long as a call."""
 
 
 def agreed(counted: Iterable[tuple[VoterSet, Iterable[_T]]], number_of: Callable[[_T], int], own: int) -> int:
@@ -253,7 +260,7 @@ class RaftState:
         self.refused_terms: dict[int, int] = {}
         """Member -> the last term that it has named and that was too high to be taken over at once."""
 
-        self.role = Role.FOLLOWER
+        self.role = FOLLOWER
         """Invariant: only a leader makes entries, and a leader never drops any except by compaction (paper, figure 3:
         Leader Append-Only)."""
 
@@ -400,7 +407,7 @@ class RaftState:
     def leads_and_is_ready(self) -> bool:
         """Whether this leader has committed an entry of its own term. Only then does it know what is committed (paper,
         section 8)."""
-        return self.role is Role.LEADER and self.log.commit >= self.term_start
+        return self.role is LEADER and self.log.commit >= self.term_start
 
     @property
     def membership(self) -> Membership:
@@ -546,7 +553,7 @@ class RaftState:
 
     def append_own(self, kind: EntryKind, data: bytes) -> int:
         """Leader: append an entry of the present term. Returns its index."""
-        assert self.role is Role.LEADER
+        assert self.role is LEADER
         assert self._durable_term == self.term  # otherwise it could crash, and lead this term again with other entries
         entry = Entry(self.log.last_index + 1, self.term, int(kind), data)
         self.log.append(entry)
@@ -557,7 +564,7 @@ class RaftState:
 
     def accept(self, entries: Sequence[Entry]) -> None:
         """Follower: append the leader's entries. A membership among them is in force from here on."""
-        assert self.role is Role.FOLLOWER
+        assert self.role is FOLLOWER
         for entry in entries:
             assert entry.term <= self.term
             self.log.append(entry)
@@ -570,7 +577,7 @@ class RaftState:
 
         A disk write in flight may contain them. It must not make later entries with the same indexes count as durable:
         only the first copies were written (the ABA problem)."""
-        assert self.role is Role.FOLLOWER
+        assert self.role is FOLLOWER
         self.log.cut_from(index)
         self._unwritten = [entry for entry in self._unwritten if entry.index < index]
         self._take_back_acknowledgements(index)
@@ -602,7 +609,7 @@ class RaftState:
     def reset_to_snapshot(self, index: int, term: int, membership: Membership) -> None:
         """Forget the whole log, and go on after a snapshot. As in `cut_from`, no disk write in flight may make entries
         durable that are yet to come. Up to `index`, the snapshot is durable itself."""
-        assert self.role is not Role.LEADER
+        assert self.role is not LEADER
         self.log.reset_to_snapshot(index, term)
         self._take_back_acknowledgements(0)
         for write in self._unsynced:
@@ -636,7 +643,7 @@ class RaftState:
         self.is_changing = True
         """Whether something is to be done when this membership is committed."""
 
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._notify_removed(self.progress.keys() - self.members)
             if self.transferring not in self.voters:
                 self.transferring = None
@@ -659,7 +666,7 @@ class RaftState:
     def keep_peers(self) -> None:
         """While leading, have one `Progress` for each other member, and for each one that is being removed."""
         self.peers = tuple(sorted({*self.members, *self.being_removed} - {self.id}))
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             known, next_index = self.progress, self.log.last_index + 1
             self.progress = {peer: known.get(peer) or Progress(next_index, self.now_ms) for peer in self.peers}
             self.counted = [
