@@ -178,7 +178,7 @@ class ClientBatch(SharedBatch, eq=False):
         """Send the replies at the end of the pass. Hot."""
         clients, encoded = self.clients, self.encoded
         ends: list[End | None] = []
-        for client, data in zip(clients, encoded, strict=True):
+        for client, data in zip(clients, encoded):  # noqa: B905 (a keyword makes the call slow)
             if data is not None and client.can_take_fast_path:
                 client.busy = False
                 client.pipeline = []

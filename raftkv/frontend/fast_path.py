@@ -122,8 +122,8 @@ class FastPath:
         short_kinds, batches = frontend.commands.short_kinds, self._batches
         self._cost_left = PIPELINE_COST_MAX
         received_bytes = reads = 0
-        requests = receive_each(list(map(_end_of, clients)), RECEIVE_BYTES)
-        for client, request in zip(clients, requests, strict=True):
+        requests = receive_each([*map(_end_of, clients)], RECEIVE_BYTES)
+        for client, request in zip(clients, requests):  # noqa: B905 (a keyword makes the call slow)
             if (
                 not request
                 or frontend.watching

@@ -53,7 +53,7 @@ class ExpectedClients:
     @property
     def is_complete(self) -> bool:
         """Whether the batch should wait no longer."""
-        if self._is_overdue or not self._pace.waits:
+        if not (self.absent or self._switched) or self._is_overdue or not self._pace.waits:
             return True
         return not (self._misses_clients or self._awaits_round)
 

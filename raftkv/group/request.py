@@ -473,11 +473,6 @@ class RequestBatch:
         for request in requests:
             self.add(request)
 
-    @property
-    def awaits_quiet(self) -> bool:
-        """Whether `on_quiet` would change anything. A single absent client delays nobody."""
-        return self.clients > 0 or (self.expected.absent > 1 and self.pace.waits)
-
     def on_quiet(self) -> None:
         self.expected.on_quiet(self.clients)
 

@@ -135,8 +135,10 @@ class Progress:
         while self.inflight and self.inflight[0][0] <= match_index:
             self.inflight_bytes -= self.inflight.popleft()[1]
         news = match_index > self.match
-        self.match = max(self.match, match_index)
-        self.next = max(self.next, self.match + 1)
+        if news:
+            self.match = match_index
+        if self.next <= self.match:
+            self.next = self.match + 1
         self.mode = REPLICATE
         self.awaits_reply = False
         assert not self.inflight or self.inflight[-1][0] < self.next
@@ -184,9 +186,9 @@ def agreed(counted: Iterable[tuple[VoterSet, Iterable[_T]]], number_of: Callable
         numbers = list(map(number_of, peers))
         if voter_set.has_self:
             numbers.append(own)
-        numbers.sort(reverse=True)
-        reached.append(numbers[voter_set.needed - 1] if len(numbers) >= voter_set.needed else 0)
-    return min(reached)
+        numbers.sort()
+        reached.append(numbers[-voter_set.needed] if len(numbers) >= voter_set.needed else 0)
+    return reached[0] if len(reached) == 1 else min(reached)
 
 
 class CatchUpRound(msgspec.Struct):

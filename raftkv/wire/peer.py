@@ -745,7 +745,8 @@ class FrameParser:
                 break
             messages.append(_decode(data[start:end], checksum))
             position = end
-        self._incomplete += data[position:]
+        if position < len(data):
+            self._incomplete += data[position:]
 
     def _continue_frame(self, data: memoryview, position: int, messages: list[PeerMessage]) -> int:
         """Add bytes to the incomplete frame, and decode it once it is complete. Returns the position after them."""

@@ -134,9 +134,9 @@ class Link(Transport):
 
     def send(self, data: bytes) -> None:
         with self._guard:
-            if self.has_kept:
+            if self._out:
                 self.flush()  # the socket may have reported its room before the disk thread kept something
-            super().send(data)
+            Transport.send(self, data)  # hot: `super()` creates an object
 
     def flush(self) -> None:
         with self._guard:
