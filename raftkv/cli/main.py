@@ -13,6 +13,7 @@ Nothing is imported above `main` that takes long. So Ctrl-C during the imports c
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -20,6 +21,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 EXIT_INPUT, EXIT_FATAL, EXIT_UNAVAILABLE, EXIT_INTERRUPTED = 2, 3, 75, 130
+STARTING_OBJECTS_MAX = 100_000
 
 
 def main() -> None:
@@ -27,6 +29,7 @@ def main() -> None:
     require_assertions()
     if sys.argv[1:2] == ["serve"]:
         ignore_reloads()
+        defer_garbage_collection()
     is_usual = signal.getsignal(signal.SIGINT) is signal.default_int_handler  # not in a background job of a script
     if is_usual:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
@@ -49,6 +52,11 @@ def ignore_reloads() -> None:
     """A SIGHUP during the imports must not end a member."""
     if hasattr(signal, "SIGHUP"):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+
+def defer_garbage_collection() -> None:
+    """Imports create many objects and hardly any garbage. `server/collector.py` sets a running member's thresholds."""
+    gc.set_threshold(STARTING_OBJECTS_MAX)
 
 
 @contextmanager

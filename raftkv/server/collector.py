@@ -45,7 +45,6 @@ class Collector:
         self._has_served = False
         self._due_ms = 0
         self._collected_cpu_ms = 0
-        gc.collect()
         gc.freeze()  # the program itself lives as long as the process
         older = _NEVER if freezes else 10
         gc.set_threshold(YOUNG_OBJECTS_MAX, older, older)

@@ -23,6 +23,7 @@ import pytest
 import trio
 
 import raftkv
+from raftkv.cli.main import defer_garbage_collection
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.tls import TlsSocket
 from raftkv.redis.machine import RedisMachine
@@ -75,6 +76,17 @@ def with_lists(count: int) -> MachineClient:
     for number in range(count):
         client.call(b"RPUSH", b"%d" % number, b"x" * 10_000)
     return client
+
+
+def test_a_start_visits_nothing_and_sets_the_threshold_of_a_running_member() -> None:
+    gc.collect(0)
+    defer_garbage_collection()
+    before = gc.get_stats()
+    imported = [[] for _ in range(20_000)]
+    Collector(freezes=True)
+    assert gc.get_stats() == before
+    assert not any(each is imported for each in gc.get_objects())
+    assert gc.get_threshold()[0] == collector.YOUNG_OBJECTS_MAX
 
 
 def test_a_snapshot_is_loaded_without_a_visit() -> None:

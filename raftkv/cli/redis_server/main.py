@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import sys
 
-from raftkv.cli.main import ignore_reloads, reporting_errors, require_assertions
+from raftkv.cli.main import defer_garbage_collection, ignore_reloads, reporting_errors, require_assertions
 
 HELP = """\
 Usage: raftkv-server [redis.conf] [--name value ...] [-]
@@ -29,6 +29,7 @@ def main() -> None:
     """Always raises SystemExit."""
     require_assertions()
     ignore_reloads()
+    defer_garbage_collection()
     with reporting_errors():
         match sys.argv[1:]:
             case ["--help" | "-h", *_]:
