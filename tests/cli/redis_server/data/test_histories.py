@@ -37,7 +37,7 @@ class Archive(NamedTuple):
 class History:
     def __init__(self, volume, seed):
         self.volume, self.random = volume, Random(seed)
-        self.appendonly = "no"
+        self.appendonly = "no" if seed % 2 else "yes"
         self.dumps = [dump_of(restored=b"1")]
         self.archives = []
         self.armed = volume.path.with_name("armed")
