@@ -128,14 +128,14 @@ def test_an_unexpected_exception_costs_one_command(cluster: Cluster, monkeypatch
         def fail(connection: ClientConnection, argv: list[bytes], failure: Exception = failure) -> Reply:
             raise failure
 
-        spec = msgspec.structs.replace(cluster.frontend.commands[b"echo"], handler=fail)
-        monkeypatch.setitem(cluster.frontend.commands, b"echo", spec)
+        spec = msgspec.structs.replace(cluster.frontend.commands[b"time"], handler=fail)
+        monkeypatch.setitem(cluster.frontend.commands, b"time", spec)
         client = cluster.connect()
-        assert client.pipeline("set a 1", "echo x", "get a") == [Simple("OK"), INTERNAL_ERROR, b"1"]
-        assert client.pipeline("multi", "echo x", "get a", "exec")[-1] == [INTERNAL_ERROR, b"1"]
+        assert client.pipeline("set a 1", "time", "get a") == [Simple("OK"), INTERNAL_ERROR, b"1"]
+        assert client.pipeline("multi", "time", "get a", "exec")[-1] == [INTERNAL_ERROR, b"1"]
     assert cluster.frontend.log.internal_errors.count == 6
     [line] = logged
-    assert line["command"] == "echo"
+    assert line["command"] == "time"
     assert isinstance(line["exc_info"], ValueError)
 
 
@@ -143,13 +143,13 @@ def test_exceptions_that_must_stop_a_member_still_stop_it(cluster: Cluster, monk
     def fail(connection: ClientConnection, argv: list[bytes]) -> Reply:
         raise BrokenInvariant("two leaders in one term")
 
-    spec = msgspec.structs.replace(cluster.frontend.commands[b"echo"], handler=fail)
-    monkeypatch.setitem(cluster.frontend.commands, b"echo", spec)
+    spec = msgspec.structs.replace(cluster.frontend.commands[b"time"], handler=fail)
+    monkeypatch.setitem(cluster.frontend.commands, b"time", spec)
     with pytest.raises(BrokenInvariant):
-        cluster.connect().ask("echo x")
+        cluster.connect().ask("time")
 
 
-@pytest.mark.parametrize("lines", [["get a"], ["get a", "ping"], ["dirtyget a"]])
+@pytest.mark.parametrize("lines", [["get a"], ["get a", "ping"], ["get a", "time"], ["dirtyget a"]])
 @pytest.mark.internal_errors("is not a reply value")
 def test_a_reply_that_cannot_be_encoded_costs_one_client(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, lines: list[str]

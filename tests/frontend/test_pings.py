@@ -77,12 +77,14 @@ def compare_with_the_dispatcher(make_cluster, monkeypatch, place, seed):
         assert ours == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 @pytest.mark.parametrize("place", PLACES)
 def test_replies_and_statistics_are_those_of_the_dispatcher(make_cluster, monkeypatch, place, seed):
     compare_with_the_dispatcher(make_cluster, monkeypatch, place, seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("place", "function", "right", "wrong"),
     [
