@@ -2,8 +2,8 @@
 
     python -m tests.integration.old_volume tests/data/COMMIT
 
-Run it from a checkout of the released commit. Each folder began as a dump of Redis with the key `imported`. Then a client
-set `written`. killed-volume.zip also has the dump of an earlier SAVE, in which that key has another value.
+Run it from a checkout of the released commit. Each folder began as a dump of Redis with the key `imported`.
+Then a client set `written`. killed-volume.zip also has the dump of an earlier SAVE, with another value for that key.
 """
 
 import sys
