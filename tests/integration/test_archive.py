@@ -32,6 +32,7 @@ def accident(tmp_path_factory):
             client("RPUSH", "orders:long", *range(50_000))
             client("SET", "orders:2", "lamp", "EX", 100_000)
             client("SET", "orders:short", "gone", "PX", 1)
+            wait_until("it has expired", lambda: not client("EXISTS", "orders:short"))
             client("FUNCTION", "LOAD", "#!lua name=old\nredis.register_function('f', function() return 1 end)")
             wait_written(archive, member)
             first = member.status()["commit"]

@@ -71,15 +71,18 @@ def test_no_segment_is_dropped_for_a_snapshot_that_cannot_be_read_back(tmp_path:
     with Cluster(tmp_path, 1, *SCRUBBING) as cluster:
         member = cluster.wait_leader()
         with member.client() as client:
+            client("SAVE")
+            older = max(member.data.glob("snapshots/*.snap")).read_bytes()
             client("SET", "key", "value")
             client("SAVE")
-        [snapshot] = member.data.glob("snapshots/*.snap")
-        snapshot.unlink()
+        snapshot = max(member.data.glob("snapshots/*.snap"))
+        (tmp_path / "older").write_bytes(older)  # its checksums are right, so the scrub does not replace it first
+        (tmp_path / "older").replace(snapshot)
         segment = damage(member, b"value")
         wait_logged(member, "log_not_repaired")
         assert segment.exists()
         wait_logged(member, "log_repaired")
-        assert snapshot.exists()
+        assert snapshot.read_bytes() != older
 
 
 @pytest.mark.long
