@@ -17,7 +17,8 @@ FORMAT_0_11: Final = 6
 FORMAT_0_12: Final = 7
 FORMAT_0_13: Final = 8
 FORMAT_0_14: Final = 9
-NEWEST_FORMAT: Final = FORMAT_0_14
+FORMAT_0_15: Final = 10
+NEWEST_FORMAT: Final = FORMAT_0_15
 
 
 def needs_finalization(feature: str) -> str:

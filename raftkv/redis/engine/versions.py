@@ -164,4 +164,4 @@ PORTABLE_LISTPACKS_SINCE: Final = 18
 """RESTORE reads the listpacks of all servers, and DUMP avoids those on which they disagree (`rdb/listpack.py`)."""
 
 NEWEST: Final = 18
-"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 to 0.12.0 also have 17, and 0.13.0 has 18."""
+"""Versions 11 to 17 are those of raftkv 0.3.0 to 0.9.0. Releases 0.10.0 to 0.12.0 also have 17, and later ones 18."""
