@@ -10,11 +10,11 @@ file (`_PendingValue`). Only types without a `ChunkEncoder`, such as JSON docume
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from io import BytesIO
 from itertools import compress
-from typing import IO, Final
+from typing import IO, Any, Final
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.errors import StorageCorrupt, YourFault
@@ -155,7 +155,7 @@ class _RdbWriter:
         self._registry, self._left_out = registry, left_out
         self._output, self._warn, self._on_bytes = output, warn, on_bytes
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
-        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms, _temporary_file)
+        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms, _TemporaryFile)
         self._parts: list[bytes] = [_HEADERS[server]]
         self._size = self._checksum = 0
         self._database = -1
@@ -297,8 +297,39 @@ class _FlushingWriter(FieldWriter):
         self.parts.clear()
 
 
-def _temporary_file() -> IO[bytes]:
-    return tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES_MAX)
+class _TemporaryFile(tempfile.SpooledTemporaryFile[bytes]):
+    """A temporary file whose write errors name its directory, which may be on another disk than the output."""
+
+    def __init__(self) -> None:
+        super().__init__(IN_MEMORY_BYTES_MAX)
+
+    def write(self, data: Any) -> int:
+        with _naming_directory():
+            return super().write(data)
+
+    def writelines(self, lines: Iterable[Any]) -> None:
+        with _naming_directory():
+            super().writelines(lines)
+
+    def seek(self, *position: int) -> int:
+        with _naming_directory():  # it writes the buffer
+            return super().seek(*position)
+
+    def close(self) -> None:
+        with suppress(OSError):  # nobody needs the buffer, and this error would hide the first one
+            super().close()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+@contextmanager
+def _naming_directory() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        reason = f"{error.strerror} for a temporary file (TMPDIR chooses its directory)"
+        raise OSError(error.errno, reason, tempfile.gettempdir()) from error
 
 
 class _PendingValue:
@@ -307,7 +338,7 @@ class _PendingValue:
     def __init__(self, encoder: ChunkEncoder | None) -> None:
         self.encoder = encoder
         self.pieces: list[bytes] = []
-        self.body: IO[bytes] = BytesIO() if encoder is None else _temporary_file()
+        self.body: IO[bytes] = BytesIO() if encoder is None else _TemporaryFile()
 
     def add(self, pieces: list[bytes]) -> None:
         if self.encoder is None:

@@ -1,7 +1,9 @@
 """An export writes large values without building them in memory."""
 
+import errno
 import io
 import os
+import tempfile
 import tracemalloc
 from random import Random
 
@@ -70,6 +72,41 @@ def test_both_ways_of_writing_a_stream_give_the_same_file(seeds, tmp_path, monke
         with monkeypatch.context() as patch:
             patch.setattr(StreamRdb, "encoder", lambda *_, **__: None)
             assert in_chunks == file_and_warnings(backup), seed
+
+
+class SmallDisk(io.BytesIO):
+    """A file on a disk whose free bytes are in `free[0]`."""
+
+    def __init__(self, free):
+        super().__init__()
+        self.free = free
+
+    def write(self, data):
+        if len(data) > self.free[0]:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self.free[0] -= len(data)
+        return super().write(data)
+
+
+@pytest.mark.parametrize("buffer_bytes", [16, 8192])
+def test_the_error_of_a_temporary_file_names_its_directory(buffer_bytes, tmp_path, monkeypatch):
+    client, free = MachineClient(), [0]
+    for line in ["XGROUP CREATE s g 0 MKSTREAM", *["XADD s * f v", "RPUSH l element"] * 9]:
+        call(client, line)
+    call(client, "XREADGROUP GROUP g ann STREAMS s >")
+    monkeypatch.setattr(snapshot, "SLICE_KEYS_MAX", 2)
+    backup = backup_of(client, tmp_path / "backup")
+    monkeypatch.setattr(exporting, "IN_MEMORY_BYTES_MAX", 1)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setattr(tempfile, "TemporaryFile", lambda **_: io.BufferedRandom(SmallDisk(free), buffer_bytes))
+    for free_bytes in range(0, 10_000, 16):
+        free[0] = free_bytes
+        try:
+            exporting.export(backup, io.BytesIO(), lambda _: None)
+            break
+        except OSError as error:
+            assert (error.errno, error.filename) == (errno.ENOSPC, str(tmp_path))  # noqa: PT017
+    assert 0 < free_bytes < 9000
 
 
 def entries():
