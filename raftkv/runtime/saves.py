@@ -10,6 +10,7 @@ So a failed command sets it aside before it replies.
 
 from __future__ import annotations
 
+import os.path
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
@@ -258,9 +259,7 @@ class Saves:
                 self._member, output, server=server, memory_bytes_max=limit_bytes, has_low_priority=save.is_automatic
             )
             with closing(self._export):
-                await self._until(lambda: not self.is_exporting or (save.is_automatic and self._next is not None))
-                if self.is_exporting:
-                    raise _Superseded
+                await self._watch_export(save)
                 warnings = self._export.finish()
             await in_thread(partial(self.file.publish, is_automatic=save.is_automatic))
         finally:
@@ -270,6 +269,20 @@ class Saves:
             if reason not in self._warnings:
                 self._member.log.warning("redis_file_limited", file=self.file.path, reason=reason)
         self._warnings = warnings
+
+    async def _watch_export(self, save: Save) -> None:
+        """Wait for the child process. A large value also needs a temporary file, whose size `_check_disk` cannot know.
+        So this raises NotDone before the files reach the reserve."""
+        while self.is_exporting:
+            if save.is_automatic and self._next is not None:
+                raise _Superseded
+            if not (await in_thread(self.file.make_room)).is_enough:
+                raise NotDone(
+                    f"{os.path.dirname(self.file.path)} has no room for a dump and a temporary copy of its largest"
+                    " value. Free disk space"
+                )
+            self._wake()
+            await trio.sleep(POLL_S)
 
     async def _advance_lastsave(self, save: Save) -> None:
         """Backup jobs send BGSAVE, and copy the file as soon as LASTSAVE changes. So it must change with their save,

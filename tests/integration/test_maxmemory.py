@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
+from tests.support.containers import peak_bytes
 
 pytestmark = [pytest.mark.long, pytest.mark.processes, pytest.mark.timed]
 
@@ -30,10 +30,6 @@ SNAPSHOT_BYTES = 12 * MB
 def member(tmp_path):
     with Cluster(tmp_path, 1, "--redis-memory-bytes-max", str(LIMIT_BYTES)) as cluster:
         yield cluster.wait_leader()
-
-
-def peak_bytes(member) -> int:
-    return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{member.pid}/status").read_text())[1])
 
 
 def assert_peak_is_near_the_limit(member, extra_bytes: int = 0) -> None:

@@ -14,8 +14,8 @@ from itertools import count, islice
 import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, ReplyError, wait_until
-from tests.integration.test_maxmemory import MB, peak_bytes
-from tests.support.containers import in_containers
+from tests.integration.test_maxmemory import MB
+from tests.support.containers import in_containers, peak_bytes
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 from tests.integration.cluster import Cluster
 
 IN_CONTAINER = """
@@ -17,3 +20,7 @@ def in_containers(cluster: Cluster, size_mb: int) -> Cluster:
     for member in cluster:
         member._argv[1:3] = ["-c", IN_CONTAINER % (size_mb << 20)]
     return cluster
+
+
+def peak_bytes(member) -> int:
+    return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{member.pid}/status").read_text())[1])

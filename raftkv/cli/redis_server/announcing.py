@@ -29,7 +29,7 @@ def log_differences(configuration: ServerConfiguration) -> None:
             "maxmemory_raised",
             given_bytes=configuration.maxmemory,
             limit_bytes=settings.redis.memory_bytes_max,
-            reason="the limit covers the whole process, not only its data",
+            reason="the limit covers the whole process, not only its data, so it is raised as far as the memory allows",
         )
 
 

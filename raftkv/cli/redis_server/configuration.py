@@ -22,15 +22,16 @@ from raftkv.cli.redis_server.refusals import UNSUPPORTED, check_user
 from raftkv.datadir.redis_files.cleanup import SET_ASIDE_DIRECTORY
 from raftkv.errors import ConfigError
 from raftkv.frontend.handlers.config import ConfigChange
+from raftkv.frontend.handlers.config_maxmemory import raised_limit
 from raftkv.frontend.handlers.config_names import BUFFER_LIMITS, NAMES
-from raftkv.frontend.handlers.config_values import INTEGER_MAX, BadValue, memory_size, save_points
+from raftkv.frontend.handlers.config_values import BadValue, memory_size, save_points
 from raftkv.frontend.handlers.unused_names import FIXED, WITH_EFFECT
 from raftkv.runtime.shared_settings import PASSWORD
 from raftkv.settings import BY_NAME, DEFAULTS, MIB, RedisConf, Settings
 
 MEMBER_DIRECTORY: Final = "member"
 PROCESS_BYTES: Final = 96 * MIB
-"""What is added to `maxmemory`. The limit covers the whole process here, so 2mb would refuse every write."""
+"""The most that is added to `maxmemory`. The limit covers the whole process here, so 2mb would refuse every write."""
 
 _DEFAULT_SETTINGS: Final = {
     "client.host": "*",
@@ -142,7 +143,7 @@ class _Translation:
             unused["bind"] = bind.text()
         maxmemory = int(texts["redis.memory_bytes_max"]) if self._counting("maxmemory") else 0
         if maxmemory:
-            texts["redis.memory_bytes_max"] = str(min(maxmemory + PROCESS_BYTES, INTEGER_MAX))
+            texts["redis.memory_bytes_max"] = str(raised_limit(maxmemory, PROCESS_BYTES))
         settings = self._load(texts, env)
         for user in self._users:
             check_user(user, settings.client.requirepass)

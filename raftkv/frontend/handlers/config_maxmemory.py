@@ -30,4 +30,9 @@ def limit_for(maxmemory: int, settings: Settings) -> int:
         return settings.redis.memory_bytes_max
     if maxmemory < _RAISED_BYTES_MIN:
         return maxmemory
-    return max(maxmemory, min(maxmemory + settings.redis_conf.process_bytes, available_bytes() - _HEADROOM_BYTES))
+    return raised_limit(maxmemory, settings.redis_conf.process_bytes)
+
+
+def raised_limit(maxmemory: int, process_bytes: int) -> int:
+    """Return the limit for a directive or CONFIG SET: the value, plus as much of `process_bytes` as fits."""
+    return max(maxmemory, min(maxmemory + process_bytes, available_bytes() - _HEADROOM_BYTES))

@@ -57,7 +57,7 @@ def test_flags_override_the_file_which_overrides_variables_and_the_settings_file
         ("--requirepass --port", "client.requirepass", "--port"),
         ("--requirepass 'a \"b'", "client.requirepass", 'a "b'),
         ("--save --port 7", "client.port", 7),
-        ("--maxmemory 1GB", "redis.memory_bytes_max", (1024 + 96) << 20),
+        ("--maxmemory 1MB", "redis.memory_bytes_max", (1 + 96) << 20),
         ("--maxmemory 0", "redis.memory_bytes_max", 0),
         ("--maxmemory 1gb --redis-memory-bytes-max 5", "redis.memory_bytes_max", 5),
         ("--client-output-buffer-limit pubsub 1k 2 3 --client-output-buffer-limit normal 0 0 0",

@@ -1,6 +1,7 @@
 """What Redis's provisioning tools and monitors see of ``raftkv-server``."""
 
 import os
+import signal
 from contextlib import closing
 
 import pytest
@@ -12,10 +13,11 @@ from raftkv.frontend.handlers import config_maxmemory
 from raftkv.health.report import read_info
 from raftkv.settings import DEFAULTS, MIB
 from tests.cli.redis_server.data.volume import Volume
-from tests.integration.cluster import ReplyError
+from tests.integration.cluster import Client, ReplyError
+from tests.support.containers import peak_bytes
 from tests.support.forked import run_raftkv
 from tests.support.raftkv_server import ServerProcess
-from tests.support.waiting import wait_until
+from tests.support.waiting import TIMEOUT_S, wait_until
 
 
 @pytest.fixture
@@ -37,6 +39,57 @@ def test_the_addition_stops_below_the_members_memory(given_mib, limit_mib, monke
     monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
     assert config_maxmemory.limit_for(given_mib * MIB, with_limit(100 * MIB)) == limit_mib * MIB
     assert config_maxmemory.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
+
+
+@pytest.mark.parametrize(
+    ("given_bytes", "limit_bytes"),
+    [
+        (0, 0),
+        (1, 96 * MIB + 1),
+        (96 * MIB, 192 * MIB),
+        (128 * MIB, 192 * MIB),
+        (200 * MIB, 200 * MIB),
+        (2**63 - 1, 2**63 - 1),
+    ],
+)
+def test_the_addition_to_a_directive_has_the_same_bound(given_bytes, limit_bytes, monkeypatch, tmp_path):
+    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
+    file = tmp_path / "redis.conf"
+    file.write_text(f"maxmemory {given_bytes}")
+    for arguments in (["--maxmemory", str(given_bytes)], [str(file)]):
+        assert translate(DirectiveReader(arguments).read(), {}).settings.redis.memory_bytes_max == limit_bytes
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_a_reload_and_config_set_give_the_same_limit(volume):
+    file = volume / "redis.conf"
+    file.write_text("maxmemory 64mb")
+    server = volume.server("--include", file, memory_bytes=256 * MIB).ready()
+    assert int(info_of(server)["maxmemory"]) == 160 * MIB
+    file.write_text("maxmemory 200mb")
+    server.process.send_signal(signal.SIGHUP)
+    wait_until("it has reloaded", lambda: server.events("settings_reloaded"))
+    assert int(server("CONFIG", "GET", "maxmemory")[1]) == 104 * MIB
+    for value in ("200mb", "104mb"):
+        assert int(info_of(server)["maxmemory"]) == 200 * MIB
+        server("CONFIG", "SET", "maxmemory", value)
+    assert int(info_of(server)["maxmemory"]) == 200 * MIB
+    assert not server.events("setting_overridden")
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_a_cache_with_the_usual_flags_stays_within_its_container(volume):
+    flags = ("--maxmemory", "200mb", "--maxmemory-policy", "allkeys-lru")
+    server = volume.server(*flags, memory_bytes=256 * MIB).ready()
+    with Client(server.port, TIMEOUT_S) as client:
+        for number in range(4000):
+            client("SET", number, os.urandom(100_000))
+    peak_mib, keys = peak_bytes(server.process) // MIB, server("DBSIZE")
+    print(f"peak RSS: {peak_mib} MiB, with {keys // 10} MB of values")
+    assert peak_mib < 250
+    assert keys >= 1000
 
 
 @pytest.mark.parametrize("limit_bytes", [0, 1, 64 * MIB, 96 * MIB, 96 * MIB + 1, 200 * MIB, 2**63 - 1])

@@ -12,4 +12,5 @@ dumps.py             the file of the saves, and old dumps in set-aside/
 headers.py           who has written a dump, and when
 mixed_data.py        detects an archive that was unpacked over newer data
 last_export.py       writes the file of a clean stop
+export_trial.py      whether that file would fit in place of the dump
 """

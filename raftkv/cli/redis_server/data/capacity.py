@@ -52,7 +52,10 @@ class ImportCapacity:
             raise self._machine_too_small(used_bytes)
         if 0 < redis.memory_bytes_max < used_bytes:
             reason = f"{self._needs(used_bytes)}, but its limit is {redis.memory_bytes_max // MIB} MiB"
-            to_do = f"start with --maxmemory {math.ceil(used_bytes * HEADROOM / MIB)}mb"
+            needed_mib = math.ceil(used_bytes * HEADROOM / MIB)
+            to_do = f"start with --maxmemory {needed_mib}mb"
+            if needed_mib * MIB + IMPORTER_BYTES > available_bytes():
+                to_do += f", and give the machine or container {needed_mib + IMPORTER_BYTES // MIB} MiB of memory"
             if not redis.eviction_policy.startswith("allkeys"):
                 raise YourFault(f"{reason}. Nothing was changed. What to do: {to_do}")
             log.warning("import_exceeds_maxmemory", reason=f"{reason}, so it will evict keys")

@@ -115,10 +115,6 @@ class Dumps:
         if self.is_saved(path):
             self._delete(path, reason)
 
-    def has_room_for_copy(self, path: str) -> bool:
-        space = self._space()
-        return space.free - space.reserve >= os.path.getsize(path)
-
     # ---- other files
 
     def is_saved(self, path: str) -> bool:

@@ -16,7 +16,7 @@ from raftkv.cli.redis_server.data.guarding import GuardFile
 from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persistence
 from raftkv.datadir.redis_files.record import checksum_of, record_stop, store_record
 from raftkv.datadir.redis_files.rules import FileRecord
-from raftkv.errors import NotDone, RaftkvError
+from raftkv.errors import RaftkvError
 from raftkv.runtime import clock
 from raftkv.runtime.threads import in_thread
 from raftkv.server.last_snapshot import LastSnapshot
@@ -62,21 +62,24 @@ class LastExport:
     async def _export(self, snapshot: LastSnapshot, replaced: str) -> int:
         """Return the number of keys. `replaced`: the path of the dump that the export replaces, if there is one."""
         dumps, path = self._dumps, self._persistence.export_path
+        source = await snapshot.take()
         try:
-            keys = await in_thread(self._write, await snapshot.take(), path)
-        except (NotDone, OSError) as error:
-            if not (replaced and dumps.is_automatic and self._lacks_room(error, replaced)):
+            keys = await in_thread(self._write, source, path)
+        except OSError as error:
+            may_delete = error.errno in NO_SPACE and replaced and dumps.is_automatic
+            if not (may_delete and await in_thread(self._fits_in_place_of, replaced, source)):
                 raise
             await in_thread(dumps.delete_saved, replaced, "the disk cannot hold this automatic save and the export")
-            keys = await in_thread(self._write, await snapshot.take(), path)
+            keys = await in_thread(self._write, source, path)
         self._guard.remove()
         with suppress(OSError):
             await in_thread(dumps.delete_saved, replaced, "the export has replaced it")
         return keys
 
-    def _lacks_room(self, error: NotDone | OSError, dump: str) -> bool:
-        """Whether the disk has caused this failure. That of a snapshot has no error number."""
-        return error.errno in NO_SPACE if isinstance(error, OSError) else not self._dumps.has_room_for_copy(dump)
+    def _fits_in_place_of(self, dump: str, snapshot: str) -> bool:
+        from raftkv.cli.redis_server.data.export_trial import fits_in_place_of
+
+        return fits_in_place_of(dump, self._persistence.dir, snapshot, self._dumps.target_server())
 
     async def _record_stop(self) -> None:
         await in_thread(self._free_names)

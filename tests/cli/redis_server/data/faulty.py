@@ -10,6 +10,7 @@ holds_children: the path of a file. The child of a save only adds its process ID
 memory_bytes, free_bytes: what the machine seems to have.
 lacks: the path of a file. While it exists, the machine lacks what the file says: "memory" for a save, "disk" for a
     save, or "export", which is the space for the export of a stop.
+has_small_disks: see `small_disks.py`.
 pauses: once the private member runs, log its address, and wait for SIGUSR1.
 """
 
@@ -22,6 +23,7 @@ import signal
 from pathlib import Path
 from unittest import mock
 
+from tests.cli.redis_server.data import small_disks
 from tests.support.waiting import wait_until
 
 HAS_STRUCK = "the fault has struck"
@@ -41,6 +43,7 @@ def install(
     memory_bytes=0,
     free_bytes=0,
     lacks="",
+    has_small_disks=False,
     pauses=False,
 ):
     server, count = os.getpid(), multiprocessing.RawValue("i")
@@ -62,14 +65,14 @@ def install(
 
     for name in {"kill": NEED_SPACE + OTHERS, "full": NEED_SPACE, "": ()}[kind]:
         setattr(os, name, faulty(name, getattr(os, name)))
-    for module in (
-        ("cli.redis_server.data.capacity", "runtime.automatic_limit", "runtime.saves") if memory_bytes else ()
-    ):
-        mock.patch(f"raftkv.{module}.available_bytes", return_value=memory_bytes).start()
+    if memory_bytes:
+        mock.patch("raftkv.portable.resources._limits_of", return_value=[memory_bytes]).start()
     if free_bytes:
         mock.patch("raftkv.storage.files.Files.free_and_total_bytes", return_value=(free_bytes, 1 << 30)).start()
     if lacks:
         cause_shortages(Path(lacks))
+    if has_small_disks:
+        small_disks.install()
     if pauses:
         pause_import()
     if mounted:
