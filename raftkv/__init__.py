@@ -124,5 +124,10 @@ def _find(name: str) -> Any:
     return find(__name__, name)
 
 
+def __dir__() -> list[str]:
+    """Return the public names, for `dir` and `help`. They would miss those that are not imported yet."""
+    return [*__all__, "errors"]
+
+
 if not TYPE_CHECKING:  # a type checker would accept any name
     __getattr__ = _find

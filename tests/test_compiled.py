@@ -120,6 +120,12 @@ def test_requests(data: bytes, draw: st.DataObject | None) -> None:
         check("_short_arguments", data, position, 3, [])
 
 
+def test_a_command_name_is_not_taken_for_a_longer_one_in_the_cache() -> None:
+    """One of these names has the same slot as GET."""
+    for suffix in range(256):
+        check("_parse_window", encoded([b"GET%c" % suffix]) + encoded([b"GET"]), [])
+
+
 # Replies
 
 REPLIES = st.recursive(

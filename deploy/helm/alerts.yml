@@ -9,15 +9,15 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "The cluster works without it, but it survives the loss of fewer further members."
+          summary: "{{ $labels.instance }} is down, or cannot be scraped"
+          description: "Start the member, or check its network. Until then, the cluster tolerates fewer failures."
 
       - alert: RaftkvInsufficientMembers
         expr: count by (job, group) (raftkv_quorum) < max by (job, group) (raftkv_quorum)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Too few members{{ with $labels.group }} of shard {{ . }}{{ end }} are up: writes and reads wait"
+          summary: "Too few members{{ with $labels.group }} of shard {{ . }}{{ end }} are up for a quorum: commands wait or fail"
           description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
 
       - alert: RaftkvNoLeader
@@ -26,13 +26,14 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No member{{ with $labels.group }} of shard {{ . }}{{ end }} leads: writes and reads wait"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has no leader: commands wait or fail"
+          description: "Run raftkv status. Start the members that are down, and check their logs and the network between their peer ports."
 
       - alert: RaftkvLeaderChangesOften
         expr: max by (job, group) (changes(raftkv_term[15m])) >= 4
         labels: {severity: warning}
         annotations:
-          summary: "The leader{{ with $labels.group }} of shard {{ . }}{{ end }} has changed {{ $value }} times in 15 minutes"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has had {{ $value }} leader elections in 15 minutes"
           description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
 
       - alert: RaftkvClusterDown
@@ -41,7 +42,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No member answers"
+          summary: "All members are down, or cannot be scraped"
           description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
 
       - alert: RaftkvScriptRunning
@@ -56,7 +57,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not reach the leader of shard {{ $labels.other_group }}"
+          summary: "{{ $labels.instance }} cannot reach the leader of shard {{ $labels.other_group }}"
           description: "Its clients cannot use the keys of that shard. Look at the network between the peer ports."
 
       - alert: RaftkvMoveStuck
@@ -64,7 +65,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The move of {{ $labels.db }} from shard {{ $labels.from }} to shard {{ $labels.to }} makes no progress"
+          summary: "Resharding of {{ $labels.db }} from shard {{ $labels.from }} to shard {{ $labels.to }} makes no progress"
           description: "It goes on by itself when these shards and shard 1 have leaders. See raftkv status. Other moves wait for it."
 
       - alert: RaftkvOldLock
@@ -73,7 +74,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "A lock in shard {{ $labels.group }} has waited for shard {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
+          summary: "A cross-shard lock in shard {{ $labels.group }} has waited for shard {{ $labels.other_group }} for {{ $value | humanizeDuration }}"
           description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
 
       - alert: RaftkvFollowerBehind
@@ -81,14 +82,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ $labels.member }} is {{ $value }} entries behind"
+          summary: "Member {{ $labels.member }} has a replication lag of {{ $value }} log entries"
 
       - alert: RaftkvApplyBacklog
         expr: max by (job, group) (raftkv_problem{kind="apply_backlog"})
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that applies writes late"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member with a backlog of committed writes to apply"
           description: "raftkv status names the member. See docs/operations/troubleshooting.md, \"Slow member\"."
 
       - alert: RaftkvSlowDisk
@@ -96,35 +97,36 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a write"
+          summary: "The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
 
       - alert: RaftkvWrongClock
         expr: max by (job, member) (abs(raftkv_clock_offset_seconds)) > 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of member {{ $labels.member }} is wrong by {{ $value | humanizeDuration }}"
-          description: "Set it right, with NTP. Above raft.clock_offset_ms_max, this member does not lead."
+          summary: "The clock skew of member {{ $labels.member }} is {{ $value | humanizeDuration }}"
+          description: "Synchronize the clocks with NTP. Above raft.clock_offset_ms_max, a leader transfers its leadership to a member with a better clock."
 
       - alert: RaftkvDiskFillingUp
         expr: raftkv_disk_free_bytes < 3 * raftkv_disk_reserve_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk left"
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space left"
 
       - alert: RaftkvDiskFull
         expr: raftkv_disk_is_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes, because a disk is full"
+          summary: "The disk of {{ $labels.instance }} is full"
+          description: "Free disk space, enlarge the volume, or raise storage.quota_bytes if it is set. Writes get -MISCONF unless a majority has space. See docs/operations/troubleshooting.md#disk-full."
 
       - alert: RaftkvMemoryFull
         expr: raftkv_memory_used_bytes > 0.95 * raftkv_memory_limit_bytes and raftkv_memory_limit_bytes > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has nearly reached its memory limit"
+          summary: "{{ $labels.instance }} uses over 95% of its memory limit"
 
       - alert: RaftkvSnapshotFailed
         expr: raftkv_snapshot_failed == 1
@@ -138,7 +140,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A member could not save its dump, so backup jobs get no current data"
+          summary: "A member could not save its RDB file, so backup jobs get no current data"
           description: "raftkv status names the member and the cause. Remove the cause, and send SAVE."
 
       - alert: RaftkvBackupTooOld
@@ -146,33 +148,35 @@ groups:
         for: 6m
         labels: {severity: critical}
         annotations:
-          summary: "The writes{{ with $labels.group }} to shard {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are in no backup"
-          description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+          summary: "The writes{{ with $labels.group }} to shard {{ . }}{{ end }} of the last {{ $value | humanizeDuration }} are not in the backup archive"
+          description: "See backup_problem in INFO persistence. Check the storage at backup.directory, and the network to it."
 
       - alert: RaftkvCertificateEnds
         expr: raftkv_tls_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "A certificate in the chain of {{ $labels.instance }} ends soon, and then nobody can connect with TLS"
+          summary: "A TLS certificate in the chain of {{ $labels.instance }} expires within 14 days, or has expired"
 
       - alert: RaftkvStateDiffers
         expr: raftkv_state_differs == 1
         labels: {severity: critical}
         annotations:
-          summary: "Member {{ $labels.member }} has other data than the majority"
-          description: "Start it with --rebuild yes --join HOST:PORT, and test its memory."
+          summary: "The data of member {{ $labels.member }} has diverged from that of other members"
+          description: "If a majority agrees, start the member once with --rebuild yes --join HOST:PORT, and test its RAM. See docs/operations/troubleshooting.md#diverged-data."
 
       - alert: RaftkvResultsDiffer
         expr: raftkv_results_differ == 1
         labels: {severity: critical}
         annotations:
-          summary: "Your code has other results at {{ $labels.instance }} than at another member: run raftkv status"
+          summary: "A custom state machine or extension gives different results on {{ $labels.instance }} than on another member"
+          description: "Keep all data directories. raftkv status names the members, and says whether to restart or rebuild them. See docs/guides/changing-code.md#repair-diverged-members."
 
       - alert: RaftkvInternalErrors
         expr: increase(raftkv_internal_errors_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} had unexpected exceptions: please report them, with the log"
+          summary: "{{ $labels.instance }} has had internal errors (unexpected exceptions)"
+          description: "The log has the tracebacks. Correct the error if it is in your code, and otherwise report it with the log."
 
       # The members evaluate the following conditions by the same rules as `raftkv status`, from 0.5.0 on.
 
@@ -197,8 +201,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} commits nothing: writes wait or fail"
-          description: "Check the disks and the load of its members."
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has stalled commits: writes wait or fail"
+          description: "Check the disks and the load of its members, and the network between them."
 
       - alert: RaftkvDiskStalled
         expr: max by (job, group) (raftkv_problem{kind="disk_stalled"})
@@ -213,7 +217,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has no archive: its keys cannot be restored"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has no backup archive: its keys cannot be restored"
           description: "Restart its members one by one, with the backup.directory of the other shards."
 
       - alert: RaftkvArchiveFailing
@@ -221,7 +225,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} cannot write its archive"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} cannot write its backup archive"
           description: "raftkv status shows the error. Repair the storage at backup.directory."
 
       - alert: RaftkvSettingsDiffer
@@ -238,7 +242,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a broken link between running members"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has running members that cannot connect to each other"
           description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
 
       - alert: RaftkvAclChangePending
@@ -254,7 +258,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A migration has failed, so the previous version keeps serving"
+          summary: "A state machine migration has failed, so the previous version keeps serving"
           description: "raftkv status shows the exception. Deploy a corrected migration or the previous code."
 
       - alert: RaftkvCodeDiffers
@@ -262,7 +266,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} runs different code under one version"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has members that run different code under the same state machine version"
           description: "raftkv status names the members. Deploy the same code on all of them."
 
       - alert: RaftkvTimerStuck
@@ -270,7 +274,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a failing timer"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a failing state machine timer"
           description: "Find machine_raised in the leader's log, and correct the method that it names under a new version."
 
       - alert: RaftkvEffectStuck
@@ -286,14 +290,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A member runs no side effects"
+          summary: "A member runs no side effects, because effects.paused is set"
           description: "Unless this cluster is a copy, restart the members that raftkv status names without effects.paused."
 
       - alert: RaftkvOutboxFull
         expr: max by (job, group) (raftkv_problem{kind="outbox_full"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} refuses writes, because its outbox is full"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} refuses writes, because its outbox of effects is full"
           description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
 
       - alert: RaftkvOutboxFillingUp
@@ -301,7 +305,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a nearly full outbox"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a nearly full outbox of effects"
           description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
 
       - alert: RaftkvPartialWrite
@@ -316,7 +320,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has an index that does not fit into maxmemory"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a search index that does not fit into maxmemory"
           description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
 
       - alert: RaftkvMemoryExhausted
@@ -324,7 +328,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that may be killed for lack of memory"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member whose RSS is over 90% of its RAM, so the OOM killer may end it"
           description: "raftkv status names it. Restart it with more memory, or delete keys."
 
       - alert: RaftkvMemoryOvercommitted
@@ -332,7 +336,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The memory limits of the shards on one machine add up to more than it allows"
+          summary: "The automatic memory limits of the shards on one machine overcommit its RAM"
           description: "raftkv status prints the CONFIG SET that fits."
 
       - alert: RaftkvIndexBuilding
@@ -340,35 +344,35 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has been building indexes for 30 minutes"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has been building search indexes for 30 minutes"
           description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
       - alert: RaftkvHistoryDiffers
         expr: max by (job, group) (raftkv_problem{kind="history_differs"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has members with different histories"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has members with different Raft log histories"
           description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
       - alert: RaftkvLogDamaged
         expr: max by (job, group) (raftkv_problem{kind="log_damaged"})
         labels: {severity: critical}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member with a damaged log"
-          description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member with a corrupt Raft log"
+          description: "Keep the member running, because it cannot restart until it has repaired the log. raftkv status says what prevents the repair."
 
       - alert: RaftkvDiskDamaged
         expr: max by (job, group) (raftkv_problem{kind="disk_damaged"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a disk that has damaged files"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that has found corrupt files on its disk"
           description: "raftkv status names the member. Check or replace its disk."
 
       - alert: RaftkvArchiveGap
         expr: max by (job, group) (raftkv_problem{kind="archive_gap"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a gap in its archive"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a gap in its backup archive"
           description: "It resumes with a new backup. Times within the gap cannot be restored."
 
       - alert: RaftkvOverloaded
@@ -384,7 +388,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of a core"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of a CPU core"
           description: "A member executes commands on one core, so a peak may overload it. Check SLOWLOG, bound the connection pools, or add shards. See docs/operations/troubleshooting.md#overload."
 
       - alert: RaftkvFenced
@@ -400,14 +404,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Members{{ with $labels.group }} of shard {{ . }}{{ end }} refuse a member's handshake, so commands fail there"
-          description: "Its log has the reason. Compare the secrets, certificates and settings of both sides."
+          description: "Do not recover the member, because that splits the cluster. Its log has the reason. Compare the secrets, certificates and settings of both sides."
 
       - alert: RaftkvSingleVoter
         expr: max by (job, group) (raftkv_problem{kind="single_voter"})
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has one voter, so it survives no failure"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has one voter, so it tolerates no failure"
           description: "Start the other members in cluster.join, or read their logs."
 
       - alert: RaftkvUnresolvedError
@@ -422,5 +426,5 @@ groups:
         expr: max by (job, group) (raftkv_problem{kind="missed_move"})
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} was recovered to a state before a move"
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} was recovered to a state before a resharding, and may lack keys"
           description: "raftkv status says which keys it has dropped or lacks."

@@ -19,8 +19,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: b}
             exp_annotations:
-              summary: "b does not answer"
-              description: "The cluster works without it, but it survives the loss of fewer further members."
+              summary: "b is down, or cannot be scraped"
+              description: "Start the member, or check its network. Until then, the cluster tolerates fewer failures."
       - {eval_time: 7m, alertname: RaftkvInsufficientMembers}
       - {eval_time: 7m, alertname: RaftkvNoLeader}
       - eval_time: 17m
@@ -28,13 +28,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
-              summary: "Too few members are up: writes and reads wait"
+              summary: "Too few members are up for a quorum: commands wait or fail"
               description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 17m
         alertname: RaftkvNoLeader
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv}
-            exp_annotations: {summary: "No member leads: writes and reads wait"}
+            exp_annotations:
+              summary: "The cluster has no leader: commands wait or fail"
+              description: "Run raftkv status. Start the members that are down, and check their logs and the network between their peer ports."
 
   - name: a member falls behind, has a wrong clock, and its disk fills up
     interval: 1m
@@ -51,27 +53,29 @@ tests:
         alertname: RaftkvFollowerBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a, member: "2"}
-            exp_annotations: {summary: "Member 2 is 20000 entries behind"}
+            exp_annotations: {summary: "Member 2 has a replication lag of 20000 log entries"}
       - {eval_time: 5m, alertname: RaftkvWrongClock}
       - eval_time: 15m
         alertname: RaftkvWrongClock
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, member: "3"}
             exp_annotations:
-              summary: "The clock of member 3 is wrong by 7s"
-              description: "Set it right, with NTP. Above raft.clock_offset_ms_max, this member does not lead."
+              summary: "The clock skew of member 3 is 7s"
+              description: "Synchronize the clocks with NTP. Above raft.clock_offset_ms_max, a leader transfers its leadership to a member with a better clock."
       - {eval_time: 5m, alertname: RaftkvDiskFillingUp}
       - eval_time: 15m
         alertname: RaftkvDiskFillingUp
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a}
-            exp_annotations: {summary: "a has 1.953kiB of free disk left"}
+            exp_annotations: {summary: "a has 1.953kiB of free disk space left"}
       - {eval_time: 15m, alertname: RaftkvDiskFull}
       - eval_time: 25m
         alertname: RaftkvDiskFull
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, instance: a}
-            exp_annotations: {summary: "a refuses writes, because a disk is full"}
+            exp_annotations:
+              summary: "The disk of a is full"
+              description: "Free disk space, enlarge the volume, or raise storage.quota_bytes if it is set. Writes get -MISCONF unless a majority has space. See docs/operations/troubleshooting.md#disk-full."
 
   - name: leaders change too often, and the disk of one member is slow
     interval: 1m
@@ -91,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv}
             exp_annotations:
-              summary: "The leader has changed 4 times in 15 minutes"
+              summary: "The cluster has had 4 leader elections in 15 minutes"
               description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
       - {eval_time: 30m, alertname: RaftkvLeaderChangesOften}
       - {eval_time: 5m, alertname: RaftkvSlowDisk}
@@ -99,7 +103,7 @@ tests:
         alertname: RaftkvSlowDisk
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
-            exp_annotations: {summary: "The disk of b needs 248.5ms for a write"}
+            exp_annotations: {summary: "The p99 fsync latency of b is 248.5ms"}
 
   - name: memory is full, and snapshots fail
     interval: 1m
@@ -116,14 +120,14 @@ tests:
         alertname: RaftkvMemoryFull
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a}
-            exp_annotations: {summary: "a has nearly reached its memory limit"}
+            exp_annotations: {summary: "a uses over 95% of its memory limit"}
       - {eval_time: 9m, alertname: RaftkvCertificateEnds}
       - eval_time: 15m
         alertname: RaftkvCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a}
             exp_annotations:
-              summary: "A certificate in the chain of a ends soon, and then nobody can connect with TLS"
+              summary: "A TLS certificate in the chain of a expires within 14 days, or has expired"
       - {eval_time: 15m, alertname: RaftkvSnapshotFailed}
       - eval_time: 25m
         alertname: RaftkvSnapshotFailed
@@ -143,14 +147,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, instance: a, member: "3"}
             exp_annotations:
-              summary: "Member 3 has other data than the majority"
-              description: "Start it with --rebuild yes --join HOST:PORT, and test its memory."
+              summary: "The data of member 3 has diverged from that of other members"
+              description: "If a majority agrees, start the member once with --rebuild yes --join HOST:PORT, and test its RAM. See docs/operations/troubleshooting.md#diverged-data."
       - {eval_time: 10m, alertname: RaftkvInternalErrors}
       - eval_time: 12m
         alertname: RaftkvInternalErrors
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: b}
-            exp_annotations: {summary: "b had unexpected exceptions: please report them, with the log"}
+            exp_annotations:
+              summary: "b has had internal errors (unexpected exceptions)"
+              description: "The log has the tracebacks. Correct the error if it is in your code, and otherwise report it with the log."
       - {eval_time: 35m, alertname: RaftkvInternalErrors}
 
   - name: user code has different results
@@ -163,7 +169,9 @@ tests:
         alertname: RaftkvResultsDiffer
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, instance: a}
-            exp_annotations: {summary: "Your code has other results at a than at another member: run raftkv status"}
+            exp_annotations:
+              summary: "A custom state machine or extension gives different results on a than on another member"
+              description: "Keep all data directories. raftkv status names the members, and says whether to restart or rebuild them. See docs/guides/changing-code.md#repair-diverged-members."
 
   - name: the archive is gone from the fifth minute on
     interval: 1m
@@ -177,8 +185,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
-              summary: "The writes of the last 15m 0s are in no backup"
-              description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+              summary: "The writes of the last 15m 0s are not in the backup archive"
+              description: "See backup_problem in INFO persistence. Check the storage at backup.directory, and the network to it."
 
   - name: group 2 loses its majority, and then its last member. Group 1 works
     interval: 1m
@@ -201,13 +209,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Too few members of shard 2 are up: writes and reads wait"
+              summary: "Too few members of shard 2 are up for a quorum: commands wait or fail"
               description: "Start the missing members. If their data is lost, see docs/operations/troubleshooting.md, \"When a majority is lost\"."
       - eval_time: 15m
         alertname: RaftkvNoLeader
         exp_alerts: &no_leader
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
-            exp_annotations: {summary: "No member of shard 2 leads: writes and reads wait"}
+            exp_annotations:
+              summary: "Shard 2 has no leader: commands wait or fail"
+              description: "Run raftkv status. Start the members that are down, and check their logs and the network between their peer ports."
       - {eval_time: 30m, alertname: RaftkvNoLeader, exp_alerts: *no_leader}
       - {eval_time: 15m, alertname: RaftkvGroupOutOfReach}
       - {eval_time: 12m, alertname: RaftkvMoveStuck}
@@ -216,7 +226,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, db: db3, from: "1", to: "2"}
             exp_annotations:
-              summary: "The move of db3 from shard 1 to shard 2 makes no progress"
+              summary: "Resharding of db3 from shard 1 to shard 2 makes no progress"
               description: &stuck "It goes on by itself when these shards and shard 1 have leaders. See raftkv status. Other moves wait for it."
 
   - name: a long move copies keys, then gives slots, and then stands still
@@ -232,7 +242,9 @@ tests:
         alertname: RaftkvMoveStuck
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, db: db0, from: "1", to: "2"}
-            exp_annotations: {summary: "The move of db0 from shard 1 to shard 2 makes no progress", description: *stuck}
+            exp_annotations:
+              summary: "Resharding of db0 from shard 1 to shard 2 makes no progress"
+              description: *stuck
 
   - name: locks are short, though a follower that is cut off keeps one. Then one waits for group 2
     interval: 1m
@@ -248,7 +260,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
-              summary: "A lock in shard 1 has waited for shard 2 for 3m 0s"
+              summary: "A cross-shard lock in shard 1 has waited for shard 2 for 3m 0s"
               description: "Commands for its keys fail. See docs/operations/troubleshooting.md, \"Keys stay locked\"."
       - {eval_time: 16m, alertname: RaftkvOldLock}
 
@@ -269,22 +281,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, instance: a, group: "1", other_group: "2"}
             exp_annotations:
-              summary: "a does not reach the leader of shard 2"
+              summary: "a cannot reach the leader of shard 2"
               description: "Its clients cannot use the keys of that shard. Look at the network between the peer ports."
       - eval_time: 5m
         alertname: RaftkvLeaderChangesOften
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The leader of shard 2 has changed 4 times in 15 minutes"
+              summary: "Shard 2 has had 4 leader elections in 15 minutes"
               description: "Look for slow disks (raftkv_disk_sync_duration_seconds), overloaded machines, or a bad network."
       - eval_time: 15m
         alertname: RaftkvBackupTooOld
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "The writes to shard 2 of the last 15m 0s are in no backup"
-              description: "See backup_problem in INFO persistence, and look at the disk of backup.directory."
+              summary: "The writes to shard 2 of the last 15m 0s are not in the backup archive"
+              description: "See backup_problem in INFO persistence. Check the storage at backup.directory, and the network to it."
 
   - name: the members report problems of group 2 for five minutes
     interval: 1m
@@ -310,7 +322,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has no archive: its keys cannot be restored"
+              summary: "Shard 2 has no backup archive: its keys cannot be restored"
               description: "Restart its members one by one, with the backup.directory of the other shards."
       - {eval_time: 8m, alertname: RaftkvArchiveMissing}
       - eval_time: 4m
@@ -318,7 +330,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 cannot write its archive"
+              summary: "Shard 2 cannot write its backup archive"
               description: "raftkv status shows the error. Repair the storage at backup.directory."
       - {eval_time: 8m, alertname: RaftkvArchiveFailing}
       - eval_time: 4m
@@ -326,7 +338,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a broken link between running members"
+              summary: "Shard 2 has running members that cannot connect to each other"
               description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
       - {eval_time: 8m, alertname: RaftkvLinkBroken}
       - eval_time: 4m
@@ -350,7 +362,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 was recovered to a state before a move"
+              summary: "Shard 2 was recovered to a state before a resharding, and may lack keys"
               description: "raftkv status says which keys it has dropped or lacks."
       - {eval_time: 8m, alertname: RaftkvMissedMove}
 
@@ -367,14 +379,14 @@ tests:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Members of shard 2 refuse a member's handshake, so commands fail there"
-              description: "Its log has the reason. Compare the secrets, certificates and settings of both sides."
+              description: "Do not recover the member, because that splits the cluster. Its log has the reason. Compare the secrets, certificates and settings of both sides."
       - {eval_time: 0m, alertname: RaftkvSingleVoter}
       - eval_time: 2m
         alertname: RaftkvSingleVoter
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has one voter, so it survives no failure"
+              summary: "Shard 2 has one voter, so it tolerates no failure"
               description: "Start the other members in cluster.join, or read their logs."
 
   - name: replaying
@@ -402,8 +414,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 commits nothing: writes wait or fail"
-              description: "Check the disks and the load of its members."
+              summary: "Shard 2 has stalled commits: writes wait or fail"
+              description: "Check the disks and the load of its members, and the network between them."
 
   - name: apply backlog
     interval: 1m
@@ -416,7 +428,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a member that applies writes late"
+              summary: "Shard 2 has a member with a backlog of committed writes to apply"
               description: "raftkv status names the member. See docs/operations/troubleshooting.md, \"Slow member\"."
 
   - name: disk stalled
@@ -472,7 +484,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a member that may be killed for lack of memory"
+              summary: "Shard 2 has a member whose RSS is over 90% of its RAM, so the OOM killer may end it"
               description: "raftkv status names it. Restart it with more memory, or delete keys."
 
   - name: shards share the memory of a machine
@@ -486,7 +498,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv}
             exp_annotations:
-              summary: "The memory limits of the shards on one machine add up to more than it allows"
+              summary: "The automatic memory limits of the shards on one machine overcommit its RAM"
               description: "raftkv status prints the CONFIG SET that fits."
 
   - name: a failed save
@@ -500,7 +512,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
-              summary: "A member could not save its dump, so backup jobs get no current data"
+              summary: "A member could not save its RDB file, so backup jobs get no current data"
               description: "raftkv status names the member and the cause. Remove the cause, and send SAVE."
 
   - name: index builds
@@ -515,7 +527,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has an index that does not fit into maxmemory"
+              summary: "Shard 2 has a search index that does not fit into maxmemory"
               description: "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory."
       - {eval_time: 29m, alertname: RaftkvIndexBuilding}
       - eval_time: 31m
@@ -523,7 +535,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has been building indexes for 30 minutes"
+              summary: "Shard 2 has been building search indexes for 30 minutes"
               description: "raftkv status shows the progress. Do not restart other members meanwhile."
 
   - name: a partial write
@@ -555,7 +567,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
-              summary: "A migration has failed, so the previous version keeps serving"
+              summary: "A state machine migration has failed, so the previous version keeps serving"
               description: "raftkv status shows the exception. Deploy a corrected migration or the previous code."
       - {eval_time: 14m, alertname: RaftkvCodeDiffers}
       - eval_time: 16m
@@ -563,7 +575,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 runs different code under one version"
+              summary: "Shard 2 has members that run different code under the same state machine version"
               description: "raftkv status names the members. Deploy the same code on all of them."
       - {eval_time: 0m, alertname: RaftkvTimerStuck}
       - eval_time: 2m
@@ -571,7 +583,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a failing timer"
+              summary: "Shard 2 has a failing state machine timer"
               description: "Find machine_raised in the leader's log, and correct the method that it names under a new version."
       - {eval_time: 4m, alertname: RaftkvEffectsPaused}
       - eval_time: 6m
@@ -579,7 +591,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
-              summary: "A member runs no side effects"
+              summary: "A member runs no side effects, because effects.paused is set"
               description: "Unless this cluster is a copy, restart the members that raftkv status names without effects.paused."
       - {eval_time: 4m, alertname: RaftkvEffectStuck}
       - eval_time: 6m
@@ -602,7 +614,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 refuses writes, because its outbox is full"
+              summary: "Shard 2 refuses writes, because its outbox of effects is full"
               description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
       - {eval_time: 1m, alertname: RaftkvOutboxFillingUp}
       - eval_time: 2m
@@ -610,10 +622,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a nearly full outbox"
+              summary: "Shard 2 has a nearly full outbox of effects"
               description: "List the pending effects with raftkv outbox. Repair their receiver, discard some, or raise the limit that raftkv status names."
 
-  - name: a shard has members with different histories
+  - name: a shard has members with different Raft log histories
     interval: 1m
     input_series:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="history_differs", severity="critical"}', values: "_ 1x5"}
@@ -624,10 +636,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has members with different histories"
+              summary: "Shard 2 has members with different Raft log histories"
               description: "Each may have the only copy of acknowledged writes. Keep all data directories, and run raftkv status."
 
-  - name: a shard has a member with a damaged log
+  - name: a shard has a member with a corrupt Raft log
     interval: 1m
     input_series:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="log_damaged", severity="critical"}', values: "_ 1x5"}
@@ -638,10 +650,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a member with a damaged log"
-              description: "It cannot restart until the log is repaired. raftkv status says what prevents the repair."
+              summary: "Shard 2 has a member with a corrupt Raft log"
+              description: "Keep the member running, because it cannot restart until it has repaired the log. raftkv status says what prevents the repair."
 
-  - name: a shard has a disk that has damaged files
+  - name: a shard has a member that has found corrupt files on its disk
     interval: 1m
     input_series:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="disk_damaged", severity="warning"}', values: "_ 1x5"}
@@ -652,10 +664,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a disk that has damaged files"
+              summary: "Shard 2 has a member that has found corrupt files on its disk"
               description: "raftkv status names the member. Check or replace its disk."
 
-  - name: a shard has a gap in its archive
+  - name: a shard has a gap in its backup archive
     interval: 1m
     input_series:
       - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="archive_gap", severity="warning"}', values: "_ 1x5"}
@@ -666,7 +678,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has a gap in its archive"
+              summary: "Shard 2 has a gap in its backup archive"
               description: "It resumes with a new backup. Times within the gap cannot be restored."
 
   - name: a shard is overloaded, and its clients time out
@@ -695,7 +707,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, instance: a}
             exp_annotations:
-              summary: "a uses 80% of a core"
+              summary: "a uses 80% of a CPU core"
               description: "A member executes commands on one core, so a peak may overload it. Check SLOWLOG, bound the connection pools, or add shards. See docs/operations/troubleshooting.md#overload."
 
   - name: all members die, and then their targets disappear
@@ -710,14 +722,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
-              summary: "No member answers"
+              summary: "All members are down, or cannot be scraped"
               description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
       - eval_time: 20m
         alertname: RaftkvClusterDown
         exp_alerts:
           - exp_labels: {severity: critical, job: raftkv}
             exp_annotations:
-              summary: "No member answers"
+              summary: "All members are down, or cannot be scraped"
               description: "Start the members. If they are running, check their HTTP ports and the scrape configuration."
 
   - name: a long script

@@ -58,11 +58,11 @@ ELECTION: Final = "election"
 READ_ROUND: Final = "read-round"
 SNAPSHOT_SLICE: Final = "snapshot-slice"
 EVENTS: Final[Mapping[str, str]] = {
-    COMMIT: "From the moment when this leader puts writes into the log until a majority has them and they are applied.",
-    DISK_SYNC: "One write of the log, until it is durable on this member's disk.",
-    ELECTION: "How long this member knew no leader.",
-    READ_ROUND: "Until a majority has confirmed that this member still leads, so that it may answer reads.",
-    SNAPSHOT_SLICE: "One slice of a snapshot. Clients wait meanwhile.",
+    COMMIT: "Commit latency at the leader, from proposing a log entry until it is committed and applied.",
+    DISK_SYNC: "Latency of one write and fsync of the log.",
+    ELECTION: "Duration of leader elections: each period in which this member knew no leader.",
+    READ_ROUND: "Latency of confirming the leadership for linearizable reads, by a quorum or the lease.",
+    SNAPSHOT_SLICE: "Duration of one step of a snapshot, during which clients wait.",
 }
 """What is measured beside commands."""
 

@@ -63,64 +63,64 @@ class FromInfo(NamedTuple):
 
 
 _GAUGES: Final = """
-    connected_clients clients  Clients that are connected
-    blocked_clients clients_waiting  Clients that wait, for example for an element of a list
-    maxclients clients_max  How many clients may be connected
-    used_memory memory_used_bytes  Memory that counts towards the limit
-    used_memory_rss memory_resident_bytes  Memory of the whole process
-    maxmemory_effective memory_limit_bytes  The limit for memory; 0 means none
-    disk_free_bytes disk_free_bytes  Free room on the disk, or in the quota
-    disk_reserve_bytes disk_reserve_bytes  When only this room is left, writes are refused
-    disk_is_full disk_is_full  1 if writes are refused because a disk is full
-    snapshot_last_time snapshot_time_seconds  Unix time of the newest snapshot
-    backup_safe_time backup_safe_time_seconds  The archive has all writes up to this Unix time
-    backup_safe_age_seconds backup_safe_age_seconds  How long ago that was; without an archive, since the start
-    backup_is_failing backup_is_failing  1 if the archive cannot be written. INFO persistence says why
-    tls_certificate_days_left tls_certificate_days_left  Days until a certificate of the chain ends, if TLS is on
-    timer_stuck_seconds timer_stuck_seconds  How long the deadline of a custom state machine has stayed in the past
-    effects_pending effects_pending  Durable effects in the outbox
-    outbox_max outbox_max  At this number of pending effects, writes are refused
-    outbox_bytes outbox_used_bytes  The size of the effects in the outbox
-    outbox_bytes_max outbox_limit_bytes  At this size of the outbox, writes are refused
-    effect_stuck_seconds effect_stuck_seconds  How long the oldest failing durable effect has been retried
-    raft_term term  The term of this member
-    raft_last log_last_index  The last entry of the log
-    raft_synced log_synced_index  The last entry that is on this member's disk
-    raft_commit log_commit_index  The last entry that a majority has, as far as this member knows
-    raft_applied log_applied_index  The last entry that this member has carried out
-    raft_quorum quorum  How many voters have to agree
-    raft_prepared_transactions prepared_transactions  Transactions across groups that have locks in this group
-    raft_lock_requests_waiting lock_requests_waiting  Requests that wait for a lock. Only the leader has any
+    connected_clients clients  Connected clients
+    blocked_clients clients_waiting  Clients that are blocked, for example by BLPOP or CLIENT PAUSE
+    maxclients clients_max  Maximum number of connected clients (maxclients)
+    used_memory memory_used_bytes  Used memory that counts towards the memory limit (used_memory)
+    used_memory_rss memory_resident_bytes  Resident memory (RSS) of the process
+    maxmemory_effective memory_limit_bytes  Memory limit, from maxmemory or the automatic limit; 0 means none
+    disk_free_bytes disk_free_bytes  Free disk space, limited by storage.quota_bytes
+    disk_reserve_bytes disk_reserve_bytes  Disk reserve. With less free disk space, the disk counts as full
+    disk_is_full disk_is_full  1 if this member's disk is full, except for the reserve
+    snapshot_last_time snapshot_time_seconds  Unix time of the newest snapshot, or of the start if there is none
+    backup_safe_time backup_safe_time_seconds  Unix time up to which the backup archive has all writes
+    backup_safe_age_seconds backup_safe_age_seconds  Age of the archive's last recovery point; without one, the uptime
+    backup_is_failing backup_is_failing  1 if the last write to the backup archive failed. INFO persistence says why
+    tls_certificate_days_left tls_certificate_days_left  Days until the first certificate in the TLS chain expires
+    timer_stuck_seconds timer_stuck_seconds  Time for which a timer of a custom state machine has been stuck
+    effects_pending effects_pending  Pending durable effects in the outbox
+    outbox_max outbox_max  Maximum number of pending effects. Writes are refused when the outbox is full
+    outbox_bytes outbox_used_bytes  Size of the pending effects in the outbox
+    outbox_bytes_max outbox_limit_bytes  Maximum size of the outbox. Writes are refused when it is full
+    effect_stuck_seconds effect_stuck_seconds  Time for which the oldest failing durable effect has been retried
+    raft_term term  Current Raft term of this member
+    raft_last log_last_index  Index of the last log entry
+    raft_synced log_synced_index  Index of the last log entry that is durable on this member's disk (fsync)
+    raft_commit log_commit_index  Index of the last committed log entry, as far as this member knows
+    raft_applied log_applied_index  Index of the last applied log entry
+    raft_quorum quorum  Number of voters that form a quorum
+    raft_prepared_transactions prepared_transactions  Prepared cross-shard transactions that hold locks in this shard
+    raft_lock_requests_waiting lock_requests_waiting  Requests that wait at this leader for a cross-shard lock
 """
 _COUNTERS: Final = """
-    total_commands_processed commands_received_total  Commands of this member's clients
+    total_commands_processed commands_received_total  Commands received from this member's clients
     shard_commands_executed commands_executed_total  Data commands that this member has executed for any client
-    total_connections_received connections_total  Connections that clients have opened
-    rejected_connections connections_rejected_total  Connections that were refused
-    total_net_input_bytes received_bytes_total  Bytes from clients
-    total_net_output_bytes sent_bytes_total  Bytes to clients
-    total_net_repl_input_bytes peer_received_bytes_total  Bytes from other members
-    total_net_repl_output_bytes peer_sent_bytes_total  Bytes to other members
-    keyspace_hits keys_found_total  Keys that reads have found
-    keyspace_misses keys_missing_total  Keys that reads have not found
-    expired_keys keys_expired_total  Keys that were removed because their time was over
-    evicted_keys keys_evicted_total  Keys that were removed to make room
-    commands_not_done commands_not_done_total  Commands that the cluster could not carry out
-    commands_shed commands_shed_total  Commands that were refused in an overload, because their clients had left
-    commands_outcome_unknown commands_unknown_total  Commands of which nobody knows whether they were carried out
+    total_connections_received connections_total  Client connections accepted
+    rejected_connections connections_rejected_total  Client connections rejected
+    total_net_input_bytes received_bytes_total  Network bytes received from clients
+    total_net_output_bytes sent_bytes_total  Network bytes sent to clients
+    total_net_repl_input_bytes peer_received_bytes_total  Network bytes received from peers
+    total_net_repl_output_bytes peer_sent_bytes_total  Network bytes sent to peers
+    keyspace_hits keys_found_total  Keyspace hits: key lookups by reads that found the key
+    keyspace_misses keys_missing_total  Keyspace misses: key lookups by reads that found no key
+    expired_keys keys_expired_total  Keys removed because their TTL expired
+    evicted_keys keys_evicted_total  Keys evicted because of the memory limit (maxmemory)
+    commands_not_done commands_not_done_total  Commands that the cluster did not execute, as with -CLUSTERDOWN
+    commands_shed commands_shed_total  Commands refused by load shedding (-TRYAGAIN)
+    commands_outcome_unknown commands_unknown_total  Commands with an unknown outcome (-UNKNOWN)
     effects_succeeded effects_succeeded_total  Effects that this member has run successfully
     effects_failed effects_failed_total  Attempts to run an effect that raised an exception or timed out
-    effects_dropped effects_dropped_total  Non-durable effects that were not run
+    effects_dropped effects_dropped_total  Non-durable effects that were dropped
     effects_given_up effects_given_up_total  Durable effects that were given up after max_attempts
-    partial_writes partial_writes_total  Scripts and transactions that a limit has cut short after a write
-    acl_access_denied_auth logins_failed_total  Wrong passwords
+    partial_writes partial_writes_total  Partial writes: scripts and transactions that a limit stopped after a write
+    acl_access_denied_auth logins_failed_total  Failed authentications, with a wrong user name or password
     internal_errors internal_errors_total  Unexpected exceptions in raftkv or your code. The log has the details
 """
 _OF_A_MOVE: Final = {
-    b"slots": "The slots of the move that is under way",
-    b"slots_moved": "Those that the target has",
-    b"keys": "The keys that the source's leader has to copy. Only this member tells",
-    b"keys_copied": "Those that it has copied",
+    b"slots": "Hash slots in the current resharding",
+    b"slots_moved": "Hash slots that the current resharding has moved to the target shard",
+    b"keys": "Keys to copy in the current resharding. Only the source shard's leader reports it",
+    b"keys_copied": "Keys copied in the current resharding. Only the source shard's leader reports it",
 }
 
 
@@ -145,9 +145,9 @@ def metrics_during(frontend: Frontend, script: RunningScript) -> str:
     status, named = frontend.replica.status(), {"script": script.name}
     known = {"raft_term": status.term, "raft_quorum": status.quorum}
     figures = (
-        ("script_running_seconds", "How long the present script has run", script.running_ms / 1000),
-        ("script_entry_index", "The log entry of that script; 0 for a read", script.entry),
-        ("script_steps_left", "The steps after which it is aborted, unless it earns more", script.steps_left),
+        ("script_running_seconds", "Elapsed time of the running script", script.running_ms / 1000),
+        ("script_entry_index", "Log index of the running script; 0 for a read", script.entry),
+        ("script_steps_left", "Steps until the running script is aborted, unless it earns more", script.steps_left),
     )
     parts = [_metric(name, "gauge", about, [(named, value)]) for name, about, value in figures]
     return _text(frontend, (*parts, *_from_info(known), *_group(frontend)))
@@ -169,7 +169,7 @@ def _parts(frontend: Frontend) -> Iterator[Lines]:
     fields = fields_of(frontend, "server", "clients", "memory", "persistence", "stats", "cpu", "raft", "shard")
     yield from _from_info(fields)
     cpu_s = float(str(fields["used_cpu_user"])) + float(str(fields["used_cpu_sys"]))
-    yield _metric("cpu_seconds_total", "counter", "CPU time of this process", [({}, cpu_s)])
+    yield _metric("cpu_seconds_total", "counter", "User and system CPU time of this process", [({}, cpu_s)])
     yield _problems(frontend)
     yield from _upgrade(frontend)
     yield from _group(frontend)
@@ -179,9 +179,10 @@ def _parts(frontend: Frontend) -> Iterator[Lines]:
     for event, about in EVENTS.items():
         yield _histogram(f"{event.replace('-', '_')}_duration_seconds", about, frontend.meter.events[event])
     keys = databases_of(frontend)
-    yield _metric("keys", "gauge", "Keys", [({"db": db}, float(each["keys"])) for db, each in keys.items()])
+    counts = [({"db": db}, float(each["keys"])) for db, each in keys.items()]
+    yield _metric("keys", "gauge", "Keys in each database", counts)
     expiring = [({"db": db}, float(each["expires"])) for db, each in keys.items()]
-    yield _metric("keys_expiring", "gauge", "Keys with a time to live", expiring)
+    yield _metric("keys_expiring", "gauge", "Keys with a TTL in each database", expiring)
 
 
 def _from_info(fields: Mapping[str, object]) -> Iterator[Lines]:
@@ -196,63 +197,88 @@ def _problems(frontend: Frontend) -> Lines:
     for problem in frontend.reports.problems:
         where = {"group": problem.group} if frontend.replica.groups.are_several else {}
         samples.append(({**where, "kind": problem.kind, "severity": problem.severity}, 1))
-    return _metric("problem", "gauge", "1 for each problem that this member sees in the cluster", samples)
+    return _metric("problem", "gauge", "1 for each health problem that this member sees in the cluster", samples)
 
 
 def _upgrade(frontend: Frontend) -> Iterator[Lines]:
     upgrade = frontend.reports.upgrade
-    yield _metric("upgrade_held", "gauge", "1 if any member holds upgrades", [({}, bool(upgrade.held_by))])
+    yield _metric("upgrade_held", "gauge", "1 if any member holds back upgrades", [({}, bool(upgrade.held_by))])
     pending = [({"version": name}, 1) for name in upgrade.pending]
-    yield _metric("upgrade_pending", "gauge", "1 for each version that is loaded, but not finalized", pending)
+    yield _metric("upgrade_pending", "gauge", "1 for each version whose upgrade is not finalized", pending)
     possible: list[Sample] = [] if upgrade.can_roll_back is None else [({}, upgrade.can_roll_back)]
-    yield _metric("upgrade_rollback_possible", "gauge", "1 while the pending versions can be rolled back", possible)
+    yield _metric("upgrade_rollback_possible", "gauge", "1 if the pending upgrade can be rolled back", possible)
 
 
 def _group(frontend: Frontend) -> Iterator[Lines]:
     status, others = frontend.replica.status(), peers(frontend)
     about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": frontend.cluster_id}
-    yield _metric("info", "gauge", "This member", [(about, 1)])
-    yield _metric("start_time_seconds", "gauge", "When this member started", [({}, frontend.started_date_ms / 1000)])
-    yield _metric("has_leader", "gauge", "1 if this member knows a leader", [({}, status.leader_id is not None)])
-    yield _metric("is_leader", "gauge", "1 if this member leads", [({}, status.role == "leader")])
-    yield _metric("voters", "gauge", "Members with a vote", [({}, len(status.membership.all_voters))])
+    yield _metric(
+        "info", "gauge", "Always 1. The labels have the version, the member ID and the cluster ID", [(about, 1)]
+    )
+    yield _metric(
+        "start_time_seconds", "gauge", "Unix time at which this member started", [({}, frontend.started_date_ms / 1000)]
+    )
+    yield _metric("has_leader", "gauge", "1 if this member knows its leader", [({}, status.leader_id is not None)])
+    yield _metric("is_leader", "gauge", "1 if this member is the leader", [({}, status.role == "leader")])
+    yield _metric("voters", "gauge", "Voting members of this shard", [({}, len(status.membership.all_voters))])
     connected = [({"member": peer.id}, float(peer.is_connected)) for peer in others]
-    yield _metric("peer_connected", "gauge", "1 if this member is connected to the other one", connected)
+    yield _metric("peer_connected", "gauge", "1 if this member is connected to the peer", connected)
     lags = [({"member": peer.id}, float(status.last - peer.match)) for peer in others if peer.match is not None]
-    yield _metric("follower_lag_entries", "gauge", "Entries that a follower lacks. Only the leader tells", lags)
+    yield _metric(
+        "follower_lag_entries",
+        "gauge",
+        "Replication lag of each follower, in log entries. Only the leader reports it",
+        lags,
+    )
     backlog_s = status.backlog_ms / 1000
-    yield _metric("apply_backlog_seconds", "gauge", "Age of the oldest commit that is not applied", [({}, backlog_s)])
+    yield _metric(
+        "apply_backlog_seconds", "gauge", "Age of the oldest committed log entry that is not applied", [({}, backlog_s)]
+    )
     offsets = [({"member": member}, offset_ms / 1000) for member, offset_ms in status.clock_offsets_ms.items()]
-    yield _metric("clock_offset_seconds", "gauge", "How far a clock is ahead of the median of all clocks", offsets)
+    yield _metric(
+        "clock_offset_seconds", "gauge", "Clock skew: how far each member's clock is ahead of the median", offsets
+    )
     failed = frontend.replica.snapshots.last_failed
-    yield _metric("snapshot_failed", "gauge", "1 if the newest snapshot failed", [({}, failed)])
+    yield _metric("snapshot_failed", "gauge", "1 if the last snapshot failed", [({}, failed)])
     differing = [({"member": member}, 1.0) for member in status.differing]
-    yield _metric("state_differs", "gauge", "Members whose state differs from that of a majority", differing)
+    yield _metric("state_differs", "gauge", "1 for each member whose data has diverged (RAFT.VERIFY)", differing)
     has_diverged = status.divergence is not None
-    yield _metric("results_differ", "gauge", "1 if user code has other results at another member", [({}, has_diverged)])
+    yield _metric(
+        "results_differ",
+        "gauge",
+        "1 if a custom state machine or extension gives different results here than on another member",
+        [({}, has_diverged)],
+    )
 
 
 def _several_groups(frontend: Frontend) -> Iterator[Lines]:
     groups = frontend.replica.groups
     known, move = groups.summaries(), present_move(frontend) or {}
     led = [({"other_group": each.number}, each.leader_id is not None) for each in known if each.number != groups.number]
-    yield _metric("other_group_has_leader", "gauge", "1 if this member knows a leader of the other group", led)
+    yield _metric(
+        "other_group_has_leader", "gauge", "1 if this member knows the leader of the shard in other_group", led
+    )
     own = [each for each in known if each.number == groups.number]
     whole = [({"db": f"db{db}"}, 1) for each in own for db in each.databases]
-    yield _metric("database_owned", "gauge", "The databases that are whole in this member's group", whole)
+    yield _metric("database_owned", "gauge", "1 for each unsharded database that this shard owns", whole)
     shares = [
         (_prefix_labels(db, prefix), count_slots(slots)) for each in own for (db, prefix), slots in each.slots.items()
     ]
-    yield _metric("database_slots", "gauge", "How many slots of a spread database this member's group has", shares)
+    yield _metric("database_slots", "gauge", "Hash slots of a sharded database or prefix in this shard", shares)
     labels: dict[str, object] = {}
     if groups.table is not None and (moving := groups.table.move) is not None:
         labels = {**_prefix_labels(moving.database, moving.prefix), "from": moving.source, "to": moving.target}
-    yield _metric("database_moving", "gauge", "The database that moves to another group", [(labels, 1)] * bool(move))
+    yield _metric("database_moving", "gauge", "1 for the database that is being resharded", [(labels, 1)] * bool(move))
     for field, about in _OF_A_MOVE.items():
         yield _metric(f"move_{field.decode()}", "gauge", about, [(labels, move[field])] if field in move else [])
     locks = groups.locks()
     oldest = [({"other_group": locks.decider}, locks.age_ms / 1000)] if locks.transactions else []
-    yield _metric("lock_age_seconds", "gauge", "The age of the oldest lock, which waits for the other group", oldest)
+    yield _metric(
+        "lock_age_seconds",
+        "gauge",
+        "Age of the oldest cross-shard lock, which waits for the shard in other_group",
+        oldest,
+    )
 
 
 def _prefix_labels(database: int, prefix: bytes) -> dict[str, str]:
@@ -262,13 +288,20 @@ def _prefix_labels(database: int, prefix: bytes) -> dict[str, str]:
 def _commands(frontend: Frontend) -> Iterator[Lines]:
     figures = {name: each for name, each in frontend.meter.commands.items() if name.isprintable()}
     calls = [({"command": name}, float(each.calls)) for name, each in figures.items()]
-    yield _metric("commands_total", "counter", "Commands that this member has carried out for clients", calls)
+    yield _metric(
+        "commands_total", "counter", "Calls of each command, also in scripts. Each counts at one member", calls
+    )
     times = [({"command": name}, each.durations.total_ns / 1e9) for name, each in figures.items()]
-    yield _metric("command_duration_seconds_total", "counter", "Processor time of these commands", times)
+    yield _metric(
+        "command_duration_seconds_total",
+        "counter",
+        "Elapsed time of executing each command, without replication and fsync",
+        times,
+    )
     failed = [({"command": name}, float(each.failed)) for name, each in figures.items() if each.failed]
-    yield _metric("commands_failed_total", "counter", "Commands that got an error reply", failed)
+    yield _metric("commands_failed_total", "counter", "Executions of each command that returned an error", failed)
     errors = [({"kind": kind}, float(count)) for kind, count in frontend.meter.errors.items()]
-    yield _metric("errors_total", "counter", "Error replies by their first word", errors)
+    yield _metric("errors_total", "counter", "Error replies by error code, such as ERR or OOM", errors)
 
 
 def _metric(name: str, kind: str, about: str, samples: Iterable[Sample]) -> Lines:

@@ -113,6 +113,14 @@ def test_they_need_no_dispatcher_and_stay_out_of_the_log(cluster, monkeypatch):
     assert clients[0].wait() == PONG
 
 
+def test_the_commands_behind_an_inline_ping_are_executed(cluster):
+    sender, reader = idle_clients(cluster, 2)
+    sender._socket.sendall(b"PING\r\nINCR a\r\n")
+    assert sender.wait() == PONG
+    assert reader.ask("GET a") == b"1"
+    assert sender.wait() == 1
+
+
 @pytest.mark.parametrize("outcome", ["replies", "encoded", "each alone"])
 def test_a_request_that_was_split_by_client(cluster, monkeypatch, outcome):
     clients, submitted = idle_clients(cluster, 2), []

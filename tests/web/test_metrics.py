@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import yaml
 
 from raftkv.client.running_script import RunningScript
 from raftkv.commands.replies import OK
@@ -143,6 +144,38 @@ def test_status_info_and_metrics_show_a_lock_until_it_ends(cluster: Cluster) -> 
     cluster.revive(4)
     assert shown() == [0, 0, None, 0]
     assert not [series for series in samples_of(cluster, 4) if "lock_age" in series]
+
+
+def test_a_search_for_the_usual_term_finds_the_metric(cluster: Cluster) -> None:
+    cluster.add_group(2, [4])
+    texts = dict(re.findall(r"(?m)^# HELP raftkv_(\w+) (.+)$", metrics_of(cluster.frontend)))
+    terms = {
+        "keys_found_total": "hits",
+        "keys_expired_total": "TTL",
+        "disk_sync_duration_seconds": "fsync",
+        "database_slots": "shard",
+        "follower_lag_entries": "Replication lag",
+        "command_duration_seconds_total": "Elapsed time",
+    }
+    assert [name for name, term in terms.items() if term not in texts[name]] == []
+    assert [name for name, text in texts.items() if re.search(r"\b(groups?|those|these)\b", text.lower())] == []
+
+
+@pytest.mark.long
+def test_promtool_accepts_the_metrics(cluster: Cluster) -> None:
+    released_name = "raftkv_tls_certificate_days_left use base unit"
+    cluster.add_group(2, [4])
+    busy = metrics_during(cluster.frontend, RunningScript(1, 1, "sha", 9, 7000, 1))
+    for text in (metrics_of(cluster.frontend), busy):
+        done = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, text=True, check=False)
+        assert [line for line in done.stderr.splitlines() if not line.startswith(released_name)] == []
+
+
+def test_each_critical_alert_has_a_description() -> None:
+    [group] = yaml.safe_load(ALERTS.read_text())["groups"]
+    critical = [rule for rule in group["rules"] if rule["labels"]["severity"] == "critical"]
+    assert critical
+    assert [rule["alert"] for rule in critical if "description" not in rule["annotations"]] == []
 
 
 def test_alerts_and_board_ask_for_real_metrics(cluster: Cluster) -> None:
