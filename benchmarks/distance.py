@@ -1,52 +1,59 @@
-"""``python -m benchmarks.distance [OLD]``: latency between members that are far apart, beside etcd and Redis.
+"""``python -m benchmarks.distance [OLD]``: latency between members that are far apart, beside other systems.
 
-Three members of each system are 1 ms and 20 ms apart, with and without lost packets, and a sync takes 1.5 ms
-(`faraway.c`). The clients are beside their member. Their commands arrive at random moments, whatever the server does: a
-closed loop falls into step with the server's rounds, and hides their waits.
+The round trip between the three members of each system takes 1, 2 or 20 ms, and a sync 1 ms (`faraway.py`). The clients
+are beside their member: the leader, one follower, or a random one of all members. Their commands arrive at random
+moments, whatever the server does: a closed loop falls into step with the server's rounds, and hides their waits.
 
-The table compares raftkv's p50 with the least possible time. That is a round trip and a sync for a SET at the leader,
-one more round trip for a SET at a follower, and a round trip for a GET.
+The least possible time is a round trip for a GET. A SET takes a round trip and a sync at the leader, and one more round
+trip at a follower, which is also the median of all members.
 
-Everything runs in a network namespace that this program makes for itself. It needs Linux 5.19, the program ``ip``, and
-either root or user namespaces. A run takes at most four minutes. ``--seconds 1 --only raftkv`` takes half a minute.
+The systems take turns in each round, which lasts about three minutes. ``--losses 0,1`` adds packet loss.
+``--seconds 1 --rounds 1 --only raftkv`` takes half a minute. RedisRaft is optional (`peers/redisraft.py`).
 """
 
 from __future__ import annotations
 
-import contextlib
-import ctypes
-import os
-import socket
-import struct
-import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import typer
-from rich.console import Console
-from rich.table import Table
 
-from benchmarks.loadgen import Generator, LoadResult, build
-from benchmarks.loads import KEYSPACE
-from benchmarks.peers.base import CHECKOUT, MEMBERS, Hosts, Peer, Unavailable
+from benchmarks import pages
+from benchmarks.conditions import conditions, first_line, python_build, version_in
+from benchmarks.faraway import Wire
+from benchmarks.loadgen import Generator, build
+from benchmarks.loads import KEYSPACE, ROUND_S_MIN
+from benchmarks.peers import redisraft
+from benchmarks.peers.base import CHECKOUT, MEMBERS, Peer, Unavailable
 from benchmarks.peers.etcd import Etcd
 from benchmarks.peers.raftkv import Raftkv
-from benchmarks.peers.redis import RedisWait
-from benchmarks.processes import ServerProcess, wait_until
+from benchmarks.peers.redis import RedisWait, redis8
+from benchmarks.samples import Result, Sample, Samples
+from benchmarks.selection import REDISRAFT, Unpublishable, check_method
+from benchmarks.targets import OURS
 
-HOSTS = Hosts(listening="198.18.99.1", dialled="198.18.99.2")
-SYNC_MS = 1.5
-CONNECTIONS = 300
+PUBLISHED: Final = Path("benchmarks/published_distance.json")
+CONDITIONS: Final = ("CPU", "raftkv", "Python", "Python build", "RedisRaft", "etcd", "Redis", "Sync", "Rounds")
+
+SYNC_MS: Final = 1.0
+CONNECTIONS: Final = 300
 """Enough that a command finds a free one, even while a lost packet holds up others."""
 
-WARMUP_S = 0.5
-RATIO_MAX = 1.2
-"""The goal with a round trip of 20 ms."""
+WARMUP_S: Final = 0.5
+TRIPS, LOSSES = "1,2,20", "0"
 
-CLONE_NEWUSER, CLONE_NEWNET = 0x1000_0000, 0x4000_0000
+OLD: Final = "old"
+SYSTEMS: Final[dict[str, type[Peer]]] = {
+    OURS: Raftkv,
+    OLD: Raftkv,
+    REDISRAFT: redisraft.RedisRaft,
+    "etcd": Etcd,
+    "redis-wait": RedisWait,
+}
+LEADER, FOLLOWER, ALL = "the leader", "a follower", "all members"
 
 
 class Case(NamedTuple):
@@ -56,146 +63,168 @@ class Case(NamedTuple):
     at: str
 
     @property
+    def network(self) -> str:
+        return f"{self.trip_ms:g} ms" + (f", {self.loss_percent:g}% loss" if self.loss_percent else "")
+
+    @property
+    def command(self) -> str:
+        return f"{self.kind.upper()} at {self.at}"
+
+    @property
+    def load(self) -> str:
+        return f"{self.command}, {self.network}"
+
+    @property
     def least_ms(self) -> float:
         if self.kind == "get":
             return self.trip_ms
-        return SYNC_MS + self.trip_ms * (1 if self.at == "leader" else 2)
+        return SYNC_MS + self.trip_ms * (1 if self.at == LEADER else 2)
+
+    def is_possible_for(self, peer: Peer) -> bool:
+        if isinstance(peer, RedisWait):  # its replicas take no writes, and its reads are not linearizable
+            return (self.kind, self.at) == ("set", LEADER)
+        return self.at == LEADER or not isinstance(peer, redisraft.RedisRaft)  # its followers redirect clients
+
+    def ports_of(self, peer: Peer) -> list[int]:
+        if self.at == ALL:
+            return peer.ports
+        return [peer.ports[(peer.wait_for_leader() + (self.at == FOLLOWER)) % MEMBERS]]
 
 
-class Wire:
-    """The network between the members."""
-
-    def __init__(self, faraway: Path, directory: Path) -> None:
-        self._control = directory / "wire"
-        self._control.write_bytes(bytes(16))
-        self.process = ServerProcess([str(faraway), "wire", str(self._control)], directory / "wire.log", directory)
-
-    def start(self) -> None:
-        _leave_the_network()
-        self.process.start()
-        wait_until(lambda: "far0" in dict(socket.if_nameindex()).values(), [self.process], "the wire")
-        for words in ("link set lo up", f"address add {HOSTS.listening}/24 dev far0", "link set far0 up"):
-            subprocess.run(["ip", *words.split()], check=True)
-
-    def set(self, trip_ms: float, loss_percent: float) -> None:
-        with self._control.open("r+b") as control:
-            control.write(struct.pack("=qq", round(trip_ms * 500), round(loss_percent * 10_000)))
-
-
-def _leave_the_network() -> None:
-    """Move this process into a new network namespace. Its children follow. Raises OSError."""
-    libc, user, group = ctypes.CDLL(None, use_errno=True), os.geteuid(), os.getegid()
-    if libc.unshare(CLONE_NEWNET | (CLONE_NEWUSER if user else 0)):
-        raise OSError(ctypes.get_errno(), "cannot make a network namespace; allow user namespaces, or run this as root")
-    if user:
-        for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
-            Path("/proc/self", name).write_text(text)
-
-
-def main(
-    old: Annotated[Path | None, typer.Argument(help="A checkout of another version, to measure it too.")] = None,
-    seconds: Annotated[float, typer.Option(min=0.1, help="Length of one load.")] = 3.0,
-    rate: Annotated[float, typer.Option(min=1, help="Commands in a second.")] = 1000,
-    trips: Annotated[str, typer.Option(help="Round trips in milliseconds, comma separated.")] = "1,20",
-    losses: Annotated[str, typer.Option(help="Lost packets in percent, comma separated.")] = "0,1",
-    only: Annotated[str, typer.Option(help="Systems, comma separated.")] = "raftkv,old,etcd,redis-wait",
-) -> None:
-    """Measure the latency between members that are far apart."""
-    cases = [
+def cases_of(trips: str, losses: str) -> list[Case]:
+    return [
         Case(float(trip), float(loss), kind, at)
         for loss in losses.split(",")
         for trip in trips.split(",")
         for kind in ("set", "get")
-        for at in ("leader", "follower")
+        for at in (LEADER, FOLLOWER, ALL)
     ]
-    results: dict[str, dict[Case, LoadResult]] = {}
-    with contextlib.ExitStack() as stack:
-        programs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftkv-distance-")))
-        generator, faraway = Generator(build(programs)), build(programs, Path(__file__).with_name("faraway.c"))
-        wire = Wire(faraway, programs)
-        stack.callback(wire.process.stop)
-        wire.start()
-        slow_disk = [str(faraway), "disk", str(round(SYNC_MS * 1000))]
-        for name, kind, checkout in _systems(old, only.split(",")):
-            with tempfile.TemporaryDirectory(prefix="raftkv-distance-", dir="/dev/shm") as data:
-                peer = kind(Path(data), checkout, hosts=HOSTS, wrapper=slow_disk)
-                try:
-                    wire.set(0, 0)
-                    peer.start()
-                    results[name] = dict(_measure(peer, wire, generator, cases, seconds, rate))
-                finally:
-                    wire.set(0, 0)
-                    peer.stop()
-    _print(cases, results, rate)
 
 
-def _systems(old: Path | None, names: list[str]) -> Iterator[tuple[str, type[Peer], Path]]:
-    kinds: dict[str, type[Peer]] = {"raftkv": Raftkv, "old": Raftkv, "etcd": Etcd, "redis-wait": RedisWait}
-    if unknown := set(names) - kinds.keys():
-        raise typer.BadParameter(f"unknown system {min(unknown)}; there are {', '.join(kinds)}")
+def _checkouts(old: Path | None, names: list[str]) -> Iterator[tuple[str, Path]]:
+    """Yield the name and the checkout of each system that can run here."""
+    if unknown := set(names) - SYSTEMS.keys():
+        raise typer.BadParameter(f"unknown system {min(unknown)}; there are {', '.join(SYSTEMS)}")
     for name in names:
         try:
-            kinds[name].check_available()
+            SYSTEMS[name].check_available()
         except Unavailable as missing:
             print(f"{name} is left out: {missing}", file=sys.stderr)
             continue
-        if checkout := old if name == "old" else CHECKOUT:
-            yield name, kinds[name], checkout.resolve()
+        if checkout := old if name == OLD else CHECKOUT:
+            yield name, checkout.resolve()
 
 
-def _measure(
-    peer: Peer, wire: Wire, generator: Generator, cases: list[Case], seconds: float, rate: float
-) -> Iterator[tuple[Case, LoadResult]]:
-    for case in cases:
-        if isinstance(peer, RedisWait) and (case.kind, case.at) != ("set", "leader"):
-            continue  # its replicas take no writes, and its reads are not linearizable
-        wire.set(case.trip_ms, case.loss_percent)
-        port, workload = (
-            peer.ports[(peer.wait_for_leader() + (case.at == "follower")) % MEMBERS],
-            peer.workload(case.kind),
-        )
-        assert workload is not None
-        yield (
-            case,
-            generator.run(
-                port,
-                workload,
-                clients=CONNECTIONS,
-                pipeline=1,
-                keyspace=KEYSPACE,
-                seconds=seconds,
-                warmup_s=WARMUP_S,
-                rate=rate,
-            ),
-        )
+def _versions(names: Iterable[str]) -> Iterator[tuple[str, str]]:
+    for name in names:
+        if name == REDISRAFT:
+            yield "RedisRaft", redisraft.versions()
+        elif name == "etcd":
+            yield "etcd", version_in(first_line("etcd", "--version"))
+        elif name == "redis-wait":
+            yield "Redis", version_in(first_line(redis8(), "--version"))
 
 
-def _print(cases: list[Case], results: dict[str, dict[Case, LoadResult]], rate: float) -> None:
-    table = Table("round trip", "loss", "command", *results, "raftkv : least", "raftkv : etcd")
-    table.title = f"p50 / p99 in ms; {rate:g} commands in a second, a sync of {SYNC_MS} ms"
-    table.caption = (
-        f"Goals without loss. 20 ms: {RATIO_MAX} times the least, but for a SET at a follower. 1 ms: below etcd."
+def _measure(peer: Peer, case: Case, generator: Generator, seconds: float, rate: float) -> tuple[dict[str, float], int]:
+    """Return the values of a sample, and its errors."""
+    workload = peer.workload(case.kind)
+    assert workload is not None
+    result = generator.run(
+        case.ports_of(peer),
+        workload,
+        clients=CONNECTIONS,
+        pipeline=1,
+        keyspace=KEYSPACE,
+        seconds=seconds,
+        warmup_s=WARMUP_S,
+        rate=rate,
     )
-    for case in cases:
-        found = {name: of_system.get(case) for name, of_system in results.items()}
-        ours, etcd = found.get("raftkv"), found.get("etcd")
-        table.add_row(
-            f"{case.trip_ms:g} ms",
-            f"{case.loss_percent:g} %",
-            f"{case.kind.upper()} at {case.at}",
-            *map(_cell, found.values()),
-            f"{ours.p50_us / 1000 / case.least_ms:.2f}" if ours and case.least_ms else "",
-            f"{ours.p50_us / etcd.p50_us:.2f}" if ours and etcd and etcd.ops else "",
-        )
-    Console(width=None if sys.stdout.isatty() else 160).print(table)
+    return {"p50_us": result.p50_us, "p99_us": result.p99_us}, result.errors
 
 
-def _cell(result: LoadResult | None) -> str:
-    if result is None:
-        return ""
-    return f"{result.p50_us / 1000:.1f} / {result.p99_us / 1000:.1f}" + (
-        f", {result.errors} errors" if result.errors else ""
+def _median_ms(samples: Samples, row: str, case: Case, value: str) -> str:
+    summary = samples.summary(row, case.load, value)
+    return f"{summary.median / 1000:.1f}" if summary else ""
+
+
+def table(result: Result, cases: list[Case]) -> str:
+    samples, rows = Samples(result.samples), list(dict.fromkeys(each.row for each in result.samples))
+
+    def cell(row: str, case: Case) -> str:
+        if not samples.of(row, case.load):
+            return ""
+        latencies = " / ".join(_median_ms(samples, row, case, value) for value in ("p50_us", "p99_us"))
+        errors = samples.errors(row, case.load)
+        return f"{latencies}, {errors} errors" if errors else latencies
+
+    return pages.markdown(
+        ["p50 / p99, ms", "Round trip", "Least possible", *(pages.LABELS.get(row, row) for row in rows)],
+        [[case.command, case.network, f"{case.least_ms:g}", *(cell(row, case) for row in rows)] for case in cases],
     )
+
+
+def blocks(result: Result) -> dict[str, str]:
+    def p50s(row: str) -> list[str]:
+        cases = [Case(1, 0, kind, LEADER) for kind in ("get", "set")]
+        return [_median_ms(Samples(result.samples), row, case, "p50_us") for case in cases]
+
+    summary = (
+        "Across zones, with 1 ms for a round trip and for a sync, the median `GET` at the leader takes {} ms and `SET`"
+        " {} ms, against {} and {} ms in RedisRaft."
+    )
+    return {
+        "distance": f"{table(result, cases_of(TRIPS, LOSSES))}\n\n{pages.condition_list(result, CONDITIONS)}",
+        "across_zones": summary.format(*p50s(OURS), *p50s(REDISRAFT)),
+    }
+
+
+def _check_publishable(names: Iterable[str], cases: list[Case], seconds: float) -> None:
+    """Raises BadParameter."""
+    if cases != cases_of(TRIPS, LOSSES) or OLD in names or not {OURS, REDISRAFT}.issubset(names):
+        raise typer.BadParameter("--update-docs needs raftkv, RedisRaft, the default trips and losses, and no OLD")
+    try:
+        check_method(python_build(), seconds)
+    except Unpublishable as problem:
+        raise typer.BadParameter(str(problem)) from None
+
+
+def main(
+    old: Annotated[Path | None, typer.Argument(help="A checkout of another version, to measure it too.")] = None,
+    *,
+    seconds: Annotated[float, typer.Option(min=0.1, help="Length of one load.")] = ROUND_S_MIN,
+    rounds: Annotated[int, typer.Option(min=1, help="Turns of each system.")] = 3,
+    rate: Annotated[float, typer.Option(min=1, help="Commands in a second.")] = 1000,
+    trips: Annotated[str, typer.Option(help="Round trips in milliseconds, comma separated.")] = TRIPS,
+    losses: Annotated[str, typer.Option(help="Lost packets in percent, comma separated.")] = LOSSES,
+    only: Annotated[str, typer.Option(help="Systems, comma separated.")] = ",".join(SYSTEMS),
+    update_docs: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
+) -> None:
+    """Measure the latency between members that are far apart."""
+    cases, checkouts = cases_of(trips, losses), dict(_checkouts(old, only.split(",")))
+    if update_docs:
+        _check_publishable(checkouts, cases, seconds)
+    with tempfile.TemporaryDirectory(prefix="raftkv-distance-") as name:
+        directory = Path(name)
+        shown = {label: text for label, text in conditions(directory).items() if label not in ("Redis", "etcd", "load")}
+        shown["Sync"] = f"{SYNC_MS:g} ms"
+        shown["Rounds"] = f"{rounds}, with {rate:,g} commands per second for {seconds:g} s"
+        result = Result(shown | dict(_versions(checkouts)), [])
+        generator, wire = Generator(build(directory)), Wire(directory)
+        try:
+            wire.start()
+            for number in range(rounds):
+                for row, checkout in checkouts.items():
+                    with wire.running(SYSTEMS[row], checkout, SYNC_MS) as peer:
+                        for case in (each for each in cases if each.is_possible_for(peer)):
+                            wire.set(case.trip_ms, case.loss_percent)
+                            values, errors = _measure(peer, case, generator, seconds, rate)
+                            result.samples.append(Sample(row, case.load, number, values, errors))
+        finally:
+            wire.process.stop()
+    typer.echo(f"{table(result, cases)}\n\n{pages.condition_list(result, CONDITIONS)}")
+    if update_docs:
+        result.write(CHECKOUT / PUBLISHED)
+        pages.write_blocks(blocks(result))
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
  *   faraway wire FILE        Makes the network device far0. Each packet that goes into it comes back later, with its
  *                            addresses exchanged. So with 198.18.99.1/24 on far0, 198.18.99.2 is this machine itself,
  *                            far away. Real TCP deals with the losses. FILE has two 64-bit numbers, which may change at
- *                            any time: the delay in microseconds, and the lost packets in a million. distance.py runs
+ *                            any time: the delay in microseconds, and the lost packets in a million. faraway.py runs
  *                            this in a network namespace of its own.
  *   faraway disk US CMD...   Becomes CMD, in which each fsync and fdatasync first waits so many microseconds. This uses
  *                            seccomp, because LD_PRELOAD does not reach programs in Go. Keep the files on tmpfs, where

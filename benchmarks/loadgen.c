@@ -17,7 +17,8 @@
  *
  * With --pause, a connection waits so many seconds between its replies and its next batch. With --rate, batches arrive
  * at random moments (a Poisson process), whatever the server does: so many operations in a second. A batch takes the
- * connection that became free last, as in a pool, or waits for one. Its latency counts from its arrival.
+ * connection that became free last, as in a pool, or waits for one. Its latency counts from its arrival. With several
+ * ports, it goes to a random one.
  *
  * With --batches, each batch is drawn at random from a file. There, a batch is --pipeline RESP commands and a NUL byte.
  * --port may be repeated, which divides the connections evenly. So may --watch, which names a server process: the result
@@ -417,6 +418,15 @@ static double random_share(void) {
     return (double)(next_random() >> 11) / 0x1p53;
 }
 
+/* Makes a free connection to a random port the last one. A plain pool would prefer the fastest server. */
+static void choose_port(void) {
+    int port = options.ports[next_random() % (uint64_t)options.port_count], at = idle.count - 1;
+    while (at > 0 && (*idle_at(at))->port != port) at--;
+    connection *chosen = *idle_at(at);
+    for (; at < idle.count - 1; at++) *idle_at(at) = *idle_at(at + 1);
+    *idle_at(at) = chosen;
+}
+
 /* Sends the batches that are due, and sets the timer for the next one. */
 static void send_due(int epoll) {
     while (idle.count) {
@@ -427,6 +437,7 @@ static void send_due(int epoll) {
             idle.timer_ns = due_ns;
             return;
         }
+        if (options.rate) choose_port();
         idle.count--;
         connection *c = *idle_at(options.rate ? idle.count : 0);
         queue_batch(c);

@@ -418,6 +418,14 @@ def test_the_capacity_loads_are_valid_and_reach_every_port(loadgen: Path, tmp_pa
         assert sum(int(ask(port, "GET", "{b}hot", timeout_s=60)) for port in (first, second)) == 16
 
 
+@pytest.mark.redis
+def test_random_arrivals_are_spread_evenly_over_the_ports(loadgen: Path) -> None:
+    options = {"clients": 400, "pipeline": 1, "seconds": 60, "keyspace": 1, "requests": 200, "rate": 2000}
+    with start_redis_server() as first, start_redis_server() as second:
+        Generator(loadgen).run([first, second], Workload("INCR n"), **options)
+        assert 70 < int(ask(first, "INCRBY", "n", 0, timeout_s=60)) < 130
+
+
 TWENTY_OPERATIONS = {"clients": 4, "pipeline": 1, "seconds": 60, "keyspace": 1, "requests": 20}
 
 

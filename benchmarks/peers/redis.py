@@ -23,7 +23,6 @@ from tests.support.server_programs import server_program
 
 # No snapshots and no rewriting of the log in the background: they would slow down some rounds and not others.
 OPTIONS = {
-    "bind": "127.0.0.1",
     "save": "",
     "appendonly": "yes",
     "appendfsync": "always",
@@ -42,13 +41,17 @@ def redis8() -> str:
         raise Unavailable("Redis 8 could not be installed with micromamba: put its redis-server on PATH") from failure
 
 
+def bind_flags(hosts: Hosts) -> list[str]:
+    if hosts == LOOPBACK:
+        return ["--bind", "127.0.0.1"]
+    return ["--bind", f"127.0.0.1 {hosts.listening}", "--protected-mode", "no"]
+
+
 def redis_argv(
     port: int, directory: Path, primary_port: int | None, hosts: Hosts = LOOPBACK, program: str = "redis-server"
 ) -> list[str]:
     options = {**OPTIONS, "port": str(port), "dir": str(directory)}
-    if hosts != LOOPBACK:
-        options |= {"bind": f"127.0.0.1 {hosts.listening}", "protected-mode": "no"}
-    argv = [program, *(word for name, value in options.items() for word in (f"--{name}", value))]
+    argv = [program, *bind_flags(hosts), *(word for name, value in options.items() for word in (f"--{name}", value))]
     return argv if primary_port is None else [*argv, "--replicaof", f"{hosts.dialled} {primary_port}"]
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from benchmarks.applications import load_scripts
 from benchmarks.peers.base import MEMBERS, Unavailable
-from benchmarks.peers.redis import Redis
+from benchmarks.peers.redis import Redis, bind_flags
 from benchmarks.processes import PeerFailed, free_ports, wait_until
 from benchmarks.resp import ask
 
@@ -44,15 +44,15 @@ class RedisRaft(Redis):
     def start(self) -> None:
         self._tls_port, *self.ports = free_ports(1 + self.member_count)
         for at, port in enumerate(self.ports):
-            argv = [_path_from(SERVER), "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+            argv = [_path_from(SERVER), *bind_flags(self.hosts), "--port", str(port), "--save", ""]
             argv += ["--dir", str(self.member_directory(f"redisraft{at}"))]
-            argv += ["--loadmodule", _path_from(MODULE), "--raft.addr", f"127.0.0.1:{port}"]
+            argv += ["--loadmodule", _path_from(MODULE), "--raft.addr", f"{self.hosts.dialled}:{port}"]
             self.add_process(f"redisraft{at}", argv if at else argv + self.tls_flags())
         wait_until(lambda: all(map(_status, self.ports)), self.processes, "RedisRaft answers")
         first, *others = self.ports
         _cluster_command(first, "INIT")
         for port in others:
-            _cluster_command(port, "JOIN", f"127.0.0.1:{first}")
+            _cluster_command(port, "JOIN", f"{self.hosts.dialled}:{first}")
         self.wait_whole()
         load_scripts(self.main_port)
         # The module wraps each command in its own, which the user of the production mix must be allowed to run.
