@@ -84,7 +84,7 @@ REPLICA_NAMES = {
     " applier effects recorder trigger_election groups wind_down status",
     "runtime": f"{DRIVING} on_quiet next_tick_ms answers_writes events follow_settings router applied leads leader_id"
     " meter node machine system_machine state admission backups eviction health retries users groups"
-    " machine_config housekeeping status consistency write_pace recorder awake_parts batches shedding",
+    " machine_config housekeeping status consistency recorder awake_parts batches shedding",
     "testing": f"{DRIVING} {LINKING} router retries keys applied leader_id trigger_election node machine system_machine"
     " status state groups users admission eviction moment_snapshots on_script_messages follow_settings",
 }

@@ -20,8 +20,8 @@ from raftkv.group.pace import Pace
 
 WAIT_MS_MAX: Final = 4
 FORWARDED_WAIT_MS_MAX: Final = 1
-"""The longest wait after unexpected requests of followers. It is short, because `Pace` keeps waiting for their clients
-even if they arrive at random."""
+"""The longest wait after unexpected requests of followers. It is short, because `Pace` may keep waiting for their
+clients even if they arrive at random."""
 
 LARGE_BATCH_CLIENTS: Final = 16
 """After a batch with this many clients the leader is busy, and FORWARDED_WAIT_MS_MAX would cost it CPU time."""

@@ -7,15 +7,18 @@ them, the others would wait for the next one, and the clients would stay split i
 is in flight, and the next one waits until the clients that got the replies are back (`expected_clients.py`). It waits
 at most until nothing has arrived for about a millisecond, or for a few milliseconds in all. A lone client never waits.
 
-**Clients that arrive at random** gain nothing by waiting for others. So a batch goes when the last one is answered.
-Between distant members it does not wait for that either: several batches share each round trip. Between near ones, most
-of a batch's time is work, and further batches would only queue up behind it. In between, as across zones, entries
-are pipelined while the leader has spare CPU time, and until they begin to queue at any member.
+**Clients that arrive at random** gain nothing by waiting for others. So a batch goes when the last one is answered, or
+it is *pipelined*: it joins those in flight. That depends on the round trip:
 
-Trying tells the two apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
-flight. If that fails often, waiting is *suspended*, and tried again later. A batch with forwarded requests is no
-failure: a follower's clients arrive in several messages, even in a closed loop. Between distant members batches never
-wait, because the round trip costs far more than a batch.
+- Between distant members, batches are always pipelined, at regular intervals.
+- On one machine, most of a batch's time is work, and further batches would only queue up behind it.
+- In between, as across zones, a batch goes at once while the member has spare CPU time. Entries stop doing so when they
+  begin to queue at any member.
+
+Trying tells the two loads apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
+flight. If that fails often, waiting is *suspended*, and tried again later. A follower's clients arrive in several
+messages, even in a closed loop. So a batch with forwarded requests is a failure only if pipelining could take the place
+of waiting. Between distant members batches never wait, because the round trip costs far more than a batch.
 """
 
 from __future__ import annotations
@@ -24,8 +27,8 @@ from typing import Final
 
 BATCHES_PER_TRIP: Final = 8
 INTERVAL_MS_MIN: Final = 3
-"""BATCHES_PER_TRIP batches begin during a round trip, at least INTERVAL_MS_MIN apart. A batch costs every member about
-half a millisecond."""
+"""BATCHES_PER_TRIP batches begin during a round trip. Between distant members, they are at least INTERVAL_MS_MIN apart.
+A batch costs every member about half a millisecond."""
 
 IN_FLIGHT_MAX: Final = 2 * BATCHES_PER_TRIP
 
@@ -37,7 +40,11 @@ DISTANT_MS: Final = 8
 """Members are distant if a batch takes this long, not counting the disk."""
 
 PIPELINED_MS_MIN: Final = 2
-"""Between near members, batches that take less are not pipelined."""
+PIPELINED_READ_MS_MIN: Final = 0.5
+"""Between near members, entries and read rounds that take less are not pipelined."""
+
+ROUNDS_PER_MEAN: Final = 32
+"""About so many read rounds make up the moving average of their time."""
 
 CREDIT_MAX: Final = 32
 CREDIT_TO_TRY: Final = 3
@@ -81,8 +88,9 @@ class Pace:
         self._credit = CREDIT_MAX // 2
         """A wait that pays adds 1, and one that does not takes 2. At 0, waiting is suspended."""
 
-        self._suspended_batches = 0
-        """For how many more batches waiting is suspended. Exactly one of this and `_credit` is 0."""
+        self._suspended_batches = 0.0
+        """For how many more batches waiting is suspended. Exactly one of this and `_credit` is 0. A pipelined batch
+        counts as a fraction. Otherwise tries would be so frequent that their delays determined the p99 latency."""
 
         self._next_suspension = BATCHES_BETWEEN_TRIES
         self._streak = 0
@@ -105,12 +113,16 @@ class Pace:
             return False
         if self._is_distant:
             return in_flight < IN_FLIGHT_MAX
-        return self.has_spare_cpu and self._is_worth_pipelining and in_flight < BATCHES_PER_TRIP
+        return self._can_pipeline and in_flight < BATCHES_PER_TRIP
+
+    @property
+    def _can_pipeline(self) -> bool:
+        """Whether batches between near members are pipelined if they do not wait."""
+        return self.has_spare_cpu and self._is_worth_pipelining
 
     def on_begun(self, weight: int, now_ms: int) -> None:
-        interval_ms = int(self._trip_ms) // BATCHES_PER_TRIP
-        least_ms = 1 if self.has_spare_cpu and not self._is_distant else INTERVAL_MS_MIN
-        self._next_ms = now_ms + max(least_ms, interval_ms, weight // WEIGHT_PER_MS)
+        interval_ms = max(INTERVAL_MS_MIN, int(self._trip_ms) // BATCHES_PER_TRIP) if self._is_distant else 0
+        self._next_ms = now_ms + max(interval_ms, weight // WEIGHT_PER_MS)
 
     def on_confirmed(self, began_ms: int, now_ms: int, sync_ms: int = 0) -> None:
         """A batch is confirmed. `sync_ms`: the share of the disk. Only a batch that was alone can raise the measured
@@ -122,19 +134,22 @@ class Pace:
             self._trip_ms = (before_ms + taken_ms) / 2
         self._confirmed_ms = now_ms
         self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
-        self._is_worth_pipelining = self._trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
+        self._assess_pipelining(taken_ms)
         self._is_try = began_ms >= self._trying_ms
         if self._suspended_batches:
             self._trying_ms = now_ms
+
+    def _assess_pipelining(self, taken_ms: int) -> None:
+        self._is_worth_pipelining = self._trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
 
     def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> None:
         """`answered` clients have got their replies, and `waiting` others have come meanwhile."""
         assert (self._credit == 0) != (self._suspended_batches == 0)
         if self._suspended_batches:
-            self._suspended_batches -= 1
-            if not self._suspended_batches:
-                self._credit = CREDIT_TO_TRY
-        elif self._is_try and (waiting or self.was_in_vain) and not is_forwarded:
+            self._suspended_batches -= 1 / BATCHES_PER_TRIP if self._can_pipeline else 1
+            if self._suspended_batches <= 0:
+                self._suspended_batches, self._credit = 0, CREDIT_TO_TRY
+        elif self._is_try and (waiting or self.was_in_vain) and (not is_forwarded or self._can_pipeline):
             self._on_failure()
         elif answered > 1:
             self._on_success()
@@ -164,3 +179,19 @@ class Pace:
         self._credit = min(self._credit + 1, CREDIT_MAX)
         if self._streak >= STREAK_MIN:
             self._next_suspension = BATCHES_BETWEEN_TRIES_MIN
+
+
+class ReadPace(Pace):
+    """The pace of read rounds, and of a follower's questions. They need no disk, so pipelining pays off below the
+    clock's resolution of a millisecond. Such a round seems to take 0 or 1 ms, and only the mean is its true time."""
+
+    __slots__ = ("_mean_ms",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._mean_ms = 0.0
+        """The moving average of the rounds' times. Each counts as 1 ms at most, so that a pause is no distance."""
+
+    def _assess_pipelining(self, taken_ms: int) -> None:
+        self._mean_ms += ((taken_ms > 0) - self._mean_ms) / ROUNDS_PER_MEAN
+        self._is_worth_pipelining = self._mean_ms >= PIPELINED_READ_MS_MIN

@@ -47,6 +47,7 @@ from raftkv.commands.replies import Reply
 from raftkv.errors import Fatal
 from raftkv.group.admission import NO_TRANSACTIONS_YET, read_one_by_one
 from raftkv.group.callbacks import internal_error
+from raftkv.group.pace import ReadPace
 from raftkv.group.part import ReplicaContext
 from raftkv.group.proposer import Proposer
 from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age, join, part_ids, prepare
@@ -254,7 +255,7 @@ class FollowerReads:
         self.answered = 0
         """How many reads were answered here since the start."""
 
-        self.waiting = RequestBatch()
+        self.waiting = RequestBatch(ReadPace())
         """Reads for which no question was asked yet."""
 
         self.asked: list[Question] = []

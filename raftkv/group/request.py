@@ -29,7 +29,7 @@ from raftkv.commands.failures import LEADERSHIP_LOST, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.compiled import has_compiled
 from raftkv.group.expected_clients import ExpectedClients
-from raftkv.group.pace import Pace
+from raftkv.group.pace import Pace, ReadPace
 from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.wire.resp_values import error_in
 
@@ -387,7 +387,7 @@ class PendingRequests:
 
     def __init__(self) -> None:
         self.writes = RequestBatch(waits_for_rounds=True)
-        self.reads = RequestBatch()
+        self.reads = RequestBatch(ReadPace())
         self.writes.expected.other = self.reads.expected
         self.reads.expected.other = self.writes.expected
         self.admin: list[Request] = []
@@ -432,12 +432,12 @@ class RequestBatch:
 
     __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long", "pace")
 
-    def __init__(self, *, waits_for_rounds: bool = False) -> None:
+    def __init__(self, pace: Pace | None = None, *, waits_for_rounds: bool = False) -> None:
         self._requests: deque[Request] = deque()
         self.clients = 0
         """How many clients wait. 0 exactly when the batch is empty, so hot code tests this field."""
 
-        self.pace = Pace()
+        self.pace = pace or Pace()
         self.expected = ExpectedClients(self.pace, waits_for_rounds=waits_for_rounds)
         self.holds_long = False
         """Whether long requests have to wait, because the member leaves time to short ones (`Timeouts.hold_long`)."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from itertools import count
+from random import Random
 
 import pytest
 
 from raftkv.commands.command import WRITE
 from raftkv.group.expected_clients import ExpectedClients
-from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace
+from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace, ReadPace
 from raftkv.group.request import INTERNAL, ErrorResponder, Request, RequestBatch
 
 CLOCK = count(step=1000)
@@ -46,11 +47,14 @@ def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> 
     assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
 
 
-def test_forwarded_requests_do_not_stop_the_waiting() -> None:
+@pytest.mark.parametrize(("has_spare", "trip_ms", "waits"), [(True, 3, False), (False, 3, True), (True, 1, True)])
+def test_forwarded_requests_stop_the_waiting_only_for_pipelining(has_spare: bool, trip_ms: int, waits: bool) -> None:
     pace = Pace()
-    for _ in range(100):
+    pace.has_spare_cpu = has_spare
+    for began_ms in range(0, 1000, 10):
+        pace.on_confirmed(began_ms, began_ms + trip_ms)
         pace.on_answered(1, 1, is_forwarded=True)
-    assert pace.waits
+    assert pace.waits is waits
 
 
 def test_waits_for_clients_that_do_not_come_stop_too() -> None:
@@ -105,11 +109,52 @@ def test_near_members_pipeline_with_spare_cpu_time_until_batches_queue() -> None
     assert not pace.allows(1, 5000), "nothing to gain"
     run(pace, 10, late=3, trip_ms=3)
     pace.on_begun(0, 5000)
-    assert not pace.allows(1, 5000)
-    assert pace.allows(1, 5001)
-    assert not pace.allows(BATCHES_PER_TRIP, 5001)
+    assert pace.allows(BATCHES_PER_TRIP - 1, 5000)
+    assert not pace.allows(BATCHES_PER_TRIP, 5000)
     run(pace, 1, late=3, trip_ms=10)
     assert not pace.allows(1, 5001)
+
+
+def reading_at_random(trip_us: int, *, has_spare: bool = True) -> ReadPace:
+    """Return the pace after rounds that begin at any microsecond, while the clock has whole milliseconds."""
+    pace, random = ReadPace(), Random(1)
+    pace.has_spare_cpu = has_spare
+    for _ in range(200):
+        began_us = 1000 * next(CLOCK) + random.randrange(1000)
+        pace.on_confirmed(began_us // 1000, (began_us + trip_us) // 1000)
+        pace.on_answered(1, 1)
+    return pace
+
+
+@pytest.mark.parametrize(("trip_us", "joins"), [(100, False), (300, False), (700, True), (1000, True), (7500, True)])
+def test_reads_are_pipelined_from_half_a_millisecond_on(trip_us: int, joins: bool) -> None:
+    assert reading_at_random(trip_us).allows(1, 5000) is joins
+
+
+def test_reads_are_pipelined_only_within_the_limits() -> None:
+    assert not reading_at_random(1000, has_spare=False).allows(1, 5000)
+    pace = reading_at_random(1000)
+    assert not pace.allows(BATCHES_PER_TRIP, 5000)
+    pace.on_begun(50 * WEIGHT_PER_MS, 5000)
+    assert not pace.allows(1, 5049)
+
+
+def test_a_pause_does_not_make_loopback_look_like_zones() -> None:
+    pace = reading_at_random(100)
+    run(pace, 1, late=3, trip_ms=500)
+    assert not pace.allows(1, 5000)
+
+
+@pytest.mark.parametrize(("has_spare", "batches"), [(False, 1), (True, BATCHES_PER_TRIP)])
+def test_pipelined_batches_count_less_towards_the_next_try(has_spare: bool, batches: int) -> None:
+    pace = Pace()
+    pace.has_spare_cpu = has_spare
+    while pace.waits:
+        run(pace, 1, late=3, trip_ms=3)
+    run(pace, batches * BATCHES_BETWEEN_TRIES, late=0, trip_ms=3)
+    assert not pace.waits
+    run(pace, batches, late=0, trip_ms=3)
+    assert pace.waits
 
 
 @pytest.mark.parametrize(("clients", "goes"), [(3, True), (50, False)])

@@ -875,6 +875,20 @@ def five_far_apart(seed: int) -> Scenario:
     return msgspec.structs.replace(far_apart(seed), members=5)
 
 
+def across_zones(seed: int) -> Scenario:
+    """Round trips take about 1 ms, and members have spare CPU time, so they pipeline entries, rounds and questions."""
+    return msgspec.structs.replace(
+        far_apart(seed),
+        members=(3, 5)[seed % 2],
+        duration_ms=1500,
+        delay_us=(300, 700),
+        sync_us=(800, 1200),
+        cpu_share=0.2,
+        clients=16,
+        think_us=(100, 6000),
+    )
+
+
 def changing_far_apart(seed: int) -> Scenario:
     faults = {"change_members": 8, "transfer_leader": 1}
     return msgspec.structs.replace(far_apart(seed), spares=2, fault_interval_ms=(20, 100), faults=faults)
@@ -955,6 +969,18 @@ def confirms_all_rounds_with_the_oldest(patch: pytest.MonkeyPatch) -> None:
         node.confirmed_round = node.round if node.confirmed_round > before else before
 
     patch.setattr(reads, "_count", hasty)
+
+
+def keeps_an_earlier_read_index(patch: pytest.MonkeyPatch) -> None:
+    """A follower waits for the answer to each question, but uses that to an earlier one if both were in flight."""
+    on_answered = FollowerReads.on_answered
+
+    def forgetful(self: FollowerReads, question: Question, read_index: int) -> None:
+        for other in self.asked[self.asked.index(question) + 1 :]:
+            other.read_index = other.read_index or read_index
+        on_answered(self, question, question.read_index or read_index)
+
+    patch.setattr(FollowerReads, "on_answered", forgetful)
 
 
 def uses_one_answer_for_all_questions(patch: pytest.MonkeyPatch) -> None:
@@ -1178,6 +1204,8 @@ MUTANTS: list[tuple[Mutant, Kind, set[str]]] = [
     (forgets_the_outgoing_voters, changing_far_apart, {"read index"}),
     (answers_questions_before_its_first_commit, far_apart, {"read index"}),
     (uses_one_answer_for_all_questions, far_apart, {"linearizability"}),
+    (confirms_all_rounds_with_the_oldest, across_zones, {"read index"}),
+    (keeps_an_earlier_read_index, across_zones, {"linearizability"}),
     (notes_no_changes, with_transactions, {"linearizability"}),
     (restores_no_watches, with_transactions, {"state machine safety"}),
     (notes_no_changes_once_restored, with_transactions, {"state machine safety"}),

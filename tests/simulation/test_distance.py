@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 from statistics import median
+from typing import Any
 
 import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.pace import INTERVAL_MS_MIN
+from raftkv.group.pace import BATCHES_PER_TRIP, INTERVAL_MS_MIN
+from raftkv.group.reads import FollowerReads, LeaderReads
 from raftkv.group.settings import GroupSettings
+from raftkv.raft.messages import Append
 from raftkv.redis.engine import database
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.scenario import Scenario
+from raftkv.testing.simulator.scenario import Scenario, draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants
@@ -91,6 +94,100 @@ def test_spare_cpu_time_shortens_writes_across_zones() -> None:
 
     pipelined_ms = latency_ms(has_spare=False, proposals_inflight_max=16)
     assert latency_ms(has_spare=True) < 1.15 * pipelined_ms < latency_ms(has_spare=False)
+
+
+def across_zones(at: int, kind: Kind, members: int = 3, cpu_share: float = 0.2) -> Simulation:
+    """Return members that are 1 ms apart, and have learned that such requests arrive at random."""
+    simulation = far_apart(members, trip_ms=1, cpu_share=cpu_share)
+    wait(simulation, *arrive(simulation, at, kind, SET if kind is Kind.WRITE else GET))
+    return simulation
+
+
+@pytest.mark.parametrize(
+    ("members", "at", "kind", "least_ms"),
+    [
+        (3, LEADER, Kind.READ, 1),
+        (3, FOLLOWER, Kind.READ, 1),
+        (5, FOLLOWER, Kind.READ, 2),
+        (3, FOLLOWER, Kind.WRITE, 2 + SYNC_MS),
+    ],
+)
+def test_across_zones_no_request_waits_for_the_batch_in_flight(
+    members: int, at: int, kind: Kind, least_ms: float
+) -> None:
+    commands = SET if kind is Kind.WRITE else GET
+    idle, busy = (across_zones(at, kind, members, cpu_share) for cpu_share in (0.2, 1.0))
+    operations = arrive(idle, at, kind, commands)
+    pipelined_ms = p50_ms(idle, operations)
+    assert min(each.returned_us - each.invoked_us for each in operations) >= 1000 * least_ms, "too early"
+    assert pipelined_ms < 0.85 * p50_ms(busy, arrive(busy, at, kind, commands))
+    alone_ms = median(p50_ms(idle, [ask(idle, idle.members[at], kind, commands)]) for _ in range(50))
+    assert pipelined_ms < 1.05 * alone_ms + (SYNC_MS / 2 if kind is Kind.WRITE else 0)  # a sync is in progress
+
+
+def test_rounds_that_are_confirmed_too_early_are_found_across_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.confirms_all_rounds_with_the_oldest(monkeypatch)
+    with pytest.raises(AssertionError, match="too early"):
+        test_across_zones_no_request_waits_for_the_batch_in_flight(3, LEADER, Kind.READ, 1)
+
+
+def test_a_pipelined_question_covers_the_writes_since_the_previous_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader answers the first question just before it commits a write, whose entry the follower gets late."""
+    simulation = across_zones(FOLLOWER, Kind.READ)
+    follower, send = simulation.members[FOLLOWER], simulation.network.send
+
+    def delayed(sender: int, receiver: int, message: object, link: object) -> None:
+        delay_us = 5000 if receiver == FOLLOWER and isinstance(message, Append) else 0
+        simulation.schedule.after(delay_us, send, sender, receiver, message, link)
+
+    monkeypatch.setattr(simulation.network, "send", delayed)
+    write = ask(simulation, simulation.members[LEADER], Kind.WRITE, SET)
+    simulation.schedule.after(1900, ask, simulation, follower, Kind.READ, GET)
+    wait(simulation, write)
+    read = ask(simulation, follower, Kind.READ, GET)
+    simulation.run_until(lambda: len(follower.replica.follower_reads.asked) == 2, 1, "a second question in flight")
+    wait(simulation, read)
+    assert read.replies == [b"x"], "stale"
+
+
+def test_an_earlier_read_index_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutants.keeps_an_earlier_read_index(monkeypatch)
+    with pytest.raises(AssertionError, match="stale"):
+        test_a_pipelined_question_covers_the_writes_since_the_previous_one(monkeypatch)
+
+
+def batches_in_flight(simulation: Simulation, at: int) -> int:
+    replica = simulation.members[at].replica
+    return len(replica.reads.rounds) + len(replica.follower_reads.asked)
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+def test_without_answers_the_reads_in_flight_stay_limited(at: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    simulation = across_zones(at, Kind.READ)
+    monkeypatch.setattr(simulation.network, "send", lambda *_: None)
+    arrive(simulation, at, Kind.READ, GET)
+    assert batches_in_flight(simulation, at) == BATCHES_PER_TRIP
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+@pytest.mark.parametrize("draw", [draw_scenario, mutants.across_zones])
+def test_random_runs_pipeline_reads_between_near_members(
+    draw: mutants.Kind, at: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    owner, name = (LeaderReads, "begin") if at == LEADER else (FollowerReads, "ask")
+    begin, pipelined = getattr(owner, name), []
+
+    def observed(self: Any, *arguments: object) -> None:
+        in_flight, batch = (self.rounds, self._pending.reads) if at == LEADER else (self.asked, self.waiting)
+        if in_flight and not batch.pace._is_distant and batch.pace.allows(len(in_flight), self._node.now_ms):
+            pipelined.append(len(in_flight))
+        begin(self, *arguments)
+
+    monkeypatch.setattr(owner, name, observed)
+    for scenario in map(draw, range(1, 101)):
+        if scenario.cpu_share < 1 and not pipelined:
+            Simulation(scenario).run()
+    assert pipelined
 
 
 def test_a_read_at_a_follower_takes_one_round_trip_beside_writes() -> None:

@@ -28,6 +28,7 @@ TRIED_FIRST = {
     "joins_a_question_that_was_asked_before-reading_locally": 20,
     "forgets_the_outgoing_voters-changing_far_apart": 5,
     "answers_questions_before_its_first_commit-far_apart": 45,
+    "keeps_an_earlier_read_index-across_zones": 52,
     "believes_old_requests-with_failovers": 4,
     "believes_old_requests-with_waiting_clients": 6,
     "has_one_incarnation-with_failovers": 4,

@@ -40,7 +40,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """The timer of a sleeping member fires no sooner than this."""
 
     cpu_share: float = 1.0
-    """How much of a core the members seem to use. With spare CPU time, a leader pipelines its entries."""
+    """How much of a core the members seem to use. With spare CPU time, they pipeline entries and read rounds."""
 
     # ---- network
     delay_us: tuple[int, int] = (100, 2000)
