@@ -68,6 +68,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--shards", type=positive, default=1)
     add("--members", type=positive, default=3, help="of each shard")
     add("--unsplit", action="store_true", help="start with all of database 0 in shard 1")
+    add("--trip-ms", type=float, default=0, help="the round trip between the members of shard 1")
     add("--archive", choices=("directory", "s3"), default="")
     add("--release", default="", help="a version, a commit or a checkout whose code the members start with")
     add("--flags", type=shlex.split, default=[], help="for the members, as in --flags='--storage-fsync off'")
@@ -85,6 +86,7 @@ def main(argv: list[str] | None = None) -> None:
         is_split=not options.unsplit,
         archive=options.archive,
         release=options.release,
+        trip_ms=options.trip_ms,
         flags=tuple(options.flags),
     )
     directory = Path(tempfile.mkdtemp(prefix="raftkv-faults-"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.faults import read_rounds
 from tests.faults.runner import run
 from tests.faults.topology import PATIENT, Topology
 from tests.faults.workloads.availability import NoErrors, Stable
@@ -68,6 +69,13 @@ def test_a_bad_disk_loses_no_job(tmp_path, fault, shards, pause_ms):
 @pytest.mark.parametrize("command", QUEUES)
 def test_each_blocking_command_delivers_each_job_once(tmp_path, command):
     assert run(tmp_path, [Queues(command)], Topology(), ["kill", "pause", "partition"])["jobs delivered"]
+
+
+@pytest.mark.long
+def test_pipelined_reads_across_zones_are_linearizable(tmp_path):
+    faults = ["kill", "pause", "partition", "transfer-leader"]
+    counts = run(tmp_path, [Counters(clients_each=8)], Topology(trip_ms=2), faults, requests=100)
+    assert counts[read_rounds.PIPELINED]
 
 
 @pytest.mark.long

@@ -15,6 +15,7 @@ from random import Random
 from raftkv.commands.keys import SLOTS
 from tests.faults.connection import Connection
 from tests.faults.hung_syncs import make_hangable
+from tests.faults.read_rounds import ReadRounds
 from tests.faults.topology import Topology, check_out
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, divide, named
@@ -70,7 +71,10 @@ class Testbed(ExitStack):
         checkout = check_out(topology.release) if topology.release else None
         flags = [*self._open_archive(), *self.extension_flags, *workload_flags, *topology.flags]
         sizes = (topology.members,) * topology.shards
-        self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies)
+        self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies or topology.trip_ms > 0)
+        if topology.trip_ms:
+            proxies = self.shards[0].partitions
+            proxies.trip_ms, proxies.observe = topology.trip_ms, ReadRounds(self.count).observe
         for member in self.cluster:
             member.checkout = checkout
             if may_hang or topology.sync_ms:

@@ -52,6 +52,9 @@ class Topology:
     sync_ms: int = 0
     """How much longer each sync takes."""
 
+    trip_ms: float = 0
+    """How much longer a round trip between the members of shard 1 takes."""
+
     flags: tuple[str, ...] = ()
     """For `raftkv serve`."""
 

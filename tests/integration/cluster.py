@@ -2,7 +2,8 @@
 
 `Cluster` starts, kills, pauses and restarts members, and knows which one leads. `Partitions` can cut the links between
 chosen members, without the rights of root. It puts a proxy in front of each peer port. The proxy reads the number of
-the calling member from its first frame, and then passes or drops the bytes of this pair of members.
+the calling member from its first frame, and then passes or drops the bytes of this pair of members. It can
+also delay them.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self
@@ -277,6 +280,12 @@ class Partitions:
     listens)."""
 
     def __init__(self, ports: dict[int, tuple[int, int]]) -> None:
+        self.trip_ms = 0.0
+        """How much longer a round trip between members takes, at least."""
+
+        self.observe: Callable[[int, int, Any], None] | None = None
+        """Gets sender, receiver and each frame, just before it is passed on. Set it before the members start."""
+
         self._ports = ports
         self._cut: set[tuple[int, int]] = set()
         self._lock = threading.Lock()
@@ -336,16 +345,26 @@ class Partitions:
             for sock in (incoming, outgoing):  # otherwise, the kernel holds short messages back for 40 ms
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with outgoing:
-                outgoing.sendall(first)
-                self._pump(incoming, outgoing)
+                self._pump({incoming: dialler, outgoing: listener}, first)
 
-    def _pump(self, left: socket.socket, right: socket.socket) -> None:
+    def _pump(self, members: dict[socket.socket, int], first: bytes) -> None:
+        """`members`: the incoming and the outgoing socket -> the member at its end. `first` has come in already."""
+        incoming, outgoing = members
+        parsers = {incoming: FrameParser(), outgoing: FrameParser()}
+        delayed = deque([(0.0, incoming, outgoing, first)])
         with selectors.DefaultSelector() as selector:
-            selector.register(left, selectors.EVENT_READ, right)
-            selector.register(right, selectors.EVENT_READ, left)
+            selector.register(incoming, selectors.EVENT_READ, outgoing)
+            selector.register(outgoing, selectors.EVENT_READ, incoming)
             while not self._stop.is_set():
-                for key, _ in selector.select(timeout=0.1):
-                    data = key.fileobj.recv(262144)  # type: ignore[union-attr]
+                while delayed and delayed[0][0] <= time.monotonic():
+                    _, source, target, data = delayed.popleft()
                     if not data:
                         return
-                    key.data.sendall(data)
+                    for frame in parsers[source].feed(data) if self.observe else ():
+                        self.observe(members[source], members[target], frame)
+                    target.sendall(data)
+                for key, _ in selector.select(timeout=delayed[0][0] - time.monotonic() if delayed else 0.1):
+                    data = key.fileobj.recv(262144)  # type: ignore[union-attr]
+                    delayed.append((time.monotonic() + self.trip_ms / 2000, key.fileobj, key.data, data))
+                    if not data:
+                        selector.unregister(key.fileobj)

@@ -19,12 +19,15 @@ KEYS = [b"%b:%d" % (kind, number) for kind in (b"text", b"counter") for number i
 class Counters(Workload):
     """Shared counters and strings. The history of each key is linearizable."""
 
+    clients_each: int = 1
+
     def prepare(self):
         self._history = []
         self._numbers = count()
 
     def clients(self):
-        return [self._work(connection, self.bed.new_random()) for connection in self.bed.connect()]
+        connections = self.bed.connect(self.clients_each * len(self.bed.cluster.members))
+        return [self._work(connection, self.bed.new_random()) for connection in connections]
 
     def _work(self, connection, random):
         while True:
