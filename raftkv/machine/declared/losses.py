@@ -114,15 +114,19 @@ class LossCheck:
         self.compare_with(given, lambda: self.outline_of(decoded))
 
     def compare_with(self, given: Any, decoded: Callable[[], Outline | None]) -> None:
-        every_value = _every_value.get()
-        warnings = self._warnings if every_value is None else every_value.warnings
         with suppress(Exception):
             before, after = self.outline_of(given), decoded()
             for loss in _losses(before, after, "") if before and after else ():
-                text = f"Storing {self._place} {loss}"
-                if text not in warnings and len(warnings) < WARNINGS_MAX:
-                    warnings.add(text)
-                    _log.warning("%s", text)
+                warn_once(f"Storing {self._place} {loss}", self._warnings)
+
+
+def warn_once(text: str, given: set[str]) -> None:
+    """Log a warning unless it is among those `given`. A full check has its own set, because it makes many machines."""
+    every_value = _every_value.get()
+    warnings = given if every_value is None else every_value.warnings
+    if text not in warnings and len(warnings) < WARNINGS_MAX:
+        warnings.add(text)
+        _log.warning("%s", text)
 
 
 # ---- outlines

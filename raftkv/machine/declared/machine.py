@@ -46,6 +46,7 @@ from raftkv.machine.declared import snapshots
 from raftkv.machine.declared.declaration import Declaration
 from raftkv.machine.declared.decorators import marked_methods
 from raftkv.machine.declared.executor import DecimalExecutor, MachineExecutor
+from raftkv.machine.declared.local_attributes import refused_assignment
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.machine.declared.timers import Timers
@@ -70,7 +71,8 @@ class Machine(StateMachine):
     """Base class for state machines that declare their commands with decorators.
 
     A subclass may have an `__init__` with options (setting `machine.options`). See `replicated_options`.
-    Attributes that are not part of the state must begin with an underscore, and handlers must not change them.
+    An attribute for an option or a connection begins with an underscore. No snapshot holds it, so writes must not
+    change it.
     """
 
     name: ClassVar[str] = ""
@@ -116,15 +118,13 @@ class Machine(StateMachine):
             put(self, name, value)
         elif name.startswith("_") and executor.allows_local_attributes:
             object.__setattr__(self, name, value)
+            executor.local_collections.on_assigned(name, value)
         elif name in executor.declaration.fields:
             raise StateError(f"{type(self).__name__}.{name} is a Map: change its items, or empty it with clear()")
         elif hasattr(Machine, name):
             raise StateError(f"{type(self).__name__}.{name}: raftkv needs this name itself. Give the field another one")
         else:
-            raise StateError(
-                f"{type(self).__name__}.{name} is not declared. If it is part of the state, annotate it in the class"
-                f" body ({name}: int = 0). If not, give it a name with an underscore and set it in __init__"
-            )
+            raise refused_assignment(type(self), name, value, is_in_write=executor.undo_log.is_open)
 
     # ---- to be overridden
 

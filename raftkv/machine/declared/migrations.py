@@ -12,6 +12,7 @@ from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.errors import MigrationFailed
 from raftkv.machine.declared.decorators import declared_migrations
+from raftkv.machine.declared.local_attributes import add_advice
 from raftkv.machine.declared.machine import Machine, declared_machine, executor_of
 from raftkv.machine.declared.returned_values import ReplyTypes, reply_of
 from raftkv.machine.interface import Context, StateMachine
@@ -91,6 +92,7 @@ def _migrate(version: int, method: Migration, machine: Machine) -> Error | None:
     except Refused as refusal:
         reply = refusal.reply
     except Exception as error:
+        add_advice(error)
         machine.context.exceptions.append((_label(version), error))
         frames = traceback.extract_tb(error.__traceback__)
         frame = frames[min(1, len(frames) - 1)]  # that of the migration
