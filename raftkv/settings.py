@@ -311,7 +311,7 @@ class PeerSettings:
     advertise: str = _setting(
         "",
         "host:port at which other members reach this one. Needed if peer.port is not the port in cluster.members, as"
-        " with containers.",
+        " with containers, and if a proxy or NAT forwards the port.",
     )
     secret_file: str = _setting(
         "",
@@ -424,7 +424,8 @@ class ClusterSettings:
 
     name: str = _setting(
         "raftkv",
-        "Name of the cluster. Members refuse connections from a cluster with another name.",
+        "Name of the cluster. A member without data does not join through a member with another name, unless one of"
+        " them has the default. With cluster.members, the name is part of the cluster's ID, and must never change.",
         pattern=NAME_PATTERN,
     )
     members: dict[int, str] = _setting(  # noqa: RUF009 (it makes a default_factory)
@@ -1326,6 +1327,11 @@ def is_on_this_machine(host: str) -> bool:
     if isinstance(address, ipaddress.IPv6Address):
         address = address.ipv4_mapped or address  # a socket for IPv4 and IPv6 shows IPv4 clients so
     return host == "localhost" if address is None else address.is_loopback
+
+
+def host_of(address: str) -> str:
+    """The host of ``host:port`` or ``[IPv6]:port``, which is not checked."""
+    return address.rpartition(":")[0].strip("[]")
 
 
 def join_address(host: str, port: int) -> str:

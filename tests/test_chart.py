@@ -11,6 +11,8 @@ import pytest
 import yaml
 
 from raftkv import config
+from raftkv.runtime.joining import peer_address
+from raftkv.runtime.peer_addresses import listens_elsewhere
 from raftkv.settings import AUTO_ID, DEFAULTS
 from tests.support.charts import CHART, write_parent_chart
 from tests.support.server_programs import helm_program
@@ -64,6 +66,7 @@ def test_the_default_settings():
     assert (settings.node.id, settings.tls.members) == (AUTO_ID, "required")
     assert settings.peer.advertise == "db-2.db-members.shop.svc:8001"
     assert settings.peer.advertise in settings.cluster.join.split(",")
+    assert not listens_elsewhere(settings.peer, peer_address(settings))
     assert settings.client.requirepass
     assert settings.client.host == settings.peer.host == settings.http.host == "*"
     assert settings.raft.stall_ms_max == DEFAULTS.raft.stall_ms_max

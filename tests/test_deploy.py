@@ -13,7 +13,9 @@ import pytest
 
 from raftkv import config
 from raftkv.cli.main import EXIT_INPUT, EXIT_UNAVAILABLE
+from raftkv.runtime.peer_addresses import listens_elsewhere
 from raftkv.server.clean_stop import DRAIN_MS_MAX
+from raftkv.settings import WILDCARD_HOSTS
 from raftkv.web.loading import READY_EXCEPT_SCRIPT
 from raftkv.web.readiness import HEADER
 from tests.integration.cluster import Client, free_ports, wait_until
@@ -38,6 +40,8 @@ def test_members_of_the_compose_file() -> None:
         assert settings.node.id == number
         assert settings.cluster.members[number] == f"raftkv{number}:{settings.peer.port}"
         assert settings.client.address == f"raftkv{number}:{settings.client.port}"
+        assert not listens_elsewhere(settings.peer, settings.cluster.members[number])
+        assert settings.peer.host in WILDCARD_HOSTS
         assert settings.client.requirepass
         assert settings.peer.secret_file
         grace_s = int(re.findall(r"stop_grace_period: (\d+)s", common)[0])

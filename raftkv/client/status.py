@@ -48,6 +48,13 @@ class LinkFailure(msgspec.Struct, frozen=True):
     refused: bool = False
 
 
+class AddressMismatch(msgspec.Struct, frozen=True):
+    """The peer address at which a member listens, and the other one that the membership lists for it."""
+
+    actual: str
+    listed: str
+
+
 class ListedSlots(msgspec.Struct, frozen=True):
     """The slots that a group has of one prefix of a spread database."""
 
@@ -101,6 +108,7 @@ class MoveStatus(msgspec.Struct, frozen=True):
 
 class MemberStatus(msgspec.Struct, frozen=True):
     """cluster_id: empty while the member waits for a cluster.
+    cluster_name: the member's setting `cluster.name`. Empty: its release does not report it.
     listed_groups: None if the cluster has one group. Empty if this member has not heard of group 1 yet.
     stream_db: the database with the group's stream of changes. None: it has no whole database.
     fenced: why the member refuses all keys. missed_move: why its group has dropped or lacks keys. Normally empty.
@@ -154,6 +162,13 @@ class MemberStatus(msgspec.Struct, frozen=True):
     stays_behind: bool = False
     fields: dict[str, Any] = {}
     replaying: bool = False
+    cluster_name: str = ""
+    address_mismatch: AddressMismatch | None = None
+    leader_silent_ms: int = 0
+
+    def belongs_to(self, cluster_id: str) -> bool:
+        """Whether this is the ID of a group of the member's cluster."""
+        return bool(cluster_id) and cluster_id in (self.cluster_id, *(each.cluster_id for each in self.groups.values()))
 
     @property
     def is_leader(self) -> bool:

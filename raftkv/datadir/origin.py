@@ -107,14 +107,15 @@ def choose_origin(settings: Settings, found: ClusterOrigin | None) -> ClusterOri
     the members in `cluster.join` must be asked.
 
     If the settings name other first members than the directory, the settings win. Then the log refuses to open, because
-    it belongs to another cluster, and the operator sees the mistake.
+    it belongs to another cluster, and the operator sees the mistake. With `cluster.join`, the settings describe no
+    origin, so the name does not count.
     """
     members: Mapping[int, str] = settings.cluster.members
     is_alone = list(members) == [settings.node.id]
     is_same = found is not None and found.name in ("", settings.cluster.name)
-    if found is not None and is_same and (settings.cluster.join or is_alone or members == found.members):
+    if settings.cluster.join or (found is not None and is_same and (is_alone or members == found.members)):
         return found
-    return None if settings.cluster.join else origin_from_settings(settings)
+    return origin_from_settings(settings)
 
 
 def cluster_id(name: str, members: Mapping[int, str]) -> str:

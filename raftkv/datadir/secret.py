@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from raftkv.errors import ConfigError
-from raftkv.settings import Settings, is_on_this_machine, split_address
+from raftkv.settings import Settings, host_of, is_on_this_machine, split_address
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
 from raftkv.wording import counted
@@ -161,7 +161,7 @@ def _hosts(settings: Settings) -> Iterator[tuple[str, str]]:
     if settings.peer.advertise:
         yield "peer.advertise", split_address(settings.peer.advertise)[0]
     for address in settings.cluster.members.values():
-        yield "cluster.members", address.rpartition(":")[0].strip("[]")
+        yield "cluster.members", host_of(address)
 
 
 def _path_for_user() -> str:

@@ -55,7 +55,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     follower_reads: how many linearizable reads this member has answered without being the leader.
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
-    disk_stalled_ms, commits_stalled_ms: see `parts/stalls.py`.
+    disk_stalled_ms, commits_stalled_ms, leader_silent_ms: see `parts/stalls.py`.
     backlog_ms, stays_behind: see `parts/backlog.py`.
     is_replaying: see `ReplicaContext.is_replaying`.
     has_outdated_users: commands have failed for want of a change of users that is still not applied here.
@@ -95,6 +95,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     backups: BackupPlan | None = None
     disk_stalled_ms: int = 0
     commits_stalled_ms: int = 0
+    leader_silent_ms: int = 0
     backlog_ms: int = 0
     stays_behind: bool = False
     is_replaying: bool = False

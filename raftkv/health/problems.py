@@ -19,8 +19,9 @@ from raftkv.health.agreement import differences
 from raftkv.health.groups import Group, groups_of, is_connected
 from raftkv.health.report import MemberReport, ReportedDivergence, Resources
 from raftkv.health.shared_machines import busiest_machine
+from raftkv.health.stalled_links import stalled_links
 from raftkv.health.upgrade import UpgradeStatus, upgrade_status
-from raftkv.settings import FIRST_GROUP
+from raftkv.settings import FIRST_GROUP, host_of, is_on_this_machine
 from raftkv.wording import as_duration, as_ranges, as_size, counted
 
 OLD_ARCHIVE_S: Final = 300
@@ -44,6 +45,7 @@ WARNING: Final = "warning"
 USE_ALL_CORES: Final = "docs/operations/sharding.md#use-all-cores"
 _TROUBLESHOOTING: Final = "docs/operations/troubleshooting.md"
 _STALLED_DISK: Final = f"{_TROUBLESHOOTING}#stalled-disk"
+_LARGE_PACKETS: Final = f"{_TROUBLESHOOTING}#dropped-large-packets"
 _MEMORY: Final = "docs/operations/memory.md"
 _LOST_SHARD: Final = "docs/operations/lost-shard.md"
 _REPAIR: Final = "docs/guides/changing-code.md#repair-diverged-members"
@@ -103,7 +105,10 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
     "outbox_full": (CRITICAL, _MAKE_OUTBOX_ROOM),
-    "commits_stalled": (CRITICAL, f"Check the disks and the load of its members: see {_STALLED_DISK}"),
+    "commits_stalled": (
+        CRITICAL,
+        f"Check the disks, the load and the network of its members: see {_STALLED_DISK} and {_LARGE_PACKETS}",
+    ),
     "archive_missing": (CRITICAL, "Restart its members one by one, with the backup.directory of the other shards"),
     "archive_behind": (CRITICAL, "Check the storage at backup.directory, and the network to it"),
     "disk_stalled": (WARNING, f"Check their volumes, and stop no other member: see {_STALLED_DISK}"),
@@ -117,7 +122,11 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
         "Start the other members in cluster.join, or read their logs. If you want one, set cluster.allow_single_voter",
     ),
     "data_lost": (WARNING, "Keep all other members running until these have caught up, and check their volumes"),
-    "link_broken": (WARNING, "Check the network, firewalls and certificates between their peer ports"),
+    "address_differs": (WARNING, f"{{remedy}}: see {_TROUBLESHOOTING}#wrong-peer-address"),
+    "link_broken": (
+        WARNING,
+        f"Check the network, its MTU, firewalls and certificates between their peer ports: see {_LARGE_PACKETS}",
+    ),
     "acl_behind": (WARNING, "Restore its quorum and its links to shard 1. The change then arrives automatically"),
     "move_stuck": (WARNING, "Repair the shards involved, and the move resumes. Or run `raftkv move --stop`"),
     "missed_move": (WARNING, "If it has lost keys, restore them from the archive or a backup"),
@@ -329,7 +338,8 @@ def _replay(group: Group, _groups: Groups) -> Iterator[Problem]:
 
 
 def _commits(group: Group, _groups: Groups) -> Iterator[Problem]:
-    """A follower may merely be cut off, so followers count only if their leader is silent or has stepped down."""
+    """A follower may merely be cut off (`_links`), so followers count only if their leader is silent or has stepped
+    down."""
     if group.leader_report is not None:
         stalled_ms = group.leader_report.commits_stalled_ms
     elif group.leader in (*group.down, *(each.id for each in group.reports)):
@@ -472,6 +482,24 @@ def _settings(group: Group, groups: Groups) -> Iterator[Problem]:
         yield _problem("settings_differ", group, f"has inconsistent settings: {'; '.join(texts)}")
 
 
+def _addresses(group: Group, _groups: Groups) -> Iterator[Problem]:
+    """The membership never follows a member by itself, because it would follow a clone, too. A loopback address must
+    not replace one that other machines can reach."""
+    found = {each.id: each.address_mismatch for each in group.reports if each.address_mismatch}
+    if not found:
+        return
+    voters, commands = group.reports[0].voters, []
+    for member, each in sorted(found.items()):
+        if is_on_this_machine(host_of(each.listed)) or not is_on_this_machine(host_of(each.actual)):
+            commands.append(f"`raftkv member add {member} {each.actual}{'' if member in voters else ' --learner'}`")
+    remedy = "If a setting is wrong, correct peer.host and peer.port, or set peer.advertise for a forwarded address"
+    if commands:
+        remedy = f"After a move, run {' and '.join(commands)}. Stop a clone. {remedy}"
+    details = {member: f"listens at {each.actual}, but is listed at {each.listed}" for member, each in found.items()}
+    text = f"has a wrong peer address for {_named_with(details)}"
+    yield _problem("address_differs", group, text, found, remedy=remedy)
+
+
 def _links(group: Group, groups: Groups) -> Iterator[Problem]:
     """A link is broken if both of its ends are up. The groups of both ends have the problem."""
     up = {member: each for each in groups.values() for member in each.members if member not in each.down}
@@ -484,6 +512,9 @@ def _links(group: Group, groups: Groups) -> Iterator[Problem]:
                 detour = f" (relayed by member {relay})" if relay else ""
                 text = f"member {report.id} to member {other}{where}{detour}"
                 broken.setdefault(frozenset((report.id, other)), text)
+    for (member, leader), stalled_ms in stalled_links(group, STALLED_MS).items():
+        text = f"member {member} to member {leader} (connected, but stalled for {as_duration(stalled_ms)})"
+        broken.setdefault(frozenset((member, leader)), text)
     if broken:
         named = ", ".join(sorted(broken.values())[:LINKS_NAMED_MAX])
         more = " and others" if len(broken) > LINKS_NAMED_MAX else ""
@@ -671,6 +702,7 @@ _RULES: Final = (
     _damage,
     _archive,
     _settings,
+    _addresses,
     _links,
     _acl,
     _move,

@@ -7,10 +7,10 @@ from typing import Final
 
 import msgspec
 
-from raftkv.client.status import LinkFailure, MemberStatus
+from raftkv.client.status import AddressMismatch, LinkFailure, MemberStatus
 from raftkv.health.agreement import values_in
 from raftkv.health.outbox import OutboxUsage
-from raftkv.settings import is_on_this_machine
+from raftkv.settings import host_of, is_on_this_machine
 
 INFO_SECTIONS: Final = ("server", "memory", "persistence", "stats", "raft", "shard", "settings", "keyspace")
 """The sections that `report_of` reads."""
@@ -153,6 +153,8 @@ class MemberReport(msgspec.Struct, frozen=True):
     backlog_ms: int = 0
     stays_behind: bool = False
     entries_to_replay: int = 0
+    address_mismatch: AddressMismatch | None = None
+    leader_silent_ms: int = 0
 
     def __post_init__(self) -> None:
         if self.group not in self.groups:
@@ -191,6 +193,7 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         holds_upgrade=status.holds_upgrade,
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,
+        leader_silent_ms=status.leader_silent_ms,
         backlog_ms=status.backlog_ms,
         stays_behind=status.stays_behind,
         entries_to_replay=status.commit - status.applied if status.replaying else 0,
@@ -198,13 +201,14 @@ def report_of(status: MemberStatus, info: Info | None) -> MemberReport:
         link_failures=status.link_failures,
         expects_peers=status.expects_peers,
         peer_host=_peer_host(status),
+        address_mismatch=status.address_mismatch,
     )
 
 
 def _peer_host(status: MemberStatus) -> str:
     """A development cluster, such as that of `raftkv dev`, has several members of a shard on one loopback address."""
     members = status.groups[status.group].members if status.group in status.groups else ()
-    hosts = {each.id: each.peer_address.rpartition(":")[0].strip("[]") for each in members}
+    hosts = {each.id: host_of(each.peer_address) for each in members}
     own = hosts.pop(status.id, "")
     return "" if own in hosts.values() and is_on_this_machine(own) else own
 

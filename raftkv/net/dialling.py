@@ -63,7 +63,7 @@ async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
             connected.append(sock)
             nursery.cancel_scope.cancel()
 
-    found = await _look_up(host, port)
+    found = await look_up(host, port)
     try:
         async with trio.open_nursery() as nursery:
             for family, *_, address in found:
@@ -81,8 +81,8 @@ async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
             sock.close()
 
 
-async def _look_up(host: str, port: int) -> Sequence[tuple[Any, ...]]:
-    """Raises OSError."""
+async def look_up(host: str, port: int) -> Sequence[tuple[Any, ...]]:
+    """Return the results of getaddrinfo. Raises OSError."""
     limits, own_limit = _limits.get(), trio.move_on_after(LOOK_UP_S_MAX)
     for scope in limits:
         scope.deadline += LOOK_UP_S_MAX
@@ -103,7 +103,7 @@ async def _addresses_of(host: str, port: int) -> Sequence[tuple[Any, ...]]:
     trio.socket.set_custom_hostname_resolver(resolver)
     if resolver is not None or not host.isascii():
         return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    look_up = partial(socket.getaddrinfo, host.encode(), port, socket.AF_UNSPEC, socket.SOCK_STREAM)
+    resolve = partial(socket.getaddrinfo, host.encode(), port, socket.AF_UNSPEC, socket.SOCK_STREAM)
     with suppress(socket.gaierror):
-        return look_up(flags=socket.AI_NUMERICHOST)
-    return await trio.to_thread.run_sync(look_up, limiter=_LOOK_UPS.limiter, abandon_on_cancel=True)
+        return resolve(flags=socket.AI_NUMERICHOST)
+    return await trio.to_thread.run_sync(resolve, limiter=_LOOK_UPS.limiter, abandon_on_cancel=True)

@@ -43,6 +43,9 @@ class Listeners:
         self._http = http
         self.client_port = _number(clients)
         self.peer_port = _number(peers)
+        self.peer_hosts: list[str] = [listener.socket.getsockname()[0] for listener in peers]
+        """The IP addresses to which the peer port is bound."""
+
         for listener in (*clients, *peers, *http):
             close_on_fork(listener.socket.fileno())
 

@@ -3,7 +3,7 @@ machine."""
 
 from __future__ import annotations
 
-from raftkv.settings import WILDCARD_HOSTS, Settings, is_ip_address, is_on_this_machine, join_address
+from raftkv.settings import WILDCARD_HOSTS, Settings, host_of, is_ip_address, is_on_this_machine, join_address
 
 
 def advertised_address(settings: Settings, peer_address: str, *, needs_password: bool) -> str:
@@ -11,7 +11,7 @@ def advertised_address(settings: Settings, peer_address: str, *, needs_password:
     client = settings.client
     if client.advertise or client.host not in WILDCARD_HOSTS:
         return client.address
-    host = peer_address.rpartition(":")[0].strip("[]")
+    host = host_of(peer_address)
     # A name has the IP version on which the peer port listens.
     peer_ip = host if is_ip_address(host) else settings.peer.host
     has_other_version = client.host != "*" and is_ip_address(peer_ip) and (":" in peer_ip) != (":" in client.host)

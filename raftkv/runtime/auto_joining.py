@@ -24,10 +24,13 @@ from raftkv.runtime.joining import (
     JoinRefusal,
     Learned,
     NoSuchGroup,
+    OtherName,
     addresses_in,
     ask_to_be_added,
     blamed_on_settings,
     check_machine,
+    check_name,
+    checking_name,
     connected,
     group_begun_at,
     origin_in,
@@ -69,6 +72,7 @@ class AutoJoiner(Joiner):
     def __init__(self, settings: Settings, stored: Stored | None, machine: str, log: Any) -> None:
         super().__init__(settings, log)
         self._stored = stored
+        self._known_id = "" if stored is None else stored.cluster_id
         self._machine = machine
         self.problem = "this member looks for a leader in cluster.join"
         if stored is not None:
@@ -80,7 +84,8 @@ class AutoJoiner(Joiner):
         members = MemberRotation(addresses_in(self._settings.cluster.join), RETRY_S)
         async for address in members.attempts():
             try:
-                began = await self._ask_for_place(address)
+                async with checking_name(self._settings, address, self._log, self._known_id):
+                    began = await self._ask_for_place(address)
             except (ConfigError, Fatal):
                 raise
             except JoinRefusal:
@@ -88,7 +93,8 @@ class AutoJoiner(Joiner):
                     raise
             except Exception as error:  # another server may say anything
                 if members.is_news(error):
-                    self._log.info("joining_delayed", by=address, reason=str(error))
+                    say = self._log.warning if isinstance(error, OtherName) else self._log.info
+                    say("joining_delayed", by=address, reason=str(error))
             else:
                 await self._decide(None, began)
                 return
@@ -104,6 +110,7 @@ class AutoJoiner(Joiner):
             if stored is not None and stored.is_removed:
                 raise Removed(stored.member_id, stored.cluster_id) from None
             raise
+        check_name(settings, status, self._known_id)
         view, began = _view_of(at, status), origin_in(status, settings.node.id)
         auto_id.check_may_join(stored, own_address, view, is_forced=settings.cluster.rebuild)
         check_machine(self._machine, status)

@@ -5,7 +5,8 @@
 2. Once it serves, it asks to be added (`ask_to_be_added`). The leader connects to its peer address, sends it the data,
    and makes it a voter when it has caught up.
 
-A member that restarts does neither: its own data says where it belongs.
+A member that restarts does neither: its own data says where it belongs. So only step 1 compares `cluster.name`
+(`checking_name`).
 
 With several groups, the member joins its own group in this way. Any member tells where that is (`own_group_at`). If the
 list of groups lacks it, the member begins it (`group_begun_at`).
@@ -33,7 +34,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.advertising import advertised_address
 from raftkv.runtime.certificates import context_for_asking
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import DEFAULTS, FIRST_GROUP, Settings
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
@@ -50,6 +51,10 @@ class JoinRefusal(CommandError):
 
 class NoSuchGroup(NotDone):
     """The asked member does not know the group of this one."""
+
+
+class OtherName(NotDone):
+    """The asked member has another `cluster.name`. Other addresses may lead to the right cluster."""
 
 
 class Learned(NamedTuple):
@@ -87,25 +92,28 @@ def blamed_on_settings(settings: Settings) -> Iterator[None]:
         raise wrong("cluster", "join", settings.cluster.join, str(error)) from error
 
 
-async def ask_to_join(settings: Settings, addresses: Sequence[str], patience_s: float, log: Any) -> ClusterOrigin:
+async def ask_to_join(
+    settings: Settings, addresses: Sequence[str], patience_s: float, log: Any, known_id: str = ""
+) -> ClusterOrigin:
     """Ask the addresses in turn how their cluster began. Raises JoinRefusal, and NotDone if none gives a good answer in
-    `patience_s`."""
+    `patience_s`. `check_name` explains `known_id`."""
     members = MemberRotation(addresses, RETRY_S)
     last: Exception | None = None
-    refusal: YourFault | None = None
+    refusal: YourFault | OtherName | None = None
     """Says more than the silence of another member, which may have come later."""
 
     with suppress(trio.TooSlowError), time_limit(patience_s, "no answer"):
         async for address in members.attempts():
             try:
-                began = await cluster_at(settings, address, log)
+                async with checking_name(settings, address, log, known_id):
+                    began = await cluster_at(settings, address, log, known_id)
             except JoinRefusal:
                 raise
             except Exception as error:  # another server may say anything: that must not end this member
                 if members.is_news(error):
                     log.warning("joining_delayed", by=address, reason=str(error))
                 last = error
-                refusal = error if isinstance(error, YourFault) else refusal
+                refusal = error if isinstance(error, YourFault | OtherName) else refusal
             else:
                 if began.began_empty:
                     log.info("joining", cluster_id=began.cluster_id, by=address)
@@ -118,7 +126,40 @@ def _no_answer(addresses: Sequence[str]) -> NotDone:
     return NotDone(f"no answer from {' or '.join(addresses)}. Name a member that runs")
 
 
-async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigin:
+@asynccontextmanager
+async def checking_name(settings: Settings, address: str, log: Any, known_id: str = "") -> AsyncIterator[None]:
+    """Surround an attempt to join through the member at `address`. Raises as `status_of` and `check_name`. Warns if the
+    attempt succeeds although only this member has a name."""
+    own = settings.cluster.name
+    if own == DEFAULTS.cluster.name:
+        yield
+        return
+    status = await status_of(settings, address, log)
+    check_name(settings, status, known_id)
+    yield
+    if status.cluster_name == DEFAULTS.cluster.name and not status.belongs_to(known_id):
+        log.warning(
+            "cluster_name_unconfirmed",
+            by=address,
+            cluster_id=status.cluster_id,
+            reason=f"this member has the cluster.name {own!r}, and joins through a member that has the default name",
+            to_do="if it is the wrong cluster, run raftkv member remove there, and empty the data directory",
+        )
+
+
+def check_name(settings: Settings, status: MemberStatus, known_id: str = "") -> None:
+    """Raise OtherName if this member and the one with this status have different names, and neither is the default.
+
+    known_id: the cluster whose data this member has, or had before its rebuild. There, any name passes."""
+    own, other = settings.cluster.name, status.cluster_name
+    if other not in ("", own) and DEFAULTS.cluster.name not in (own, other) and not status.belongs_to(known_id):
+        raise OtherName(
+            f"member {status.id} has the cluster.name {other!r}, and this member has {own!r}, so it has not joined."
+            " Correct the address, or cluster.name"
+        )
+
+
+async def cluster_at(settings: Settings, address: str, log: Any, known_id: str = "") -> ClusterOrigin:
     """The cluster of the member at `address`, for this member to join without data. With several groups:
     its group in this cluster.
 
@@ -127,6 +168,7 @@ async def cluster_at(settings: Settings, address: str, log: Any) -> ClusterOrigi
     if (begun := await group_begun_at(settings, address, log)) is not None:
         return begun
     _, status = await own_group_at(settings, address, log)
+    check_name(settings, status, known_id)
     _check_nobody_else_is(settings.node.id, status)
     own_id, cluster_id = settings.node.id, status.cluster_id
     if own_id in status.voters:
@@ -230,10 +272,11 @@ async def ask_to_be_added(
     log.info("joined", as_learner=settings.cluster.learner)
 
 
-async def ask_to_be_demoted(settings: Settings, addresses: Sequence[str], log: Any) -> None:
+async def ask_to_be_demoted(settings: Settings, addresses: Sequence[str], log: Any, known_id: str = "") -> None:
     """Return when this member has no vote any more. Raises CommandError if the cluster refuses, because this is the
-    only voter."""
-    await _ask(settings, addresses, ["RAFT.NODE", "DEMOTE", settings.node.id], log)
+    only voter. A cluster with another name (`check_name`) is not asked, because it may have a member of this number."""
+    check = partial(check_name, settings, known_id=known_id)
+    await _ask(settings, addresses, ["RAFT.NODE", "DEMOTE", settings.node.id], log, check)
 
 
 async def _ask(
@@ -256,8 +299,8 @@ async def _ask(
         try:
             member, status = await own_group_at(settings, address, log)
             async with connected(settings, member, log) as client:
-                _check_nobody_else_is(own_id, status, own_addresses)
                 check(status)
+                _check_nobody_else_is(own_id, status, own_addresses)
                 await client.call(*command)
                 _check_nobody_else_is(own_id, read_status(await client.call("RAFT.STATUS")), own_addresses)
         except Exception as error:

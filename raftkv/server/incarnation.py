@@ -68,6 +68,7 @@ from raftkv.runtime.joining import addresses_in, ask_to_be_added, blamed_on_sett
 from raftkv.runtime.log_repair import LogRepair
 from raftkv.runtime.options_log import OptionsLog
 from raftkv.runtime.partial_writes import PartialWriteLog
+from raftkv.runtime.peer_addresses import LoopbackCheck
 from raftkv.runtime.peers.connector import Peers
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
@@ -122,6 +123,7 @@ class MemberPlan(msgspec.Struct, frozen=True):
     """With `is_auto`: the data in the directory, if this member has taken a new number instead."""
 
     hooks: ProgramHooks = NO_HOOKS
+    loopback_check: LoopbackCheck = msgspec.field(default_factory=LoopbackCheck)
 
     @property
     def waits(self) -> bool:
@@ -421,6 +423,8 @@ class Incarnation:
             nursery.start_soon(self._link, peers, ports.peers())
             nursery.start_soon(self._open_to_clients, ports, nursery)
             nursery.start_soon(self._effects.run)
+            members = {**self.replica.groups.addresses, **node.membership.addresses}
+            nursery.start_soon(plan.loopback_check.run, plan.settings, ports, members, plan.log)
             if isinstance(self._store, Wal):
                 nursery.start_soon(self.frontend.disk_watch.run, self._disk)
                 nursery.start_soon(

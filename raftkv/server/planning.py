@@ -103,8 +103,9 @@ def auto_plan(plan: MemberPlan, problem: str = "", *, is_forced: bool = False) -
 
 async def _find_cluster(settings: Settings, files: Files, log: Any) -> tuple[Settings, origin.ClusterOrigin]:
     """Return the cluster of a member with a fixed number, and its settings with those that the last start has left."""
+    known_id = _cluster_of_data(settings, files) if settings.cluster.join else ""
     if settings.cluster.rebuild:
-        await _begin_anew(settings, files, log)
+        await _begin_anew(settings, files, log, known_id)
     if not settings.cluster.join and (join := data_directory.members_to_join(files, settings.node.data_dir)):
         cluster = dataclasses.replace(settings.cluster, join=join, wait=False)  # the last start began to join
         settings = dataclasses.replace(settings, cluster=cluster)
@@ -121,9 +122,15 @@ async def _find_cluster(settings: Settings, files: Files, log: Any) -> tuple[Set
         began = msgspec.structs.replace(began, cluster_id=clock.new_cluster_id())
     if began is None:
         with blamed_on_settings(settings):
-            began = await ask_to_join(settings, addresses_in(settings.cluster.join), PATIENCE_S, log)
+            began = await ask_to_join(settings, addresses_in(settings.cluster.join), PATIENCE_S, log, known_id)
         data_directory.begin_joining(files, settings)
     return settings, began
+
+
+def _cluster_of_data(settings: Settings, files: Files) -> str:
+    """Return the ID of the cluster whose data is in the directory. Empty: there is none, or it cannot be read."""
+    stored = auto_id.examine(files, settings.node.data_dir)
+    return "" if stored is None else stored.cluster_id
 
 
 def _place_in_group(settings: Settings, stored: origin.ClusterOrigin | None, has_data: bool) -> origin.ClusterOrigin:
@@ -141,7 +148,7 @@ def _place_in_group(settings: Settings, stored: origin.ClusterOrigin | None, has
     raise ConfigError("cluster", "group", cluster.group, reason)
 
 
-async def _begin_anew(settings: Settings, files: Files, log: Any) -> None:
+async def _begin_anew(settings: Settings, files: Files, log: Any, known_id: str) -> None:
     """Start again with an empty directory after damage. The member gives up its vote first: without its data, it does
     not know for whom it has voted, or which entries it has promised to keep. `joining.ask_to_be_added` makes it
     a voter again when it has all data. If this member ends before, its next start goes on (`JOINING`)."""
@@ -153,7 +160,7 @@ async def _begin_anew(settings: Settings, files: Files, log: Any) -> None:
         data_directory.begin_joining(files, settings)
     with blamed_on_settings(settings):
         try:
-            await ask_to_be_demoted(settings, addresses_in(settings.cluster.join), log)
+            await ask_to_be_demoted(settings, addresses_in(settings.cluster.join), log, known_id)
         except CommandError:  # perhaps a wrong address, which the next start must not use
             data_directory.end_joining(files, data_dir)
             raise

@@ -20,6 +20,7 @@ OUTBOX = {"outbox_max": "100", "outbox_bytes_max": "1000"}
 FULL_OUTBOX = OUTBOX | {"effects_pending": "100", "outbox_full_age_seconds": "0"}
 LEADERLESS = {"second": {"leader": None}}
 REFUSED = [{"id": 4, "reason": "{secret}", "refused": 1}, {"id": 5, "reason": "no route"}]
+MOVED = {"actual": "10.0.0.9:8001", "listed": "10.0.0.5:8001"}
 MOVE = {"db": 0, "from": 2, "to": 1, "slots": 9, "slots_moved": 0}
 AUTOMATIC = INFO | {
     "maxmemory": "0",
@@ -85,6 +86,7 @@ CASES = {
     "archive_failing": with_info(backup_problem="{braces}"),
     "member_down": everybody(without=(6,), unlinked=(6,)),
     "link_broken": everybody(report(5, unlinked=(6,)), report(6, unlinked=(5,))),
+    "address_differs": everybody(report(5, address_mismatch=MOVED)),
     "acl_behind": everybody(report(1, OLD_INFO), second={"acl_behind": 1}),
     "move_stuck": everybody(report(4, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
     "missed_move": everybody(report(4, missed_move="why")),
@@ -123,7 +125,11 @@ HARMLESS = {
     "the outbox of a member that catches up": everybody(report(5, INFO | FULL_OUTBOX, caught_up=0)),
     "an outbox that the leader has emptied": everybody(report(4, INFO | OUTBOX), report(5, INFO | FULL_OUTBOX)),
     "an old gap in the archive": with_info(backup_gap_age_seconds="3600"),
-    "a follower hears of no commit": everybody(report(5, commits_stalled_ms=9000)),
+    "a follower receives a snapshot": everybody(report(5, commits_stalled_ms=9000, caught_up=0)),
+    "a short stall at a follower": everybody(report(5, commits_stalled_ms=4999, leader_silent_ms=4999)),
+    "a leader that was busy a moment ago": everybody(
+        report(5, leader_silent_ms=5000), report(6, leader_silent_ms=4990)
+    ),
     "a follower replays": everybody(report(5, replaying=1, commit=9000, applied=10)),
     "a new leader after a long script": everybody(report(4, caught_up=0, backlog_ms=9000, commit=12, applied=10)),
     "no save is possible": with_info(rdb_last_save_error="", rdb_last_bgsave_status="err", snapshot_last_status="ok"),
@@ -167,6 +173,47 @@ def test_members_that_run_a_script_are_not_down(busy, entry, verdict, may_skip) 
     assert (problem.kind, problem.group, problem.members, health.verdict) == ("script_running", 2, [*busy], verdict)
     assert problem.text.startswith("shard 2 has been running script {sha} for 7")
     assert ("--without-entry 9" in problem.next_step) == may_skip
+
+
+@pytest.mark.parametrize("facts", [{"commits_stalled_ms": 9000}, {"leader_silent_ms": 9000, "caught_up": 0}])
+def test_a_follower_that_stalls_alone_has_a_broken_link(facts) -> None:
+    [problem] = assess(everybody(report(5, **facts))).problems
+    assert (problem.kind, problem.members) == ("link_broken", [4, 5])
+    assert "member 5 to member 4 (connected, but stalled for 9" in problem.text
+    assert problem.next_step.endswith("#dropped-large-packets")
+
+
+@pytest.mark.parametrize(
+    ("changed", "kind"),
+    [
+        ([report(5, commits_stalled_ms=9000, disk_stalled_ms=9000)], "disk_stalled"),
+        ([report(5, INFO | {"disk_is_full": "1"}, commits_stalled_ms=9000)], "disk_full"),
+        ([report(5, None, commits_stalled_ms=9000)], "unchecked"),
+        ([report(4, commits_stalled_ms=9000), report(5, commits_stalled_ms=9000)], "commits_stalled"),
+    ],
+)
+def test_a_stall_with_another_cause_is_no_broken_link(changed, kind) -> None:
+    assert [each.kind for each in assess(everybody(*changed)).problems] == [kind]
+
+
+def test_the_advice_for_stalled_commits_names_the_network() -> None:
+    [problem] = assess(CASES["commits_stalled"]).problems
+    assert "the network" in problem.next_step
+
+
+@pytest.mark.parametrize(
+    ("mismatch", "voters", "command"),
+    [
+        (MOVED, [4, 5, 6], "`raftkv member add 5 10.0.0.9:8001`"),
+        (MOVED, [4, 6], "`raftkv member add 5 10.0.0.9:8001 --learner`"),
+        (MOVED | {"actual": "127.0.0.1:8001"}, [4, 5, 6], ""),
+    ],
+)
+def test_a_wrong_address_is_shown_with_the_command_that_corrects_it(mismatch, voters, command) -> None:
+    [problem] = assess(everybody(report(4, voters=voters), report(5, address_mismatch=mismatch))).problems
+    assert problem.text.endswith(f"member 5 (listens at {mismatch['actual']}, but is listed at 10.0.0.5:8001)")
+    assert command in problem.next_step
+    assert ("member add" in problem.next_step) == bool(command)
 
 
 def test_each_cause_of_failed_saves_is_named_once() -> None:

@@ -12,7 +12,9 @@ from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
 from raftkv.frontend.handlers.members import ask_leader
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
+from raftkv.group.status import GroupStatus
 from raftkv.runtime.joining import addresses_in
+from raftkv.runtime.peer_addresses import listens_elsewhere
 
 command: Final = LocalSpecs("server", in_transaction="refused")
 
@@ -44,12 +46,14 @@ def status_of(frontend: Frontend) -> Reply:
         b"synced": status.synced,
         b"disk_stalled_ms": status.disk_stalled_ms,
         b"commits_stalled_ms": status.commits_stalled_ms,
+        b"leader_silent_ms": status.leader_silent_ms,
         b"backlog_ms": status.backlog_ms,
         b"stays_behind": int(status.stays_behind),
         b"replaying": int(status.is_replaying),
         b"first": status.first,
         b"quorum": status.quorum,
         b"cluster_id": frontend.cluster_id,
+        b"cluster_name": frontend.settings.cluster.name.encode(),
         b"history": frontend.replica.machine_view.history().hex().encode(),
         b"unusable_data": int(frontend.cluster_setup.has_unusable_data),
         b"founders": {b"%d" % member: address for member, address in sorted(frontend.founders.items())},
@@ -87,6 +91,7 @@ def status_of(frontend: Frontend) -> Reply:
         ],
         b"caught_up": int(status.has_caught_up and not _awaits_first_group(frontend)),
         b"expects_peers": int(_expects_peers(frontend)),
+        b"address_mismatch": _address_mismatch(frontend, status),
         **fields_of_groups(frontend),
         **fields_of_recovery(frontend),
     }
@@ -102,6 +107,18 @@ def _expects_peers(frontend: Frontend) -> bool:
     cluster, foreign = frontend.settings.cluster, frontend.replica.groups.addresses
     elsewhere = {*foreign.values(), *(frontend.links.client_addresses.get(member) for member in foreign)}
     return not cluster.allow_single_voter and len({*addresses_in(cluster.join)} - elsewhere) > 1
+
+
+def _address_mismatch(frontend: Frontend, status: GroupStatus) -> Reply:
+    """Null unless other members dial this one at an address where it does not listen. A member that is catching up with
+    a leader may not have the newest membership yet."""
+    addresses, peer = status.membership.addresses, frontend.settings.peer
+    listed = addresses.get(status.member_id)
+    is_dialled = len(addresses) > 1 or frontend.replica.groups.are_several
+    is_catching_up = status.leader_id is not None and not status.has_caught_up
+    if listed is None or not is_dialled or is_catching_up or not listens_elsewhere(peer, listed):
+        return None
+    return {b"actual": peer.address.encode(), b"listed": listed.encode()}
 
 
 def _peer_status(

@@ -1,5 +1,5 @@
-"""Measures for how long this member's disk has finished no sync or has been full, and for how long waiting entries were
-not committed.
+"""Measures for how long this member's disk has finished no sync or has been full, for how long waiting entries were not
+committed, and for how long no leader has sent it a message other than liveness heartbeats.
 
 Members whose disks hang still answer heartbeats, so no stall causes an election. The health rules report them
 (`health/problems.py`).
@@ -44,6 +44,7 @@ class Stalls(Part):
         self._disk = Stall(lambda: node.awaited_write)
         self._full = Stall(lambda: None if has_room() else 0)
         self._commits = Stall(lambda: node.log.commit + 1 if node.log.commit < node.log.last_index else None)
+        self._leader = Stall(lambda: None if node.leader_id == node.id else node.leader_spoke_ms)
 
     @property
     def disk_ms(self) -> int:
@@ -60,7 +61,12 @@ class Stalls(Part):
         follows = node.leader_id not in (None, node.id)
         return max(self._commits.duration_ms, node.leader_busy_ms if follows else 0)
 
+    @property
+    def leader_ms(self) -> int:
+        return self._leader.duration_ms
+
     def on_tick(self, tick: Tick) -> None:
+        self._leader.on_tick(tick.now_ms)
         self._disk.on_tick(tick.now_ms)
         self._full.on_tick(tick.now_ms)
         self._commits.on_tick(tick.now_ms)

@@ -134,6 +134,13 @@ class Network:
             stream = link.streams[sender]
             stream.floor_us = stream.delayed_until_us = max(stream.floor_us, self._schedule.now_us + duration_us)
 
+    def delivers(self, a: int, b: int) -> bool:
+        """Whether these members have a link that is neither cut nor delayed."""
+        link = self._links.get(_pair(a, b))
+        if link is None or self._is_cut(link.pair):
+            return False
+        return all(stream.delayed_until_us <= self._schedule.now_us for stream in link.streams.values())
+
     def heal_all(self) -> None:
         for sender, receiver in sorted(self._cut):
             self.heal(sender, receiver)

@@ -139,7 +139,8 @@ class Simulation:
         auto = AutoMembers(observed, self.random, partial(self._add_member, number))
         faults = Faults(self.schedule, self.random, scenario, self.network, self.events, observed, auto)
         observers = [observed, *(kind(observed) for kind in ALL_INVARIANTS), auto]
-        self.groups[number] = SimulatedGroup(observed, auto, faults, observers, VerdictCheck(observed))
+        verdict = VerdictCheck(observed, self.network)
+        self.groups[number] = SimulatedGroup(observed, auto, faults, observers, verdict)
         for member_id in ids:
             self._make_member(number, member_id, founders)
 

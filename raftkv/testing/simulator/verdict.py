@@ -3,32 +3,38 @@ simulator knows:
 
   critical verdict   Nothing was committed for ten seconds although entries wait: the verdict is critical.
   lasting fault      A member was silent for ten seconds, or its disk was full or hung: the verdict is not healthy.
-  no false alarm     A stalled disk or stalled commits are reported only if they have lasted for seconds.
+  no false alarm     A stalled disk or stalled commits are reported only if they have lasted for seconds. A
+                     stalled link is not reported once the network has delivered on it for a second.
 
 `Simulation` also waits for a healthy verdict after the faults. Clocks are left out, because no run sets them right.
 """
 
 from __future__ import annotations
 
+from itertools import permutations
 from typing import Final
 
 from raftkv.client.status import ListedPeer, MemberStatus
-from raftkv.health.problems import ClusterHealth, assess
+from raftkv.health.problems import STALLED_MS, ClusterHealth, assess
 from raftkv.health.report import MemberReport, report_of
+from raftkv.health.stalled_links import stalled_links
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.member import SimulatedMember
+from raftkv.testing.simulator.network import Network
 
 LOOK_MS: Final = 500
 LASTING_MS: Final = 10_000
 ALARM_MS_MIN: Final = 3000
+RECOVERY_MS: Final = 1000
 
 Fact = tuple[object, ...]
 
 
 class VerdictCheck:
-    def __init__(self, observed: ObservedCluster) -> None:
+    def __init__(self, observed: ObservedCluster, network: Network) -> None:
         self._observed = observed
+        self._network = network
         self._ages_ms: dict[Fact, int] = {}
         """What was true at the last look -> for how long."""
 
@@ -52,7 +58,9 @@ class VerdictCheck:
         faults = [fault for member in members if (fault := _fault_of(member))]
         waits = {member.id: _wait_of(member) for member in self._observed.members.values()}
         standstill = self._standstill(members)
-        facts = filter(None, (*faults, *waits.values(), standstill))
+        pairs = permutations((each.id for each in members if _answers(each)), 2)
+        delivering = [("delivers", *pair) for pair in pairs if self._network.delivers(*pair)]
+        facts = filter(None, (*faults, *waits.values(), standstill, *delivering))
         ages_ms = self._ages_ms = {fact: self._ages_ms.get(fact, -LOOK_MS) + LOOK_MS for fact in facts}
         if ages_ms.get(standstill, 0) >= LASTING_MS and health.verdict != "critical":
             raise RuleBroken("critical verdict", f"nothing can be committed, but the verdict is {health.summary}")
@@ -60,6 +68,7 @@ class VerdictCheck:
             if ages_ms[fault] >= LASTING_MS and health.verdict == "healthy":
                 raise RuleBroken("lasting fault", f"{fault[0]}, but the verdict is {health.summary}")
         self._check_alarms(health, {member: ages_ms.get(wait, 0) for member, wait in waits.items()})
+        self._check_links(health)
         self.start()
 
     def _standstill(self, members: list[SimulatedMember]) -> Fact:
@@ -83,6 +92,12 @@ class VerdictCheck:
                 continue
             if lasted_ms < ALARM_MS_MIN:
                 raise RuleBroken("no false alarm", f"after {lasted_ms} ms, {problem.text}")
+
+    def _check_links(self, health: ClusterHealth) -> None:
+        for group in health.groups.values():
+            for link in stalled_links(group, STALLED_MS):
+                if (works_ms := self._ages_ms.get(("delivers", *link), 0)) >= RECOVERY_MS:
+                    raise RuleBroken("no false alarm", f"link {link} has worked for {works_ms} ms, but is reported")
 
 
 def _answers(member: SimulatedMember) -> bool:
@@ -119,6 +134,8 @@ def _report(member: SimulatedMember) -> MemberReport:
         peers=tuple(ListedPeer(peer, connected=member.is_linked_to(peer)) for peer in status.peers),
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,
+        leader_silent_ms=status.leader_silent_ms,
+        caught_up=status.has_caught_up,
         backlog_ms=status.backlog_ms,
         stays_behind=status.stays_behind,
         commit=status.commit,

@@ -1,0 +1,121 @@
+"""Real members warn of a moved member and of data outside of fields, and a mixed cluster warns of nothing new."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.faults.topology import check_out
+from tests.integration.cluster import Client, Cluster, Member, free_ports
+from tests.support.archives import raftkv
+from tests.support.forked import run_raftkv
+from tests.support.ports import adjacent_ports
+from tests.support.private_store import WARNING
+from tests.support.waiting import TIMEOUT_S, wait_until
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+ROOT = Path(__file__).parents[2]
+STORE = "tests.support.private_store:Store"
+WITHOUT_NAMES = "0.14.0"
+"""The last release whose RAFT.STATUS has no cluster name."""
+
+
+def problems(cluster):
+    _, output = run_raftkv("status", "--json", *(f":{member.port}" for member in cluster))
+    return next(iter(json.loads(output).values()))["health"]["problems"]
+
+
+def wait_healthy(cluster):
+    wait_until("the cluster is healthy", lambda: problems(cluster) == [])
+
+
+def add_member(cluster, directory, *flags):
+    number = len(cluster.members) + 1
+    flags = ["--join", f"127.0.0.1:{cluster.members[1].peer_port}", *flags]
+    member = cluster.members[number] = Member(number, *free_ports(2), directory / f"member{number}", flags)
+    return member
+
+
+@pytest.mark.parametrize("flags", [None, (), ("--cluster-learner", "yes"), ("--shard", "2")], ids=str)
+def test_a_moved_member_is_reported_until_the_printed_command_has_run(tmp_path, flags):
+    """None: a founder moves, whose cluster.members keeps the old address."""
+    with Cluster(tmp_path) as cluster:
+        cluster.wait_leader()
+        moved = cluster.members[3]
+        if flags is not None:
+            moved = add_member(cluster, tmp_path, *flags)
+            moved.start()
+            wait_until("it has joined", lambda: re.search(r"\] (joined|bootstrapped) ", moved.log_text()))
+        wait_healthy(cluster)
+        voters = moved.status()["voters"]
+        moved.terminate()
+        moved.start("--peer-host", "127.0.0.2")
+
+        [problem] = wait_until("a warning", lambda: [p for p in problems(cluster) if p["kind"] == "address_differs"])
+        old, new = (f"127.0.0.{host}:{moved.peer_port}" for host in (1, 2))
+        assert (problem["severity"], problem["members"]) == ("warning", [moved.id])
+        assert f"listens at {new}, but is listed at {old}" in problem["text"]
+
+        raftkv(*re.search("`raftkv (.+?)`", problem["next_step"])[1].split(), "--at", f":{cluster.members[1].port}")
+        wait_healthy(cluster)
+        assert moved.status()["voters"] == voters
+
+
+@pytest.mark.parametrize(
+    "options", [{"partitions": True}, {"flags": ("--peer-host", "localhost")}], ids=["peer.advertise", "name"]
+)
+def test_a_member_that_is_reached_in_another_way_is_not_reported(tmp_path, options):
+    with Cluster(tmp_path, 3, *options.get("flags", ()), partitions="partitions" in options) as cluster:
+        cluster.wait_leader()
+        wait_healthy(cluster)
+        assert not any("peer_port_on_loopback" in member.log_text() for member in cluster)
+
+
+def test_members_of_both_releases_join_each_other_without_a_new_warning(tmp_path):
+    checkout = check_out(WITHOUT_NAMES)
+    cluster = Cluster(tmp_path, 2, "--cluster-name", "production")
+    for member in cluster:
+        member.checkout = checkout
+    with cluster:
+        cluster.wait_leader()
+        new = add_member(cluster, tmp_path, "--cluster-name", "other")
+        new.start()
+        wait_until("the new member has joined", lambda: "] joined " in new.log_text())
+        old = add_member(cluster, tmp_path, "--join", f"127.0.0.1:{new.peer_port}")
+        old.checkout = checkout
+        old.start()
+        wait_until("the old member has joined", lambda: "] joined " in old.log_text())
+
+        wait_healthy(cluster)
+        command = [sys.executable, "-m", "raftkv", "status", "--check", f":{new.port}"]
+        wait_until("the old tool agrees", lambda: subprocess.run(command, cwd=checkout, check=False).returncode == 0)
+        assert not re.search("cluster_name|cluster.name|loopback|address_differs", new.log_text())
+
+
+def test_serve_warns_once_of_data_outside_of_fields(tmp_path):
+    with Cluster(tmp_path, 1, "--machine", STORE) as cluster, cluster.wait_leader().client() as client:
+        assert [client("PUT", key, "v") for key in "ab"] == [b"OK", b"OK"]
+        assert cluster.members[1].log_text().count(WARNING) == 1
+
+
+def test_dev_shows_the_warning_of_all_members_once(tmp_path):
+    output = tmp_path / "output"
+    first = adjacent_ports(9)
+    flags = f"--base-port {first} --peer-base-port {first + 3} --http-base-port {first + 6}"
+    command = [sys.executable, *f"-m raftkv dev --temp --machine {STORE} {flags}".split()]
+    env = os.environ | {"TMPDIR": str(tmp_path), "RAFTKV_STORAGE_SEGMENT_BYTES": "65536", "COLUMNS": "400"}
+    with output.open("w") as file, subprocess.Popen(command, cwd=ROOT, env=env, stdout=file, stderr=file) as dev:
+        try:
+            wait_until("it is ready", lambda: "is ready" in output.read_text())
+            for port in range(first, first + 3):
+                with Client(port) as client:
+                    assert client("PUT", port, "v") == b"OK"
+        finally:
+            dev.terminate()
+        assert dev.wait(TIMEOUT_S) == 0
+    assert output.read_text().count(WARNING) == 1
