@@ -293,7 +293,7 @@ def test_a_member_that_has_moved_joins_with_its_new_address() -> None:
 async def test_a_refusal_is_said_although_another_member_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Once, the last error counted. A member that had lost its data was not told that it needs --rebuild."""
 
-    async def cluster_at(_settings: Settings, address: str, _log: object) -> ClusterOrigin:
+    async def cluster_at(_settings: Settings, address: str, _log: object, _known_id: str) -> ClusterOrigin:
         raise YourFault("start it with cluster.rebuild") if address == "first" else NotDone("no answer")
 
     monkeypatch.setattr(joining, "cluster_at", cluster_at)
