@@ -9,7 +9,7 @@ import msgspec
 
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.secret import find as find_secret
-from raftkv.errors import CommandError, ConfigError, StorageCorrupt
+from raftkv.errors import CommandError, ConfigError, RaftkvError, StorageCorrupt
 from raftkv.machine.extensions import USE_AN_EXTENSION
 from raftkv.net.listeners import Listeners
 from raftkv.runtime import audit, clock
@@ -129,7 +129,10 @@ async def _find_cluster(settings: Settings, files: Files, log: Any) -> tuple[Set
 
 def _cluster_of_data(settings: Settings, files: Files) -> str:
     """Return the ID of the cluster whose data is in the directory. Empty: there is none, or it cannot be read."""
-    stored = auto_id.examine(files, settings.node.data_dir)
+    try:
+        stored = auto_id.examine(files, settings.node.data_dir)
+    except (OSError, RaftkvError):  # a rebuild must go on, and any other start reports the damage later
+        return ""
     return "" if stored is None else stored.cluster_id
 
 

@@ -43,7 +43,7 @@ def add_member(cluster, directory, *flags):
 
 @pytest.mark.parametrize("flags", [None, (), ("--cluster-learner", "yes"), ("--shard", "2")], ids=str)
 def test_a_moved_member_is_reported_until_the_printed_command_has_run(tmp_path, flags):
-    """None: a founder moves, whose cluster.members keeps the old address."""
+    """None: a founder moves, whose cluster.members keeps the old address. Without flags, the ID is automatic."""
     with Cluster(tmp_path) as cluster:
         cluster.wait_leader()
         moved = cluster.members[3]
@@ -54,7 +54,7 @@ def test_a_moved_member_is_reported_until_the_printed_command_has_run(tmp_path, 
         wait_healthy(cluster)
         voters = moved.status()["voters"]
         moved.terminate()
-        moved.start("--peer-host", "127.0.0.2")
+        moved.start("--peer-host", "127.0.0.2", *(("--id", "auto") if flags == () else ()))
 
         [problem] = wait_until("a warning", lambda: [p for p in problems(cluster) if p["kind"] == "address_differs"])
         old, new = (f"127.0.0.{host}:{moved.peer_port}" for host in (1, 2))
@@ -64,6 +64,17 @@ def test_a_moved_member_is_reported_until_the_printed_command_has_run(tmp_path, 
         raftkv(*re.search("`raftkv (.+?)`", problem["next_step"])[1].split(), "--at", f":{cluster.members[1].port}")
         wait_healthy(cluster)
         assert moved.status()["voters"] == voters
+
+
+def test_members_that_have_all_moved_are_reported_without_a_quorum(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.wait_leader()
+        for member in cluster:
+            member.kill()
+        for member in cluster:
+            member.start("--peer-host", "127.0.0.2")
+        expected = ("address_differs", [1, 2, 3])
+        wait_until("all are named", lambda: expected in [(each["kind"], each["members"]) for each in problems(cluster)])
 
 
 @pytest.mark.parametrize(
