@@ -237,13 +237,21 @@ groups:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has inconsistent settings"
           description: "raftkv status shows the values. Correct them, and restart those members one by one."
 
+      - alert: RaftkvWrongPeerAddress
+        expr: max by (job, group) (raftkv_problem{kind="address_differs"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that listens at another peer address than its membership lists"
+          description: "raftkv status shows both addresses, and the remedy. See docs/operations/troubleshooting.md#wrong-peer-address."
+
       - alert: RaftkvLinkBroken
         expr: max by (job, group) (raftkv_problem{kind="link_broken"})
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has running members that cannot connect to each other"
-          description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
+          description: "raftkv status names them. Check the network, its MTU, firewalls and certificates between their peer ports."
 
       - alert: RaftkvAclChangePending
         expr: max by (job, group) (raftkv_problem{kind="acl_behind"})

@@ -339,7 +339,7 @@ tests:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 has running members that cannot connect to each other"
-              description: "raftkv status names them. Check the network, firewalls and certificates between their peer ports."
+              description: "raftkv status names them. Check the network, its MTU, firewalls and certificates between their peer ports."
       - {eval_time: 8m, alertname: RaftkvLinkBroken}
       - eval_time: 4m
         alertname: RaftkvAclChangePending
@@ -472,6 +472,20 @@ tests:
             exp_annotations:
               summary: "Shard 2 has inconsistent settings"
               description: "raftkv status shows the values. Correct them, and restart those members one by one."
+
+  - name: a member has moved
+    interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="2", kind="address_differs", severity="warning"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: RaftkvWrongPeerAddress}
+      - eval_time: 6m
+        alertname: RaftkvWrongPeerAddress
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a member that listens at another peer address than its membership lists"
+              description: "raftkv status shows both addresses, and the remedy. See docs/operations/troubleshooting.md#wrong-peer-address."
 
   - name: available memory
     interval: 1m

@@ -201,6 +201,8 @@ def test_the_manual_names_an_alert_of_the_same_severity_for_each_problem() -> No
     severities = dict(re.findall(r"alert: (\w+).+?severity: (\w+)", ALERTS.read_text(), re.DOTALL))
     for kind in KINDS.keys() - {"unchecked"}:
         assert severities[alerts[kind]] == KINDS[kind][0], kind
+        expression = re.search(rf"alert: {alerts[kind]}\n.+?labels:", ALERTS.read_text(), re.DOTALL)[0]
+        assert kind in expression or "raftkv_problem" not in expression, f"{alerts[kind]} ignores {kind}"
     assert {*re.findall(r'kind="(\w+)"', ALERTS.read_text())} <= KINDS.keys()
     assert [name for name in ALERT_NAMES if f"`{name}`" not in manual] == []
 
