@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -94,9 +95,14 @@ def test_a_dead_reference_is_found(form: str) -> None:
     assert len(dead_references(form.format("docs"))) == 1
 
 
-def test_all_published_benchmarks_have_measured_the_same_version() -> None:
-    versions = {each.PUBLISHED.name: Result.read(ROOT / each.PUBLISHED).conditions.get("raftkv") for each in BENCHMARKS}
-    assert len(set(versions.values())) == 1, versions
+def test_no_published_benchmark_is_more_than_one_version_behind() -> None:
+    """A change publishes the table that it outdates, and the release procedure repeats the others."""
+    measured = {each.PUBLISHED.name: Result.read(ROOT / each.PUBLISHED).conditions["raftkv"] for each in BENCHMARKS}
+    versions, builds = zip(*(text.split(" ", 1) for text in measured.values()), strict=True)
+    known = [*RELEASES, version("raftkv")]
+    ages = [known.index(each) for each in versions]
+    assert max(ages) - min(ages) <= 1, measured
+    assert len(set(builds)) == 1, measured
 
 
 def test_tables_and_charts_match_the_published_benchmark() -> None:
