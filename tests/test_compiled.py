@@ -463,7 +463,7 @@ ELEMENTS = st.one_of(
     st.integers(-2, 200).map(lambda number: b"%d" % number),
     st.integers().map(lambda number: b"%d" % number),
     st.binary(max_size=5),
-    st.sampled_from([62, 63, 64, 70, 5000]).map(lambda size: b"x" * size),
+    st.sampled_from([62, 63, 64, 70, 125, 126, 4093, 4094, 4095, 4096, 5000]).map(lambda size: b"x" * size),
     st.sampled_from([b"007", b"+1", b"1x", b"\xff", b":"]),
 )
 
@@ -533,10 +533,20 @@ def test_strings_of_payloads(text: bytes) -> None:
 
 
 def test_integers_at_the_limits_of_their_rdb_encodings() -> None:
-    limits = [sign * 2**bits for sign in (1, -1) for bits in (0, 7, 12, 15, 31, 63)]
+    limits = [sign * 2**bits for sign in (1, -1) for bits in (0, 7, 12, 15, 23, 31, 63)]
     for text in (b"", b"-", b"-0", *(b"%d" % (limit + step) for limit in limits for step in (-1, 0, 1))):
         check("encoded_string", text)
         check("pack", [text])
+        check("unpack", listpack.pack([text]))
+
+
+@pytest.mark.parametrize("size", [64, 125, 126, 4093, 4094, 4095, 4096])
+def test_each_length_of_a_medium_element_is_checked(size: int) -> None:
+    packed = listpack.pack([b"x" * size])
+    check("pack", [b"x" * size])
+    for at in (6, 7, *range(len(packed) - 3, len(packed))):
+        for data in (packed[:at], *(packed[:at] + bytes([packed[at] ^ bit]) + packed[at + 1 :] for bit in (0, 1, 128))):
+            check("unpack", data)
 
 
 RUNS = st.one_of(

@@ -50,7 +50,8 @@ _HEADERS: Final = {"redis": b"REDIS0012", "valkey": b"VALKEY080", "older": b"RED
 _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
-_STRING: Final = bytes((type_numbers.STRING,))
+_BYTES: Final = [bytes((number,)) for number in range(256)]
+_STRING: Final = _BYTES[type_numbers.STRING]
 TAKE_ANOTHER: Final = "take another backup"
 
 WARNED_KEYS_MAX: Final = 10
@@ -167,12 +168,10 @@ class _RdbWriter:
 
     def take(self, record: Record) -> None:
         """Write the next record."""
-        if isinstance(record, ShortStrings):
-            self._take_strings(record)
-        elif isinstance(record, ValuePieces) and (record.database, record.name) in self._left_out:
-            self._keys_left_out += not record.more
-        elif isinstance(record, ValuePieces):
+        if type(record) is ValuePieces:
             self._take_pieces(record)
+        elif isinstance(record, ShortStrings):
+            self._take_strings(record)
         elif isinstance(record, Scripts):
             for script in record.scripts:
                 if script.origin == "function":
@@ -214,8 +213,11 @@ class _RdbWriter:
 
     def _take_pieces(self, record: ValuePieces) -> None:
         place = (record.database, record.name)
+        if self._left_out and place in self._left_out:
+            self._keys_left_out += not record.more
+            return
         data_type = self._registry.type_named(record.type_name)
-        if place not in self._pending:
+        if not self._pending or place not in self._pending:
             encoder = data_type.rdb.encoder(record.content, self._target, is_large=record.more)
             if encoder is None and not record.more:  # hot
                 self._put_whole(record, data_type, record.content)
@@ -258,9 +260,12 @@ class _RdbWriter:
             self._warn(f"the {data_type.name} {name} in database {last.database} {warning}")
 
     def _put_key(self, last: ValuePieces, type_number: int, value: bytes) -> None:
-        self._select(last.database)
-        deadline = b"" if last.deadline_ms is None else self._encoded_deadline(last.deadline_ms)
-        self._put(b"%b%c%b%b" % (deadline, type_number, encoded_string(last.name), value))
+        """Hot."""
+        if last.database != self._database:
+            self._select(last.database)
+        if last.deadline_ms is not None:
+            self._put(self._encoded_deadline(last.deadline_ms))
+        self._put(_BYTES[type_number] + encoded_string(last.name) + value)
         self._keys += 1
 
     def _select(self, database: int) -> None:

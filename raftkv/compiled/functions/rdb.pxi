@@ -4,6 +4,7 @@ cdef enum:
     LISTPACK_HEADER_BYTES = 6
     SHORT = 64
     MEDIUM = 1 << 14
+    LONG_ELEMENT = 1 << 12
     COUNT_MAX = 0xFFFF
 
 
@@ -30,52 +31,69 @@ def encoded_string(text):
     return encoded
 
 
-cdef Py_ssize_t _element_bytes(bytes element):
-    """Return the size of the encoded element, if it is a short text that is no integer, or an integer from 0 to 127.
-    Otherwise return -1."""
+cdef Py_ssize_t _put_element(unsigned char *out, bytes element) except -1:
+    """Write an encoded element, unless `out` is NULL, and return its size. 0: it is a long text, and is not written."""
+    cdef unsigned char head[9]
     cdef int64_t number
+    cdef Py_ssize_t at, head_bytes, size, length = 0
     if _parse_integer(element, &number):
-        return 2 if 0 <= number < 128 else -1
-    return PyBytes_Size(element) + 2 if PyBytes_Size(element) < SHORT else -1
+        head_bytes = _integer_bytes(number) - 1
+        if head_bytes == 1:
+            head[0] = number
+        elif head_bytes == 2:
+            head[0], head[1] = 0xC0 | <uint64_t>number >> 8 & 0x1F, <uint64_t>number & 255
+        else:
+            head[0] = 0xF4 if head_bytes == 9 else 0xEE + head_bytes
+            for at in range(1, head_bytes):
+                head[at] = <uint64_t>number >> 8 * (at - 1) & 255
+    else:
+        length = PyBytes_Size(element)
+        if length >= LONG_ELEMENT:
+            return 0
+        if length < SHORT:
+            head[0], head_bytes = 0x80 | length, 1
+        else:
+            head[0], head[1], head_bytes = 0xE0 | length >> 8, length & 255, 2
+    size = head_bytes + length
+    if out != NULL:
+        memcpy(out, head, head_bytes)
+        memcpy(out + head_bytes, PyBytes_AsString(element), length)
+        if size < 128:
+            out[size] = size
+        else:
+            out[size], out[size + 1] = size >> 7, size & 127 | 128
+    return size + (1 if size < 128 else 2)
 
 
 def pack(elements):
-    cdef Py_ssize_t at, size, count, number, total = LISTPACK_HEADER_BYTES + 1
-    cdef list every = list(elements), others = []
-    cdef bytes element
-    cdef char *out
-    entry = python["pack"].__globals__["entry"]
+    cdef Py_ssize_t at, size, count, total = LISTPACK_HEADER_BYTES + 1
+    cdef list every = list(elements)
+    cdef unsigned char *out
     for element in every:
-        size = _element_bytes(element)
-        if size < 0:
-            encoded = entry(element)
-            others.append(encoded)
-            size = PyBytes_Size(encoded)
+        size = _put_element(NULL, element)
         total += size
-    if total > INTEGER_MAX:
-        return python["pack"](every)
+        if not size or total > INTEGER_MAX:
+            return python["pack"](every)
     packed = PyBytes_FromStringAndSize(NULL, total)
-    out = PyBytes_AsString(packed)
+    out = <unsigned char *>PyBytes_AsString(packed)
     count = min(len(every), COUNT_MAX)
     for at in range(4):
-        out[at] = <char>(total >> 8 * at)
-    out[4], out[5] = <char>count, <char>(count >> 8)
+        out[at] = total >> 8 * at & 255
+    out[4], out[5] = count & 255, count >> 8
     out += LISTPACK_HEADER_BYTES
-    rest = iter(others)
     for element in every:
-        size = _element_bytes(element)
-        if size < 0:
-            element = next(rest)
-            size = PyBytes_Size(element)
-            memcpy(out, PyBytes_AsString(element), size)
-        elif (number := _natural(element)) < 0:
-            out[0], out[size - 1] = <char>(0x80 | size - 2), <char>(size - 1)
-            memcpy(out + 1, PyBytes_AsString(element), size - 2)
-        else:
-            out[0], out[1] = <char>number, 1
-        out += size
-    out[0] = <char>0xFF
+        out += _put_element(out, element)
+    out[0] = 0xFF
     return packed
+
+
+cdef bytes _decimal(long long number):
+    cdef char text[24]
+    cdef char *first = _put_before(text + 24, -<unsigned long long>number if number < 0 else <unsigned long long>number)
+    if number < 0:
+        first -= 1
+        first[0] = c'-'
+    return PyBytes_FromStringAndSize(first, text + 24 - first)
 
 
 cdef list _INTEGERS = [b"%d" % number for number in range(128)]
@@ -88,8 +106,6 @@ def unpack(data, elements_max=float("inf")):
     cdef list elements = []
     if type(data) is not bytes or end < at:
         return python["unpack"](data, elements_max)
-    helpers = python["unpack"].__globals__
-    read, back_length = helpers["_element"], helpers["_back_length"]
     content = <const unsigned char *>PyBytes_AsString(data)
     room = min(elements_max, end)
     while at < end and room > 0:
@@ -101,19 +117,22 @@ def unpack(data, elements_max=float("inf")):
             element = PyBytes_FromStringAndSize(<const char *>content + at + 1, size - 1) if at + size <= end else None
         elif number < 0xE0:
             number = (number & 0x1F) << 8 | content[at + 1]
-            element, size = b"%d" % (number - (1 << 13) if number >> 12 else number), 2
+            element, size = _decimal(number - (1 << 13) if number >> 12 else number), 2
+        elif number < 0xF0:
+            size = 2 + ((number & 0xF) << 8 | content[at + 1])
+            element = PyBytes_FromStringAndSize(<const char *>content + at + 2, size - 2) if at + size <= end else None
         elif 0xF1 <= number <= 0xF4:
             size = number - 0xEF if number < 0xF4 else 8
             if at + size >= end:
                 break
             number = -(content[at + size] >> 7)  # -1 or 0: the sign
             for place in range(size, 0, -1):
-                number = number << 8 | content[at + place]
-            element, size = b"%d" % number, size + 1
+                number = number * 256 + content[at + place]
+            element, size = _decimal(number), size + 1
         elif number > 0xF4:
             break
         else:
-            element, size = read(data, at)
+            element, size = python["unpack"].__globals__["_element"](data, at)
         at += size
         if at >= end:
             break
@@ -121,8 +140,12 @@ def unpack(data, elements_max=float("inf")):
             if content[at] != size:
                 break
             at += 1
+        elif size < LONG_ELEMENT:
+            if content[at] != size >> 7 or content[at + 1] != size & 127 | 128:
+                break
+            at += 2
         else:
-            back = back_length(size)
+            back = python["unpack"].__globals__["_back_length"](size)
             if data[at : at + len(back)] != back:
                 break
             at += len(back)

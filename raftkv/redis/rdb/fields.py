@@ -36,6 +36,8 @@ _INTEGER_TEXT_MAX: Final = 11
 _NO_LENGTH: Final = 2**64 - 1
 """Redis uses this number as an error code, so it cannot be a length."""
 
+_TOO_SHORT: Final = "the payload ends too early"
+
 _DOUBLE: Final = Struct("<d")
 
 
@@ -157,7 +159,7 @@ class FieldReader:
     def take(self, count: int) -> bytes:
         taken = self._data[self._at : self._at + count]
         if len(taken) < count:
-            raise Malformed("the payload ends too early")
+            raise Malformed(_TOO_SHORT)
         self._at += count
         return taken
 
@@ -171,7 +173,12 @@ class FieldReader:
         return self._at >= len(self._data)
 
     def byte(self) -> int:
-        return self.take(1)[0]
+        try:
+            byte = self._data[self._at]
+        except IndexError:
+            raise Malformed(_TOO_SHORT) from None
+        self._at += 1
+        return byte
 
     def length(self) -> int:
         """Read a length. Like Redis, this also accepts the first byte of a special string, and takes its last six bits
@@ -205,6 +212,8 @@ class FieldReader:
 
     def string(self) -> bytes:
         head = self.byte()
+        if head < 1 << 6:  # hot
+            return self.take(head)
         if head >> 6 != 3:
             return self.take(self._length_from(head))
         if head == _LZF:

@@ -56,10 +56,11 @@ class RdbCodec(ABC):
         return None
 
 
-def paired(elements: list[bytes]) -> list[tuple[bytes, bytes]]:
+def names_of_pairs(elements: list[bytes]) -> list[bytes]:
+    """Return the first element of each pair."""
     if len(elements) % 2:
         raise Malformed("the last pair is incomplete")
-    return list(zip(elements[::2], elements[1::2], strict=True))
+    return elements[::2]
 
 
 def check_count(members: Sized, count: int) -> None:

@@ -11,10 +11,10 @@ from itertools import chain
 
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Value
-from raftkv.redis.rdb import listpack, type_numbers, ziplist, zipmap
+from raftkv.redis.rdb import Malformed, listpack, type_numbers, ziplist, zipmap
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter, Unpack
-from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, paired
+from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, names_of_pairs
 from raftkv.redis.rdb.importing import Arguments, added_by
 from raftkv.redis.rdb.walk import ValueWalk, skip_string
 from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
@@ -26,7 +26,7 @@ from raftkv.redis.types.hash.expiring_rdb import (
     with_other_deadlines,
     write_expiring_hash,
 )
-from raftkv.redis.types.hash.value import COMPACT, Hash
+from raftkv.redis.types.hash.value import COMPACT, Hash, longest
 
 
 class HashRdb(RdbCodec):
@@ -68,25 +68,36 @@ def _pair(reader: FieldReader) -> Arguments:
 
 
 def _hash(reader: FieldReader, thresholds: Thresholds) -> Hash:
-    return _hash_of([(reader.string(), reader.string()) for _ in range(reader.count())], thresholds, sees_lengths=True)
+    return _hash_of([reader.string() for _ in range(2 * reader.count())], thresholds, sees_lengths=True)
 
 
 def _hash_from_zipmap(reader: FieldReader, thresholds: Thresholds) -> Hash:
-    return _hash_of(reader.members(zipmap.unpack), thresholds, sees_lengths=True)
+    return _hash_of([*chain.from_iterable(reader.members(zipmap.unpack))], thresholds, sees_lengths=True)
 
 
 def _hash_from(unpack: Unpack[bytes]) -> Callable[[FieldReader, Thresholds], Hash]:
-    return lambda reader, thresholds: _hash_of(paired(reader.members(unpack)), thresholds, sees_lengths=False)
+    return lambda reader, thresholds: _hash_of(reader.members(unpack), thresholds, sees_lengths=False)
 
 
-def _hash_of(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds, *, sees_lengths: bool) -> Hash:
-    members = dict(pairs)
-    check_count(members, len(pairs))
-    is_compact = len(members) <= thresholds.hash_max_listpack_entries
+def _hash_of(elements: list[bytes], thresholds: Thresholds, *, sees_lengths: bool) -> Hash:
+    return Hash.from_pieces(_pieces_of(elements, thresholds, sees_lengths=sees_lengths))
+
+
+def pieces_of_listpack(thresholds: Thresholds, packed: bytes) -> list[bytes]:
+    """Return the pieces of the hash that RESTORE would build from a listpack. Raises Malformed."""
+    if not (elements := listpack.unpack(packed)):
+        raise Malformed("an empty listpack")
+    return _pieces_of(elements, thresholds, sees_lengths=False)
+
+
+def _pieces_of(elements: list[bytes], thresholds: Thresholds, *, sees_lengths: bool) -> list[bytes]:
+    """Return the pieces of a hash. elements: its fields and values in turn."""
+    fields = names_of_pairs(elements)
+    check_count(set(fields), len(fields))
+    is_compact = len(fields) <= thresholds.hash_max_listpack_entries
     if is_compact and sees_lengths:
-        longest = thresholds.hash_max_listpack_value
-        is_compact = all(len(element) <= longest for pair in pairs for element in pair)
-    return Hash(members, is_compact=is_compact)
+        is_compact = longest(elements) <= thresholds.hash_max_listpack_value
+    return [COMPACT if is_compact else b"hashtable", *elements]
 
 
 def _expiring_form(type_number: int) -> RdbForm:
@@ -101,6 +112,7 @@ def _expiring_form(type_number: int) -> RdbForm:
 def _expiring_hash(reader: FieldReader, thresholds: Thresholds, type_number: int) -> Hash:
     fields = list(dated_fields(reader, type_number))
     sees_lengths = type_number not in (type_numbers.HASH_LISTPACK_WITH_DATES, type_numbers.CANDIDATE_HASH_LISTPACK)
-    plain = _hash_of([(field, value) for field, value, _ in fields], thresholds, sees_lengths=sees_lengths)
+    elements = [each for field, value, _ in fields for each in (field, value)]
+    plain = _hash_of(elements, thresholds, sees_lengths=sees_lengths)
     deadlines = {field: date_ms - reader.date_ahead_ms for field, _, date_ms in fields if date_ms is not None}
     return ExpiringHash(dict(plain.members), deadlines, is_compact=plain.is_compact)

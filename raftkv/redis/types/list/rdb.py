@@ -5,11 +5,12 @@ A list is cut into nodes as if its elements had been pushed at the right end. In
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
 from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.engine.values import Value
 from raftkv.redis.rdb import Malformed, listpack, type_numbers, ziplist
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -44,15 +45,23 @@ class ListRdb(RdbCodec):
             writer.put_length(len(value))
             writer.put_strings(value.elements)
             return type_numbers.LIST
-        nodes = list(_nodes(iter(value.elements)))
-        writer.put_length(len(nodes))
-        for node in nodes:
-            writer.put_length(type_numbers.PACKED)
-            writer.put_string(node)
-        return type_numbers.LIST_QUICKLIST_2
+        return _write_nodes(writer, list(_nodes(iter(value.elements))))
+
+    def export_pieces(self, writer: FieldWriter, pieces: list[bytes], decode: Callable[[list[bytes]], Value]) -> int:
+        if len(node := listpack.pack(pieces)) <= _NODE_BYTES_MAX // 2:  # then `_nodes` would certainly make one node
+            return _write_nodes(writer, [node])
+        return super().export_pieces(writer, pieces, decode)
 
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
         return MemberEncoder(type_numbers.LIST, List) if is_large else None
+
+
+def _write_nodes(writer: FieldWriter, nodes: list[bytes]) -> int:
+    writer.put_length(len(nodes))
+    for node in nodes:
+        writer.put_length(type_numbers.PACKED)
+        writer.put_string(node)
+    return type_numbers.LIST_QUICKLIST_2
 
 
 def _nodes(elements: Iterator[bytes]) -> Iterator[bytes]:

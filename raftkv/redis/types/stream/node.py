@@ -22,6 +22,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import StreamEntry
 from raftkv.compiled import has_compiled
 from raftkv.redis.rdb import listpack
@@ -45,11 +46,24 @@ _FIRST_LETTER: Final = ord("9") + 1
 """Text that begins with this byte or a higher one is no integer, so its size in a listpack follows from its length."""
 
 
-def relative_id(first: int, entry_id: int) -> tuple[int, int]:
-    """Return the time and the sequence number that Redis stores for an ID, in a node that begins with the ID
+def relative_ids(first: int, entries: list[Entry]) -> tuple[list[int], list[int]]:
+    """Return the times and the sequence numbers that Redis stores for these entries, in a node that begins with the ID
     `first`."""
-    time_ms = (entry_id >> SEQUENCE_BITS) - (first >> SEQUENCE_BITS)
-    return as_int64(time_ms), as_int64((entry_id & SEQUENCE_MAX) - (first & SEQUENCE_MAX))
+    first_ms, first_sequence = first >> SEQUENCE_BITS, first & SEQUENCE_MAX
+    times_ms = [(entry_id >> SEQUENCE_BITS) - first_ms for entry_id, _ in entries]
+    sequences = [(entry_id & SEQUENCE_MAX) - first_sequence for entry_id, _ in entries]
+    if max(map(abs, times_ms + sequences), default=0) > INT64_MAX:
+        return [*map(as_int64, times_ms)], [*map(as_int64, sequences)]
+    return times_ms, sequences
+
+
+def absolute_ids(first: int, times_ms: list[int], sequences: list[int]) -> list[int]:
+    """The opposite of `relative_ids`."""
+    first_ms, first_sequence = first >> SEQUENCE_BITS, first & SEQUENCE_MAX
+    return [
+        (first_ms + time_ms & SEQUENCE_MAX) << SEQUENCE_BITS | first_sequence + sequence & SEQUENCE_MAX
+        for time_ms, sequence in zip(times_ms, sequences, strict=True)
+    ]
 
 
 def as_int64(number: int) -> int:

@@ -35,8 +35,9 @@ Some versions of Redis have written wrong numbers. So a reader counts the entrie
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import chain
-from typing import IO, Final
+from itertools import chain, repeat
+from operator import lt
+from typing import IO, Final, cast
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
 from raftkv.commands.replies import stream_id_text
@@ -53,9 +54,10 @@ from raftkv.redis.types.stream.node import (
     SEQUENCE_MAX,
     Entry,
     StreamNode,
+    absolute_ids,
     node_from,
     packed_node,
-    relative_id,
+    relative_ids,
 )
 from raftkv.redis.types.stream.pending_file import PendingFile
 from raftkv.redis.types.stream.producers import DURATION_S_MAX, SIZE_MAX, Producers
@@ -159,16 +161,12 @@ def _put_id(writer: FieldWriter, entry_id: int) -> None:
 
 def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
     elements = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
-    for entry_id, fields in entries:
-        is_same = fields[::2] == names
-        elements.append(b"%d" % (_SAME_FIELDS if is_same else 0))
-        elements += [b"%d" % number for number in relative_id(first, entry_id)]
-        if is_same:
-            elements += fields[1::2]
-            elements.append(b"%d" % (len(names) + 3))
+    same, width = b"%d" % _SAME_FIELDS, b"%d" % (len(names) + 3)
+    for (_, fields), time_ms, sequence in zip(entries, *relative_ids(first, entries), strict=True):
+        if fields[::2] == names:
+            elements += [same, b"%d" % time_ms, b"%d" % sequence, *fields[1::2], width]
         else:
-            elements.append(b"%d" % (len(fields) // 2))
-            elements += fields
+            elements += [b"0", b"%d" % time_ms, b"%d" % sequence, b"%d" % (len(fields) // 2), *fields]
             elements.append(b"%d" % (len(fields) + 4))
     return listpack.pack(elements)
 
@@ -406,17 +404,19 @@ def _node_from(first: int, packed: bytes, reader: FieldReader) -> StreamNode:
             raise Malformed("a node of a stream has an impossible number of fields")
         return [next(elements) for _ in range(count)]
 
-    entries: list[Entry] = []
     last, deleted_found = first - 1, 0
     try:
         count, deleted = number(), number()
         names = take(number())
         if number() != 0:
             raise Malformed("the first entry of a node has a wrong end")
+        rows = list(elements)
+        if entries := _alike_entries(first, names, rows):
+            last, rows = entries[-1][0], []
+        elements = iter(rows)
         for element in elements:
             flags, time_ms, sequence = integer(element), number(), number()
-            time_ms = (time_ms + (first >> SEQUENCE_BITS)) & SEQUENCE_MAX
-            entry_id = time_ms << SEQUENCE_BITS | (sequence + (first & SEQUENCE_MAX)) & SEQUENCE_MAX
+            [entry_id] = absolute_ids(first, [time_ms], [sequence])
             if entry_id <= last:
                 raise Malformed("the IDs of a node are not in order")
             last = entry_id
@@ -438,6 +438,24 @@ def _node_from(first: int, packed: bytes, reader: FieldReader) -> StreamNode:
     if (len(entries), deleted_found) != (count, deleted) and reader.machine_version < COUNTED_STREAMS_SINCE:
         raise Malformed("a node of a stream has a wrong number of entries")
     return packed_node(first, last, names, entries, deleted_found, len(packed))
+
+
+def _alike_entries(first: int, names: list[bytes], rows: list[bytes]) -> list[Entry]:
+    """Read the entries of a node by columns, which is faster. The result is empty unless all of them are well-formed,
+    exist, and have the fields `names`. rows: the elements behind the node's head."""
+    step = len(names) + 4
+    count, rest = divmod(len(rows), step)
+    flags, widths = rows[::step].count(b"%d" % _SAME_FIELDS), rows[step - 1 :: step].count(b"%d" % (step - 1))
+    if rest or not names or not 0 < count == flags == widths:
+        return []
+    times_ms, sequences = ([*map(parse_integer, rows[at::step])] for at in (1, 2))
+    if None in times_ms or None in sequences:
+        return []
+    ids = absolute_ids(first, cast(list[int], times_ms), cast(list[int], sequences))
+    if not all(map(lt, [first - 1, *ids], ids)):
+        return []
+    columns = [column for at, name in enumerate(names, 3) for column in (repeat(name), rows[at::step])]
+    return list(zip(ids, map(list, zip(*columns, strict=False)), strict=True))
 
 
 def _group_from(reader: FieldReader, stream: Stream, type_number: int) -> ConsumerGroup:

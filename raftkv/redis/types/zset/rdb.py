@@ -7,14 +7,16 @@ from math import inf, isnan
 from typing import Final
 
 from raftkv.redis.engine.thresholds import Thresholds
-from raftkv.redis.math.double import leading_double
+from raftkv.redis.engine.values import Value
+from raftkv.redis.math.double import leading_double, plain_doubles
 from raftkv.redis.rdb import Malformed, listpack, type_numbers, ziplist
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter, Unpack, encoded_string
-from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, paired
+from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, names_of_pairs
 from raftkv.redis.rdb.importing import Arguments, added_by
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, skip_string
-from raftkv.redis.types.zset.value import SortedSet
+from raftkv.redis.types.order import Pair
+from raftkv.redis.types.zset.value import COMPACT, SortedSet, scores_in
 
 _SCORE_TEXT_MAX: Final = 127
 """Redis reads only this many characters of a score in a listpack."""
@@ -37,15 +39,20 @@ class SortedSetRdb(RdbCodec):
 
     def write(self, writer: FieldWriter, value: SortedSet) -> int:
         pairs = value.pairs(0, len(value))
-        if value.is_compact and writer.try_listpack(
-            [each for score, name in pairs for each in (name, _score_text(score))]
-        ):
+        if value.is_compact and writer.try_listpack(_listpack_elements(pairs)):
             return type_numbers.ZSET_LISTPACK
         writer.put_length(len(value))
         for score, name in reversed(pairs):  # in reverse order, because Redis can read this faster
             writer.put_string(name)
             writer.put_double(score)
         return type_numbers.ZSET_2
+
+    def export_pieces(self, writer: FieldWriter, pieces: list[bytes], decode: Callable[[list[bytes]], Value]) -> int:
+        if pieces[0] == COMPACT:
+            pairs = sorted(zip(scores_in(pieces), pieces[1::2], strict=True))
+            if writer.try_listpack(_listpack_elements(pairs)):
+                return type_numbers.ZSET_LISTPACK
+        return super().export_pieces(writer, pieces, decode)
 
     def encoder(self, first_pieces: list[bytes], target: ExportTarget, *, is_large: bool) -> ChunkEncoder | None:
         return _Encoder(type_numbers.ZSET_2, SortedSet) if is_large else None
@@ -57,10 +64,12 @@ class _Encoder(MemberEncoder):
             yield encoded_string(name) + score[::-1]  # a snapshot has the highest byte first
 
 
-def _score_text(score: float) -> bytes:
-    if abs(score) <= _INTEGER_SCORE_MAX and score.is_integer():
-        return b"%d" % int(score)
-    return b"%.17g" % score
+def _listpack_elements(pairs: list[Pair]) -> list[bytes]:
+    elements: list[bytes] = []
+    for score, name in pairs:
+        is_whole = score.is_integer() and abs(score) <= _INTEGER_SCORE_MAX
+        elements += name, b"%d" % int(score) if is_whole else b"%.17g" % score
+    return elements
 
 
 # Read
@@ -89,11 +98,13 @@ def _text_score(reader: FieldReader) -> float:
 
 
 def _sorted_set_from(unpack: Unpack[bytes]) -> Callable[[FieldReader, Thresholds], SortedSet]:
-    return lambda reader, thresholds: _compact(paired(reader.members(unpack)), thresholds)
+    return lambda reader, thresholds: _compact(reader.members(unpack), thresholds)
 
 
-def _compact(pairs: list[tuple[bytes, bytes]], thresholds: Thresholds) -> SortedSet:
-    scores = _scores([(name, leading_double(text[:_SCORE_TEXT_MAX]) or 0.0) for name, text in pairs])
+def _compact(elements: list[bytes], thresholds: Thresholds) -> SortedSet:
+    names, texts = names_of_pairs(elements), [text[:_SCORE_TEXT_MAX] for text in elements[1::2]]
+    numbers = plain_doubles(texts) or map(leading_double, texts)
+    scores = _scores(list(zip(names, [number or 0.0 for number in numbers], strict=True)))
     return SortedSet(scores, is_compact=len(scores) <= thresholds.zset_max_listpack_entries)
 
 

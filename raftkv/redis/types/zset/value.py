@@ -21,7 +21,7 @@ from raftkv.redis.types.dict_collection import DictCollection
 from raftkv.redis.types.order import PAIR_BYTES, Order, Pair, in_slices
 
 _DOUBLE: Final = Struct(">d")
-_COMPACT: Final = b"listpack"
+COMPACT: Final = b"listpack"
 _SCORE_BYTES: Final = 32
 _TUPLE_BYTES: Final = 64
 
@@ -51,6 +51,11 @@ class NameRange(NamedTuple):
     excludes_low: bool = False
     excludes_high: bool = False
     is_empty: bool = False
+
+
+def scores_in(pieces: list[bytes]) -> Iterator[float]:
+    """Return the scores in the `pieces` of a sorted set."""
+    return chain.from_iterable(map(_DOUBLE.unpack, pieces[2::2]))
 
 
 class SortedSet(DictCollection[float]):
@@ -234,8 +239,7 @@ class SortedSet(DictCollection[float]):
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
-        scores = chain.from_iterable(map(_DOUBLE.unpack, pieces[2::2]))
-        return cls(dict(zip(pieces[1::2], scores, strict=True)), is_compact=pieces[0] == _COMPACT)
+        return cls(dict(zip(pieces[1::2], scores_in(pieces), strict=True)), is_compact=pieces[0] == COMPACT)
 
     def size_bytes(self, samples: int) -> int:
         order = block_bytes(self._order) + len(self) * _TUPLE_BYTES if self.is_compact else len(self) * PAIR_BYTES
