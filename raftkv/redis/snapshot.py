@@ -119,7 +119,7 @@ class ShortStrings(msgspec.Struct, array_like=True, tag="strings"):
     deadlines_ms: dict[int, int]
 
 
-class ValuePieces(msgspec.Struct, array_like=True, tag="pieces"):
+class ValuePieces(msgspec.Struct, array_like=True, tag="pieces", gc=False):
     """A value of any type, or a part of it. If `more` is true, a later record continues the same value."""
 
     database: int
@@ -494,6 +494,8 @@ class _Reader:
             self._take_head(record)
         elif self._head is None or self._end is not None:
             raise StorageCorrupt("the snapshot's slices are in the wrong order")
+        elif isinstance(record, ValuePieces):
+            self._take_pieces(record)
         elif isinstance(record, StreamSetting):
             self._space.stream_setting = record
         elif isinstance(record, ExtensionSettings):
@@ -512,9 +514,6 @@ class _Reader:
             self._catalogs[record.database] = Catalog(record.entries)
         elif isinstance(record, ShortStrings):
             self._take_strings(record)
-            self._grow(record.database)
-        elif isinstance(record, ValuePieces):
-            self._take_pieces(record)
             self._grow(record.database)
         else:
             self._end = record
@@ -553,14 +552,19 @@ class _Reader:
         self._expires[record.database].update((record.names[at], deadline_ms) for at, deadline_ms in deadlines)
 
     def _take_pieces(self, record: ValuePieces) -> None:
-        pieces = self._unfinished.setdefault((record.database, record.name), [])
-        pieces += record.content
-        if record.more:
-            return
-        del self._unfinished[record.database, record.name]
+        """Hot: most values have one record."""
+        number, name, pieces = record.database, record.name, record.content
+        if record.more or self._unfinished:
+            pieces = self._unfinished.setdefault((number, name), [])
+            pieces += record.content
+            if record.more:
+                return
+            del self._unfinished[number, name]
         value = self._space.registry.type_named(record.type_name).codec.decode_stored(pieces)
         if type(value) is ExpiringHash:
-            self._hashes[record.database].append(record.name)
-        self._values[record.database][record.name] = value
+            self._hashes[number].append(name)
+        self._values[number][name] = value
         if record.deadline_ms is not None:
-            self._expires[record.database][record.name] = record.deadline_ms
+            self._expires[number][name] = record.deadline_ms
+        if record.deadline_ms is not None or type(self._values[number]) is dict:
+            self._grow(number)
