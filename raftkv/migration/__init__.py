@@ -8,6 +8,7 @@
     layout         which commands can be one transaction, with several groups
     own_keys       the keys of the cluster itself, which stay as they are
     bulk           create a batch of keys with one command
+    direct         give small keys to the private member of raftkv-server, without its log
     overlap        prepare the next batch while one is in flight
     loading        load a whole RDB file into a cluster
     applying       load a copy, and execute the commands that came after it
@@ -21,5 +22,6 @@
     registry       the types and commands that import and export know
     exporting      write a backup as an RDB file
 
-Everything that goes into a cluster goes through ordinary commands. So it works from any machine, with any member.
+Everything that goes into a running cluster goes through ordinary commands. So it works from any machine, with any
+member.
 """

@@ -27,6 +27,7 @@ from raftkv.errors import CommandError, NotDone, YourFault
 from raftkv.migration.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
 from raftkv.migration.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
+from raftkv.migration.direct import WakeKeys
 from raftkv.migration.layout import databases_named, is_out_of_reach
 from raftkv.migration.loading import INDEXES, Loader, Report
 from raftkv.migration.newer_commands import as_known
@@ -300,7 +301,12 @@ class ImportWriter:
     async def _wake_all(self) -> None:
         keyspace = await self._carrier.keyspace()
         for number in key_counts(keyspace):
-            await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
+            if direct := self._carrier.direct:
+                passed: int | None = 0
+                while passed is not None:
+                    passed = await direct(WakeKeys(number, self._sleep.far_days, passed))
+            else:
+                await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
         for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", keyspace, re.MULTILINE):
             await self._scan(int(found), self._wake_fields, "COUNT", _WAKE_HASHES, "TYPE", "hash")
 

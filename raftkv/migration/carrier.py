@@ -38,6 +38,7 @@ from raftkv.client.status import MemberStatus, read_status
 from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError, YourFault
 from raftkv.health.report import keyspace_fields, own_key_counts, read_info
+from raftkv.migration.direct import DirectAccess
 from raftkv.migration.layout import Layout, is_out_of_reach, layout_of
 from raftkv.migration.target import Target, TargetConnection
 
@@ -111,9 +112,13 @@ class SpansShards(YourFault):
 
 
 class Carrier:
-    """Carries commands to the cluster to which `addresses` belong. nursery: where its connections run."""
+    """Carries commands to the cluster to which `addresses` belong. nursery: where its connections run.
+    direct: the access to the keyspace, if the cluster is a private member."""
 
-    def __init__(self, addresses: Sequence[str], password: str, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, addresses: Sequence[str], password: str, nursery: trio.Nursery, direct: DirectAccess | None = None
+    ) -> None:
+        self._direct = direct
         self.stream: bytes | None = None
         """The name of the cluster's stream of changes. Empty: it has none. None: unknown (`own_keys.py`)."""
 
@@ -125,6 +130,11 @@ class Carrier:
         self._newest = State("", 0, Position())
         self._databases = {0}
         """Databases that the cluster certainly has."""
+
+    @property
+    def direct(self) -> DirectAccess | None:
+        """None also with a stream of changes, which would miss the keys."""
+        return self._direct if self.stream == b"" else None
 
     async def open(self) -> State | None:
         """Connect. Return what an earlier import has left, if it was not completed. Raises NotDone and YourFault."""
@@ -286,7 +296,7 @@ class Carrier:
                 return [outcome]
 
     async def finish(self) -> None:
-        """Delete STATE_KEY: the import is complete. Raises as `carry`."""
+        """Delete STATE_KEY: the import is complete. After any `carry`, this is a log entry. Raises as `carry`."""
         if len(self._homes) > 1:
             await self._write_state(0)  # if we are interrupted, no older state must count
         for home in reversed(self._homes.values()):

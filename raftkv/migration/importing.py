@@ -12,6 +12,7 @@ from raftkv.errors import YourFault
 from raftkv.migration.append_only import AppendOnlyFiles
 from raftkv.migration.applying import ImportWriter, count_keys, position_to_apply
 from raftkv.migration.carrier import Carrier, Position
+from raftkv.migration.direct import DirectAccess
 from raftkv.migration.loading import Loader, Report, delete_half
 from raftkv.migration.own_keys import check_replacing
 from raftkv.migration.rdb_file import Key, RdbFile
@@ -23,10 +24,15 @@ ShowProgress = Callable[[str, int], AbstractContextManager[Callable[[int], objec
 
 
 async def import_rdb_files(
-    files: list[RdbFile], address: str, password: str, replace: bool, progress: ShowProgress
+    files: list[RdbFile],
+    address: str,
+    password: str,
+    replace: bool,
+    progress: ShowProgress,
+    direct: DirectAccess | None = None,
 ) -> Report:
     async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
+        carrier = Carrier([address], password, nursery, direct)
         state = await carrier.open()
         if state is not None and state.position.source:
             raise YourFault(
@@ -63,10 +69,11 @@ async def import_append_only(
     replace: bool,
     progress: ShowProgress,
     warn: Callable[[str], None],
+    direct: DirectAccess | None = None,
 ) -> tuple[Report, str]:
     """Also return what to tell about the commands. An import that was interrupted begins anew."""
     async with background_tasks() as nursery:
-        carrier = Carrier([address], password, nursery)
+        carrier = Carrier([address], password, nursery, direct)
         await position_to_apply(carrier, source, replace=replace)
         applier = ImportWriter(carrier, Position(source=source), warn, "; run BGREWRITEAOF in Redis, and try again")
         with progress("importing", files.size_bytes) as on_bytes:

@@ -1,8 +1,9 @@
 """Load an RDB file into a cluster.
 
-Small keys travel in batches, each with keys of one type (`bulk.py`). A large one travels in parts, and the state of the
-import names it meanwhile. If the import is interrupted there, the next one deletes the half key first. All other keys
-are there whole, or not at all. So an interrupted import can simply be started again.
+Small keys travel in batches, each with keys of one type (`bulk.py`, or `direct.py` for a private member). A large one
+travels in parts, and the state of the import names it meanwhile. If the import is interrupted there, the next one
+deletes the half key first. All other keys are there whole, or not at all. So an interrupted import can simply be
+started again.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from raftkv.errors import CommandError
 from raftkv.migration import values
 from raftkv.migration.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BatchSender, KeyBatch
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position
+from raftkv.migration.direct import Content, GetThresholds, StoreKeys, ValueReader
 from raftkv.migration.overlap import send_overlapped
 from raftkv.migration.own_keys import STATE, STREAM, own_keys
 from raftkv.migration.rdb_file import WITHOUT_COPY, Key, RdbFile, RdbIndexes, RdbLibrary, RdbScript, Unknown
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.importing import Arguments, DeadlineOf
+from raftkv.redis.rdb.type_numbers import STRING
 
 INDEXES: Final = (
     "definitions of search indexes, with their aliases and synonyms: create the indexes with FT.CREATE, or import from"
@@ -75,6 +78,9 @@ class _LargeKey(NamedTuple):
     deadline_ms: int | None
 
 
+_Work = KeyBatch | StoreKeys | _LargeKey
+
+
 class Loader:
     """Loads one file.
 
@@ -105,15 +111,27 @@ class Loader:
         self._open_batches: dict[tuple[str, int], KeyBatch] = {}
         """The batches of the current database, by type and number of arguments, which determine the options."""
 
+        self._direct_reader: ValueReader | None = None
+        self._direct_batches: dict[str, StoreKeys] = {}
+        self._direct_database = 0
+
     async def load(self, on_bytes: Callable[[int], object]) -> Report:
         """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
         YourFault and NotDone."""
         told = 0
+        if self._has_all_slots and (direct := self._carrier.direct):
+            await self._store_position(0)  # then the cluster has its thresholds, and `finish` makes a log entry
+            self._direct_reader = ValueReader(self._file, await direct(GetThresholds()))
 
-        async def send(work: KeyBatch | _LargeKey) -> None:
+        async def send(work: _Work) -> None:
             nonlocal told
             read = self._file.at
-            await (self._send_batch(work) if isinstance(work, KeyBatch) else self._send_in_parts(work))
+            if isinstance(work, StoreKeys):
+                await self._send_directly(work)
+            elif isinstance(work, KeyBatch):
+                await self._send_batch(work)
+            else:
+                await self._send_in_parts(work)
             on_bytes(read - told)
             told = read
 
@@ -123,7 +141,7 @@ class Loader:
 
     # ---- reading
 
-    def _read(self) -> Iterator[KeyBatch | _LargeKey]:
+    def _read(self) -> Iterator[_Work]:
         database = 0
         for record in self._file.records():
             if isinstance(record, Key):
@@ -137,9 +155,10 @@ class Loader:
                 yield work
         yield from self._close_batches()
 
-    def _close_batches(self) -> list[KeyBatch]:
-        batches, self._open_batches = self._open_batches, {}
-        return list(batches.values())
+    def _close_batches(self) -> list[_Work]:
+        batches: list[_Work] = [*self._open_batches.values(), *self._direct_batches.values()]
+        self._open_batches, self._direct_batches = {}, {}
+        return batches
 
     def _take_other(self, record: RdbLibrary | RdbScript | RdbIndexes | Unknown) -> KeyBatch | None:
         if isinstance(record, RdbLibrary):
@@ -154,7 +173,7 @@ class Loader:
             self.report.skip(INDEXES, b"")
         return None
 
-    def _take_key(self, key: Key) -> KeyBatch | _LargeKey | None:
+    def _take_key(self, key: Key) -> _Work | None:
         """Return what has become ready to be sent. Hot."""
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
         self.report.slots.add(slot := hash_slot(key.name))
@@ -174,13 +193,15 @@ class Loader:
                 self._skip_malformed(key, error)
         return None
 
-    def _take_value(self, key: Key, deadline_ms: int | None) -> KeyBatch | _LargeKey | None:
+    def _take_value(self, key: Key, deadline_ms: int | None) -> _Work | None:
         """Raises Malformed. Hot."""
         data = self._file.data
         if key.member_deadlines:
             data, key = values.with_member_deadlines(self._registry, data, key)
         if key.value.loss:
             self.report.skip(key.value.loss, key.name)
+        elif self._direct_reader and (content := self._direct_reader.content_of(key)) is not None:
+            return self._add_directly(self._direct_reader, key, content, deadline_ms)
         if values.is_large(self._registry, key.value):
             return _LargeKey(data, key, deadline_ms)
         if args := values.whole(self._registry, data, key, deadline_ms, self._deadline_of, replace=self._replace):
@@ -200,11 +221,23 @@ class Loader:
 
     def _add_following_strings(self, batch: KeyBatch) -> bool:
         """A shortcut for the keys that `_take_key` would add unchanged. Return whether the batch is full."""
-        names, texts = self._file.take_plain_strings(stop_before=self._reserved_names)
-        if not names:
+        run = self._file.take_run(STRING, self._reserved_names)
+        if not run.names:
             return False
-        self.report.slots.update(map(hash_slot, names))
-        return batch.add_strings(names, texts)
+        self.report.slots.update(map(hash_slot, run.names))
+        return batch.add_strings(run.names, run.contents)
+
+    def _add_directly(self, reader: ValueReader, key: Key, content: Content, deadline_ms: int | None) -> _Work | None:
+        """Add a key to its batch, with the run that follows it. Return the batch if it is full. Hot."""
+        type_name, number = self._type_name(key), key.value.type_number
+        if (batch := self._direct_batches.get(type_name)) is None:
+            batch = self._direct_batches[type_name] = StoreKeys(key.database, type_name, self._replace)
+        batch.add(key.name, content, deadline_ms, key.value.plain_bytes)
+        if number in reader.decoders:
+            run = self._file.take_run(number, self._reserved_names, self._deadline_of, reader.decoders[number])
+            self.report.slots.update(map(hash_slot, run.names))
+            batch.add_run(run)
+        return self._direct_batches.pop(type_name) if batch.is_full else None
 
     def _type_name(self, key: Key) -> str:
         return self._registry.rdb_types[key.value.type_number].name
@@ -222,6 +255,21 @@ class Loader:
             self.report.skip(reason, name)
         if created := len(batch.commands) - len(failures):
             self.report.loaded[batch.type_name] += created
+
+    async def _send_directly(self, batch: StoreKeys) -> None:
+        assert self._carrier.direct is not None
+        if batch.database != self._direct_database:
+            await self._store_position(batch.database)
+            self._direct_database = batch.database
+        existing = await self._carrier.direct(batch)
+        for name in existing:
+            self.report.skip(EXISTS, name)
+        if created := len(batch.names) - len(existing):
+            self.report.loaded[batch.type_name] += created
+
+    async def _store_position(self, database: int) -> None:
+        """Raises YourFault if the cluster lacks this database."""
+        await self._carrier.carry([ImportCommand(database, [b"EXISTS", STATE_KEY], self._position)])
 
     async def _send_in_parts(self, large: _LargeKey) -> None:
         """A value that turns out to be malformed leaves no part behind."""

@@ -22,7 +22,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
-from typing import Final, Literal, NamedTuple, Self, cast
+from struct import Struct, error
+from typing import Any, Final, Literal, NamedTuple, Self, cast
 
 import msgspec
 
@@ -33,6 +34,7 @@ from raftkv.migration.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, string_at
+from raftkv.redis.rdb.importing import DeadlineOf
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
 from raftkv.redis.types.module.rdb import module_name
 from raftkv.redis.types.registry import Registry
@@ -81,11 +83,13 @@ _INDEXES_MODULE, _NO_INDEXES = "ft_index0", b"\x02\x00"
 _SHORT_STRING_BYTES: Final = 64
 """The first byte of a shorter string is its length."""
 
-_SMALL_STRING_HEADS: Final = frozenset((*range(0x80), 0xC0, 0xC1, 0xC2))
-"""The first bytes of uncompressed strings below 16 KiB, and of integers."""
+_LONG_LENGTH, _INTEGER, _COMPRESSED = 0x80, 0xC0, 0xC3
+"""The lowest first bytes of a length from 16 KiB on, of an integer, and of a compressed string."""
 
 _RUN_BYTES: Final = 8 * 1024
-"""About how much `take_plain_strings` reads at a time."""
+"""About how much `take_run` reads at a time."""
+
+_date_at: Final = Struct("<q").unpack_from
 
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
@@ -121,6 +125,19 @@ class Key(msgspec.Struct, frozen=True, gc=False):
     deadline_ms: int | None
     value: Value
     member_deadlines: dict[bytes, int] | None = None
+
+
+class Run(msgspec.Struct, gc=False):
+    """Small keys of one type that stand side by side.
+
+    deadlines_ms: position in `names` -> deadline, for keys that expire.
+    size_bytes: about their size without compression.
+    """
+
+    names: list[bytes]
+    contents: list[Any]
+    deadlines_ms: dict[int, int]
+    size_bytes: int
 
 
 class RdbLibrary(NamedTuple):
@@ -265,21 +282,46 @@ class RdbFile:
             at = self._record_at
             yield Unknown(b"", f"record of the type {self.data[at]} in an unknown form (at byte {at})")
 
-    def take_plain_strings(self, stop_before: Container[bytes | None]) -> tuple[list[bytes], list[bytes]]:
-        """Read some small strings without a TTL that follow the key which `records` has just yielded, and return their
-        names and values. `records` continues behind them, and reports any damage. Hot: no `Key` is built."""
-        data, at, names, texts = self.data, self.at, [], []
-        limit = at + _RUN_BYTES
-        with suppress(IndexError, Malformed):
-            while at < limit and data[at] == type_numbers.STRING:
-                name, start = string_at(data, at + 1)
-                if data[start] not in _SMALL_STRING_HEADS or name in stop_before:
+    def take_run(
+        self,
+        type_number: int,
+        stop_before: Container[bytes | None],
+        deadline_of: DeadlineOf = lambda _: None,
+        decode: Callable[[bytes], Any] | None = None,
+    ) -> Run:
+        """Read some small keys of one type that follow the key which `records` has just yielded. `records` continues
+        behind them, and reports any damage. Hot: no `Key` is built.
+
+        type_number: a type whose value is stored as one string. decode: turns this string into the key's content.
+        The run ends before a key for which `deadline_of` returns None, or for whose string `decode` raises Malformed.
+        """
+        data, at, size_bytes = self.data, self.at, 0
+        names, contents, deadlines_ms = list[bytes](), list[Any](), dict[int, int]()
+        with suppress(IndexError, Malformed, error):
+            code = data[at]
+            while size_bytes < _RUN_BYTES:
+                deadline_ms = None
+                if code == _EXPIRES_MS:
+                    if (deadline_ms := deadline_of(_date_at(data, at + 1)[0])) is None:
+                        break
+                    code = data[at := at + 9]
+                if code == _FREQUENCY:
+                    code = data[at := at + 2]
+                elif code == _IDLE:
+                    code = data[at := length_at(data, at + 1)[1]]
+                if code != type_number:
                     break
-                text, at = string_at(data, start)
+                name, at = _small_string_at(data, at + 1)
+                text, at = _small_string_at(data, at)
+                if name in stop_before or (code := data[at]) == _AUXILIARY:  # such a field may belong to this key
+                    break
+                contents.append(text if decode is None else decode(text))
+                if deadline_ms is not None:
+                    deadlines_ms[len(names)] = deadline_ms
                 names.append(name)
-                texts.append(text)
-        self.at = at
-        return names, texts
+                size_bytes += 1 + len(name) + len(text)
+                self.at = at
+        return Run(names, contents, deadlines_ms, size_bytes)
 
     def _records(self) -> Iterator[Record]:
         data, database, deadline_ms = self.data, 0, None
@@ -388,6 +430,19 @@ class RdbFile:
 
     def _damaged(self, problem: str) -> YourFault:
         return YourFault(f"{self.path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")
+
+
+def _small_string_at(data: bytes, at: int) -> tuple[bytes, int]:
+    """Like `string_at`, but raises Malformed from 16 KiB on. The string may be cut off by the end of the file. Hot."""
+    head = data[at]
+    if head < _SHORT_STRING_BYTES:
+        return data[at + 1 : (end := at + 1 + head)], end
+    if head < _LONG_LENGTH:
+        length, at = length_at(data, at)
+        return data[at : at + length], at + length
+    if head < _INTEGER or (head == _COMPRESSED and data[length_at(data, at + 1)[1]] >= _LONG_LENGTH):
+        raise Malformed("no small string")
+    return string_at(data, at)
 
 
 def _skip_array(walk: ValueWalk) -> None:

@@ -27,7 +27,7 @@ import socket
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 import trio
 
@@ -52,6 +52,10 @@ from raftkv.server.program import NO_HOOKS, ProgramHooks
 from raftkv.server.supervisor import Supervisor
 from raftkv.settings import Settings, split_address
 from raftkv.web.loading import health_checks
+
+if TYPE_CHECKING:
+    from raftkv.redis.engine.database import Keyspace
+    from raftkv.redis.machine import RedisMachine
 
 SOURCE = "open_server"
 THREAD_NAME = "raftkv-member"
@@ -197,6 +201,12 @@ async def run_server(
             raise error
     finally:
         ports.close()
+
+
+def keyspace_of(server: EmbeddedServer) -> Keyspace:
+    """Return the keyspace of a member with the Redis machine. A change to it is in no log, so only the private member
+    of an import may use this (`migration/direct.py`). Raises ServerStopped."""
+    return cast("RedisMachine", server._member.replica.machine).keyspace
 
 
 @contextlib.contextmanager

@@ -12,7 +12,7 @@ from raftkv.migration.carrier import STATE_KEY, UNANSWERED, SpansShards
 from raftkv.migration.importing import import_rdb_files
 from raftkv.migration.layout import Layout
 from raftkv.migration.loading import EXISTS
-from raftkv.migration.rdb_file import RdbFile
+from raftkv.migration.rdb_file import RdbFile, Run
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster
 from tests.migration.files import key, rdb, store
@@ -132,7 +132,7 @@ def test_runs_of_strings_are_read_like_single_keys(tmp_path, monkeypatch, replac
     run[10:10] = [b"\xfc" + struct.pack("<q", LATE_MS)]
     path = store(tmp_path, rdb(10, *run, b"\xfe\5", *run, end))
     found = imported(MachineCarrier(), path, replace)
-    monkeypatch.setattr(RdbFile, "take_plain_strings", lambda *_, **__: ([], []))
+    monkeypatch.setattr(RdbFile, "take_run", lambda *_: Run([], [], {}, 0))
     assert found == imported_singly(path, replace)
 
 

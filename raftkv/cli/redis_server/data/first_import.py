@@ -44,7 +44,9 @@ from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.storage.snapshots import snapshot_paths
 
-WATCH_INTERVAL_S: Final = 0.25
+WATCH_INTERVAL_S: Final = 0.05
+"""In this time, the member may grow by some dozen megabytes."""
+
 PROGRESS_INTERVAL_MS: Final = 2000
 
 
@@ -68,7 +70,10 @@ class FirstImport:
             member = PrivateMember(self._settings, private)
             with member.running(), self._opened() as content:
                 is_from_valkey = content.copy is not None and content.copy.written_by == "valkey"
-                keys = trio.run(self._load, content, member)
+                try:
+                    keys = trio.run(self._load, content, member)
+                except ExceptionGroup as group:  # the importer and a watcher have noticed a failure at the same time
+                    raise group.exceptions[0] from None
                 snapshot = member.stop()
             self._restore(snapshot, new)
             if is_from_valkey:
@@ -110,17 +115,17 @@ class FirstImport:
 
     async def _load(self, content: AppendOnlyFiles, member: PrivateMember) -> int:
         """Import the data, and return the number of keys."""
-        address, password = member.address, member.password
+        address, password, direct = member.address, member.password, member.execute
         async with background_tasks() as nursery:
             nursery.start_soon(self._watch_process, member)
             carrier = Carrier([address], password, nursery)
             await carrier.open()
             nursery.start_soon(self._watch_memory, Carrier([address], password, nursery))
             if content.copy is not None and not content.commands:
-                report = await import_rdb_files([content.copy], address, password, False, self._progress)
+                report = await import_rdb_files([content.copy], address, password, False, self._progress, direct)
             else:
                 report, _ = await import_append_only(
-                    content, "append-only files", address, password, False, self._progress, self._warn
+                    content, "append-only files", address, password, False, self._progress, self._warn, direct
                 )
             self._check_complete(report)
             self._capacity.check_limit(await _used_bytes(carrier), self._log)

@@ -2,7 +2,7 @@
 
 It is another process, so that it and the importer can use two cores. It is forked, so that they share the memory and
 the start-up time of the program. Nobody else knows its password. It has no memory limit, no notifications and no
-archive, and does not sync its log.
+archive, and does not sync its log. A pipe gives the importer direct access to its keyspace (`migration/direct.py`).
 """
 
 from __future__ import annotations
@@ -13,14 +13,19 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
 from typing import Any, Final
 
+import trio
+
 from raftkv import config
 from raftkv.errors import NotDone
+from raftkv.migration.direct import Request, decode_request, encode_request
 from raftkv.runtime import clock
+from raftkv.runtime.logs import finish_log
 from raftkv.server import app
+from raftkv.server.embed import keyspace_of
 from raftkv.server.handle import EmbeddedServer
 from raftkv.server.last_snapshot import LastSnapshot
 from raftkv.server.program import ProgramHooks
@@ -38,13 +43,13 @@ class PrivateMember:
         self.address = ""
         self.password = clock.new_secret()
         self._settings = _private_settings(settings, directory, self.password)
-        self._reader, self._writer = multiprocessing.Pipe(duplex=False)
-        self._process = multiprocessing.get_context("fork").Process(target=_serve, args=(self._settings, self._writer))
+        self._pipe, self._its_end = multiprocessing.Pipe()
+        self._process = multiprocessing.get_context("fork").Process(target=_serve, args=(self._settings, self._its_end))
 
     @contextmanager
     def running(self) -> Iterator[None]:
         """Raises NotDone if the member does not start."""
-        with self._writer:
+        with self._its_end:
             self._process.start()
         variables = {name: os.environ.pop(name) for name in _CLIENT_VARIABLES if name in os.environ}
         try:
@@ -54,17 +59,24 @@ class PrivateMember:
             os.environ.update(variables)
             self._process.kill()
             self._process.join()
-            self._reader.close()
+            self._pipe.close()
 
     def stop(self) -> str:
         """Return the path of its last snapshot. Raises NotDone."""
         self._process.terminate()
+        return str(self._receive())
+
+    async def execute(self, request: Request) -> Any:
+        """A `DirectAccess`, for one request at a time."""
+        with suppress(ConnectionError):  # `_receive` tells why
+            self._pipe.send_bytes(encode_request(request))
+        await trio.lowlevel.wait_readable(self._pipe.fileno())
         return self._receive()
 
-    def _receive(self) -> str:
+    def _receive(self) -> Any:
         try:
-            message: str | NotDone = self._reader.recv()
-        except EOFError:
+            message = self._pipe.recv()
+        except (EOFError, OSError):
             self._process.join()
             raise self._ended() from None
         if isinstance(message, NotDone):
@@ -101,6 +113,7 @@ def _private_settings(settings: Settings, directory: str, password: str) -> Sett
         "storage.log_cache_bytes_max": settings.storage.log_cache_bytes_max,
         "storage.segment_bytes": 8 << 20,
         "snapshot.keep": 1,
+        "snapshot.log_entries_max": 1 << 40,  # this turns off early snapshots, which only shorten a restart
         "redis.memory_bytes_max": 1 << 60,  # with 0, the automatic limit would hold
         "redis.eviction_policy": "noeviction",
         "redis.notify_keyspace_events": "",
@@ -112,20 +125,28 @@ def _private_settings(settings: Settings, directory: str, password: str) -> Sett
     return config.with_values(own, "the import", base)
 
 
-def _serve(settings: Settings, writer: Connection) -> None:
-    async def send_address(server: EmbeddedServer, _log: Any) -> None:
-        writer.send(f"{settings.client.host}:{server.port}")
+def _serve(settings: Settings, pipe: Connection) -> None:
+    async def execute_requests(server: EmbeddedServer, log: Any) -> None:
+        pipe.send(f"{settings.client.host}:{server.port}")
+        while True:
+            await trio.lowlevel.wait_readable(pipe.fileno())
+            try:
+                pipe.send(decode_request(pipe.recv_bytes()).execute(keyspace_of(server)))
+            except Exception as error:  # a request may be half executed, so no snapshot must follow
+                log.critical("stopped", family=type(error).__name__, reason=str(error), exc_info=error)
+                finish_log()
+                os._exit(3)
 
     async def send_snapshot(snapshot: LastSnapshot) -> None:
         try:
-            writer.send(await snapshot.take())
+            pipe.send(await snapshot.take())
         except NotDone as error:
-            writer.send(error)
+            pipe.send(error)
 
     threading.Thread(target=_exit_with_parent, daemon=True).start()
     hooks = ProgramHooks()
     hooks.at_stop = send_snapshot
-    sys.exit(app.run(settings, beside=send_address, hooks=hooks))
+    sys.exit(app.run(settings, beside=execute_requests, hooks=hooks))
 
 
 def _exit_with_parent() -> None:

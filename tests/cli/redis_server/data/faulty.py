@@ -12,9 +12,12 @@ lacks: the path of a file. While it exists, the machine lacks what the file says
     save, or "export", which is the space for the export of a stop.
 has_small_disks: see `small_disks.py`.
 pauses: once the private member runs, log its address, and wait for SIGUSR1.
+at_second_batch: what the private member does when it gets its second batch of keys. "snapshot" begins a snapshot, which
+    stays in progress until the member stops. "kill" kills the member, and "error" raises MemoryError.
 """
 
 import errno
+import itertools
 import json
 import multiprocessing
 import os
@@ -45,6 +48,7 @@ def install(
     lacks="",
     has_small_disks=False,
     pauses=False,
+    at_second_batch="",
 ):
     server, count = os.getpid(), multiprocessing.RawValue("i")
 
@@ -75,6 +79,8 @@ def install(
         small_disks.install()
     if pauses:
         pause_import()
+    if at_second_batch:
+        disturb_direct_keys(at_second_batch)
     if mounted:
         refuse_renames(mounted)
     if holds_children:
@@ -121,6 +127,38 @@ def hold_saves(path):
         publish(self, **options)
 
     publish, Dumps.publish = Dumps.publish, held_publish
+
+
+def disturb_direct_keys(how):
+    from raftkv.group.snapshots.manager import Snapshots
+    from raftkv.group.snapshots.taker import SnapshotTaker
+    from raftkv.migration.direct import StoreKeys
+
+    def remember(self, *arguments):
+        made.append(self)
+        init(self, *arguments)
+
+    def disturbed_execute(self, keyspace):
+        if next(batches) == 2:
+            os.write(2, f"{HAS_STRUCK}\n".encode())
+            if how == "kill":
+                os.kill(os.getpid(), signal.SIGKILL)
+            if how == "error":
+                raise MemoryError
+            [snapshots] = made
+            snapshots.begin_at_once()
+            for _ in range(8):  # it has listed the keys, and written some
+                snapshots.taker.step()
+            assert snapshots.taker.has_more
+            has_more, take = SnapshotTaker.has_more.fget, snapshots.taker.in_flight
+            SnapshotTaker.has_more = property(
+                lambda taker: has_more(taker) and (taker.in_flight is not take or snapshots.group.is_stopping)
+            )
+        return execute(self, keyspace)
+
+    made, batches = [], itertools.count(1)
+    init, Snapshots.__init__ = Snapshots.__init__, remember
+    execute, StoreKeys.execute = StoreKeys.execute, disturbed_execute
 
 
 def pause_import():

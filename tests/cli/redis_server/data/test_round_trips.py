@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.cluster import Client, ReplyError
-from tests.migration.content import ask_all, assert_equal, commands_of, content, fill
+from tests.migration.content import DAY_MS, ask_all, assert_equal, commands_of, content, fill
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -48,6 +48,29 @@ def test_all_types_go_there_and_back(volume, program, appendonly):
     assert redis("FCALL", "f", 0) == 1
     if has_field_ttls:
         assert 89_000 < redis("HTTL", "key:1", "FIELDS", 1, "field 0")[0] < 91_000
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
+@pytest.mark.parametrize("appendonly", ["no", "yes"])
+def test_keys_with_idle_times_or_frequencies_go_there_and_back(volume, program, policy, appendonly):
+    """With these policies, a server writes another record before each key."""
+    flags = ("--maxmemory-policy", policy, "--appendonly", appendonly)
+    redis = volume.redis(*flags, program=program).ready()
+    with Client(redis.port) as client:
+        fill(client, 700)
+        use = ("IDLETIME", 100_000) if policy.endswith("lru") else ("FREQ", 255)
+        client("RESTORE", "used", 0, client("DUMP", "key:1"), *use)
+    if appendonly == "yes":
+        redis("BGREWRITEAOF")
+        wait_until("the base is written", lambda: redis.info("aof_rewrite_in_progress") == "0")
+        redis("PEXPIRE", "key:2", DAY_MS)
+    expected = data_of(redis)
+    redis.stop()
+
+    server = volume.server(*flags).ready()
+    assert_equal(expected, data_of(server))
+    server.stop()
+    assert_equal(expected, data_of(volume.redis(*flags, program=program).ready()))
 
 
 @pytest.mark.parametrize("flags", ["", "--appendonly yes", "--appendonly yes --aof-use-rdb-preamble no"])
