@@ -292,7 +292,7 @@ def on_stalled(state: RaftState) -> None:
     if state.role is Role.LEADER:
         for progress in state.progress.values():
             progress.liveness_ms = state.now_ms
-    else:
+    elif state.voters != {state.id}:  # the only voter has nobody to wait for
         state.reset_election_timer()
 
 

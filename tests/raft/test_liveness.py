@@ -95,3 +95,13 @@ def test_liveness_of_unknown_members_are_ignored() -> None:
     alone = leader()
     liveness(alone, 9, 1, 3 * TIMEOUT_MS, leads=True)
     assert alone.node.role is not Role.LEADER
+
+
+@pytest.mark.parametrize(("count", "stands"), [(1, True), (3, False)])
+def test_a_stall_defers_the_election_only_if_there_are_other_voters(count: int, stands: bool) -> None:
+    """Loading a large snapshot is such a stall."""
+    alone = Alone((1,), count=count, **SETTINGS)
+    now_ms = alone.node.now_ms + 5 * TIMEOUT_MS
+    alone.node.on_stalled(now_ms)
+    alone.node.on_tick(now_ms)
+    assert (alone.node.role is not Role.FOLLOWER) == stands
