@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 import typer
 
@@ -37,15 +37,32 @@ EMPTY_STARTS_PER_ROUND: Final = 5
 OURS, REDIS, SERVE = "raftkv-server", "redis-server", "raftkv serve"
 PROGRAMS: Final = {REDIS: [REDIS], OURS: [sys.executable, "-m", "raftkv.cli.redis_server"]}
 
+
+class Dataset(NamedTuple):
+    """The content of a file. arguments: the Lua arguments of the command that adds item number i."""
+
+    arguments: str
+    items_per_key: int = 1
+
+
 STRINGS, NO_DATA = "Strings of 20 bytes", "no data"
 DATASETS: Final = {
-    STRINGS: "'SET', key, token",
-    "The same with a TTL": "'SET', key, token, 'EX', 86400 + i",
-    "Hashes of 5 fields": "'HSET', key, 'id', i, 'name', 'user ' .. i, 'plan', 'free', 'age', i % 90, 'token', token",
+    STRINGS: Dataset("'SET', key, token"),
+    "The same with a TTL": Dataset("'SET', key, token, 'EX', 86400 + i"),
+    "Hashes of 5 fields": Dataset(
+        "'HSET', key, 'id', i, 'name', 'user ' .. i, 'plan', 'free', 'age', i % 90, 'token', token"
+    ),
+    "Members of sorted sets, 20 in each": Dataset("'ZADD', key, i * 7919 % 100003, token", 20),
+    "Entries of streams, 2,000 in each": Dataset("'XADD', key, '*', 'user', i, 'token', token", 2000),
 }
-"""Title -> the Lua arguments of the command that creates key number i."""
 
-_FILL: Final = "for i = 1, %d do local key, token = 'key:' .. i, redis.sha1hex(i):sub(1, 20) redis.call(%s) end"
+_FILL: Final = """
+for i = 1, %d do
+    local key, token = 'key:' .. math.ceil(i / %d), redis.sha1hex(i):sub(1, 20)
+    redis.call(%s)
+end
+return 1
+"""
 
 START_RATIO_MAX, STOP_RATIO_MAX = 15, 4
 """The targets for STRINGS, as multiples of Redis's start."""
@@ -104,7 +121,8 @@ def start_and_stop(program: str, dump: Path, digest: object) -> dict[str, float]
 def write_dump(directory: Path, title: str, keys: int) -> object:
     """Have Redis write dump.rdb with one of DATASETS, and return its digest."""
     with running(REDIS, directory) as (_, port):
-        call(port, "EVAL", _FILL % (keys, DATASETS[title]) + " return 1", 0)
+        dataset = DATASETS[title]
+        call(port, "EVAL", _FILL % (keys, dataset.items_per_key, dataset.arguments), 0)
         call(port, "SAVE")
         return call(port, "DEBUG", "DIGEST")
 
@@ -143,7 +161,7 @@ def blocks(result: Result) -> dict[str, str]:
 
     columns = [(program, figure) for program in PROGRAMS for figure in ("start_s", "stop_s")]
     table = pages.markdown(
-        [f"{result.conditions['Keys']} keys", "Redis: start", "Stop", "raftkv: first start", "Stop with export"],
+        [f"{result.conditions['Keys']} items", "Redis: start", "Stop", "raftkv: first start", "Stop with export"],
         [[title, *(cell(program, title, figure) for program, figure in columns)] for title in DATASETS],
     )
     empty = (
@@ -174,7 +192,9 @@ def checked_conditions(keys: int, rounds: int, update_docs: bool) -> dict[str, s
 
 
 def main(
-    keys: Annotated[int, typer.Option(min=1, help="Keys in each file. The targets need the default.")] = KEYS,
+    keys: Annotated[
+        int, typer.Option(min=1, help="Keys, members or entries in each file. The targets need the default.")
+    ] = KEYS,
     rounds: Annotated[int, typer.Option(min=1, help="Starts of each server with each file.")] = 3,
     update_docs: Annotated[bool, typer.Option(help="Write the table into the manual.")] = False,
 ) -> None:
