@@ -17,13 +17,14 @@ it is *pipelined*: it joins those in flight. That depends on the round trip:
 
 Trying tells the two loads apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
 flight. If that fails often, waiting is *suspended*, and tried again later. A follower's clients arrive in several
-messages, even in a closed loop. So a batch with forwarded requests is a failure only if pipelining could take the place
-of waiting. Between distant members batches never wait, because the round trip costs far more than a batch.
+messages, even in a closed loop. So a batch with forwarded requests is a failure only across zones, where pipelining
+takes the place of waiting. Between distant members batches never wait, because the round trip costs far more than a
+batch.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import ClassVar, Final
 
 BATCHES_PER_TRIP: Final = 8
 INTERVAL_MS_MIN: Final = 3
@@ -43,6 +44,10 @@ PIPELINED_MS_MIN: Final = 2
 PIPELINED_READ_MS_MIN: Final = 0.5
 """Between near members, entries and read rounds that take less are not pipelined."""
 
+QUICK_BATCH_MEMORY_MS: Final = 10_000
+"""A saturated machine also makes batches slow, and pipelining would make that worse. Unlike a round trip, it lets a
+quick batch through now and then. So members count as across zones only after this long without one."""
+
 ROUNDS_PER_MEAN: Final = 32
 """About so many read rounds make up the moving average of their time."""
 
@@ -58,6 +63,8 @@ soon, and each further suspension is twice as long."""
 
 
 class Pace:
+    _PIPELINED_MS_MIN: ClassVar[float] = PIPELINED_MS_MIN
+
     __slots__ = (
         "_confirmed_ms",
         "_credit",
@@ -66,6 +73,7 @@ class Pace:
         "_is_worth_pipelining",
         "_next_ms",
         "_next_suspension",
+        "_quick_until_ms",
         "_streak",
         "_suspended_batches",
         "_trip_ms",
@@ -104,6 +112,7 @@ class Pace:
         self._confirmed_ms = 0
         self._is_distant = False
         self._is_worth_pipelining = False
+        self._quick_until_ms = 0
         self._next_ms = 0
 
     def allows(self, in_flight: int, now_ms: int) -> bool:
@@ -120,6 +129,11 @@ class Pace:
         """Whether batches between near members are pipelined if they do not wait."""
         return self.has_spare_cpu and self._is_worth_pipelining
 
+    @property
+    def _is_across_zones(self) -> bool:
+        """Whether batches can be pipelined, and none was quick lately."""
+        return self._can_pipeline and self._confirmed_ms >= self._quick_until_ms
+
     def on_begun(self, weight: int, now_ms: int) -> None:
         interval_ms = max(INTERVAL_MS_MIN, int(self._trip_ms) // BATCHES_PER_TRIP) if self._is_distant else 0
         self._next_ms = now_ms + max(interval_ms, weight // WEIGHT_PER_MS)
@@ -135,12 +149,14 @@ class Pace:
         self._confirmed_ms = now_ms
         self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
         self._assess_pipelining(taken_ms)
+        if taken_ms < self._PIPELINED_MS_MIN:
+            self._quick_until_ms = now_ms + QUICK_BATCH_MEMORY_MS
         self._is_try = began_ms >= self._trying_ms
         if self._suspended_batches:
             self._trying_ms = now_ms
 
     def _assess_pipelining(self, taken_ms: int) -> None:
-        self._is_worth_pipelining = self._trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
+        self._is_worth_pipelining = self._trip_ms >= self._PIPELINED_MS_MIN and taken_ms < DISTANT_MS
 
     def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> None:
         """`answered` clients have got their replies, and `waiting` others have come meanwhile."""
@@ -149,7 +165,7 @@ class Pace:
             self._suspended_batches -= 1 / BATCHES_PER_TRIP if self._can_pipeline else 1
             if self._suspended_batches <= 0:
                 self._suspended_batches, self._credit = 0, CREDIT_TO_TRY
-        elif self._is_try and (waiting or self.was_in_vain) and (not is_forwarded or self._can_pipeline):
+        elif self._is_try and (waiting or self.was_in_vain) and (not is_forwarded or self._is_across_zones):
             self._on_failure()
         elif answered > 1:
             self._on_success()
@@ -185,6 +201,8 @@ class ReadPace(Pace):
     """The pace of read rounds, and of a follower's questions. They need no disk, so pipelining pays off below the
     clock's resolution of a millisecond. Such a round seems to take 0 or 1 ms, and only the mean is its true time."""
 
+    _PIPELINED_MS_MIN = PIPELINED_READ_MS_MIN
+
     __slots__ = ("_mean_ms",)
 
     def __init__(self) -> None:
@@ -194,4 +212,4 @@ class ReadPace(Pace):
 
     def _assess_pipelining(self, taken_ms: int) -> None:
         self._mean_ms += ((taken_ms > 0) - self._mean_ms) / ROUNDS_PER_MEAN
-        self._is_worth_pipelining = self._mean_ms >= PIPELINED_READ_MS_MIN
+        self._is_worth_pipelining = self._mean_ms >= self._PIPELINED_MS_MIN

@@ -57,6 +57,16 @@ def test_forwarded_requests_stop_the_waiting_only_for_pipelining(has_spare: bool
     assert pace.waits is waits
 
 
+@pytest.mark.parametrize(("quick_every", "waits"), [(500, True), (5000, False)])
+def test_a_saturated_machine_is_told_from_zones_by_its_quick_batches(quick_every: int, waits: bool) -> None:
+    pace = Pace()
+    pace.has_spare_cpu = True
+    for number in range(2000):
+        pace.on_confirmed(10 * number, 10 * number + (3 if number % quick_every else 1))
+        pace.on_answered(1, 1, is_forwarded=True)
+    assert pace.waits is waits
+
+
 def test_waits_for_clients_that_do_not_come_stop_too() -> None:
     pace = Pace()
     for _ in range(20):
