@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import memory_table, replacing_redis, restarts, saves, search_table, shard_table
+from benchmarks import distance, memory_table, replacing_redis, restarts, saves, search_table, shard_table
 from benchmarks import pages as benchmark
 from benchmarks.plot import fingerprint
 from benchmarks.samples import Result
@@ -24,7 +24,17 @@ PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benc
 SOURCES = sorted(path for top in ("raftkv", "tests", "benchmarks", "examples") for path in (ROOT / top).rglob("*.p*"))
 SOURCES = [path for path in SOURCES if path.suffix in (".py", ".pyx", ".pxi")]
 DEPLOYMENT = sorted(path for top in ("deploy", "conf", ".ci") for path in (ROOT / top).rglob("*") if path.is_file())
-BENCHMARKS = (benchmark, memory_table, replacing_redis, restarts, saves, search_table, service_tables, shard_table)
+BENCHMARKS = (
+    benchmark,
+    distance,
+    memory_table,
+    replacing_redis,
+    restarts,
+    saves,
+    search_table,
+    service_tables,
+    shard_table,
+)
 EXAMPLES = {"votes.py", "store.py", "compiled/NAME.pyx"}
 
 
