@@ -25,6 +25,7 @@ NO_CHECKS = {
     "tests.integration.old_replays": "writes a release's fixtures",
     "tests.integration.old_volume": "writes a release's fixtures",
     "tests.cli.redis_server.data.faulty": "a child process of tests",
+    "tests.cli.redis_server.data.small_disks": "a child process of tests",
     "tests.integration.killed_at": "a child process of tests",
     "tests.redis_machine.both_forms": "a child process of tests",
     "tests.documents.test_limits": "a child process of tests",
