@@ -35,9 +35,11 @@ class ImportCapacity:
         self._settings = config.overridden(settings, founding_settings(settings))
         self._automatic_bytes = automatic_limit_bytes(self._settings)
 
-    def check_disk(self, directory: str) -> None:
-        """Raise OSError if a member refuses writes there. The importer would retry for a minute."""
-        if disk_space.measure(Files(), directory, self._settings.storage).is_low:
+    def check_disk(self, directory: str, *, is_full: bool = False) -> None:
+        """Raise OSError if a member refuses writes there. The importer would retry for a minute.
+
+        is_full: whether the member says so. It also notices a quota, which the free space does not show."""
+        if is_full or disk_space.measure(Files(), directory, self._settings.storage).is_low:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), os.path.dirname(directory))
 
     def check_machine(self, used_bytes: int, share_done: float) -> None:

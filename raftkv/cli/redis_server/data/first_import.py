@@ -30,7 +30,7 @@ from raftkv.datadir.redis_files.cleanup import set_aside
 from raftkv.datadir.redis_files.record import RECORD, checksum_of, store_record
 from raftkv.datadir.redis_files.rules import FileRecord, FoundFile
 from raftkv.errors import CommandError, MemberFailed, NotDone, YourFault
-from raftkv.health.report import read_info
+from raftkv.health.report import Info, read_info
 from raftkv.migration.append_only import AppendOnlyFiles, check, files_at
 from raftkv.migration.applying import count_keys
 from raftkv.migration.carrier import Carrier
@@ -120,7 +120,7 @@ class FirstImport:
             nursery.start_soon(self._watch_process, member)
             carrier = Carrier([address], password, nursery)
             await carrier.open()
-            nursery.start_soon(self._watch_memory, Carrier([address], password, nursery))
+            nursery.start_soon(self._watch_member, Carrier([address], password, nursery), member.directory)
             if content.copy is not None and not content.commands:
                 report = await import_rdb_files([content.copy], address, password, False, self._progress, direct)
             else:
@@ -128,7 +128,7 @@ class FirstImport:
                     content, "append-only files", address, password, False, self._progress, self._warn, direct
                 )
             self._check_complete(report)
-            self._capacity.check_limit(await _used_bytes(carrier), self._log)
+            self._capacity.check_limit(int((await _info(carrier))["used_memory"]), self._log)
             return await count_keys(carrier)
 
     async def _watch_process(self, member: PrivateMember) -> None:
@@ -137,10 +137,12 @@ class FirstImport:
             member.check_alive()
             await trio.sleep(WATCH_INTERVAL_S)
 
-    async def _watch_memory(self, carrier: Carrier) -> None:
+    async def _watch_member(self, carrier: Carrier, directory: str) -> None:
         while True:
             await trio.sleep(WATCH_INTERVAL_S)
-            self._capacity.check_machine(await _used_bytes(carrier), self._share_done)
+            info = await _info(carrier)
+            self._capacity.check_disk(directory, is_full=info["disk_is_full"] == "1")
+            self._capacity.check_machine(int(info["used_memory"]), self._share_done)
 
     @contextmanager
     def _progress(self, _title: str, total_bytes: int) -> Iterator[Callable[[int], None]]:
@@ -190,6 +192,6 @@ class FirstImport:
         files.fsync_directory(os.path.dirname(self._data_dir))
 
 
-async def _used_bytes(carrier: Carrier) -> int:
-    [text] = await carrier.ask(("INFO", "memory"))
-    return int(read_info(os.fsdecode(text))["used_memory"])
+async def _info(carrier: Carrier) -> Info:
+    [text] = await carrier.ask(("INFO", "memory", "persistence"))
+    return read_info(os.fsdecode(text))
