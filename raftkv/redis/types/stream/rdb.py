@@ -37,11 +37,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from operator import lt
-from typing import IO, Final, cast
+from typing import IO, Final
 
 from raftkv.commands.numbers import INT64_MAX, parse_integer
+from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import stream_id_text
 from raftkv.redis.engine.versions import COUNTED_STREAMS_SINCE, REDIS_7_4_SINCE, REDIS_8_REPLIES_SINCE
+from raftkv.redis.handlers import arguments
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -448,10 +450,10 @@ def _alike_entries(first: int, names: list[bytes], rows: list[bytes]) -> list[En
     flags, widths = rows[::step].count(b"%d" % _SAME_FIELDS), rows[step - 1 :: step].count(b"%d" % (step - 1))
     if rest or not names or not 0 < count == flags == widths:
         return []
-    times_ms, sequences = ([*map(parse_integer, rows[at::step])] for at in (1, 2))
-    if None in times_ms or None in sequences:
+    try:
+        ids = absolute_ids(first, *([*map(arguments.integer, rows[at::step])] for at in (1, 2)))
+    except Refused:
         return []
-    ids = absolute_ids(first, cast(list[int], times_ms), cast(list[int], sequences))
     if not all(map(lt, [first - 1, *ids], ids)):
         return []
     columns = [column for at, name in enumerate(names, 3) for column in (repeat(name), rows[at::step])]
