@@ -137,6 +137,9 @@ OLD_FORMS: dict[str, bytes] = {
     "scores in a listpack as strtod reads them": payload(
         17, string(listpack(b"\x81a\x02", b"\x85-1.5x\x06", b"\x81b\x02", b"\x82no\x03", b"\x81c\x02", b"\x83INF\x04"))
     ),
+    "a score in a listpack that Redis cuts off": payload(
+        17, string(listpack(b"\x81a\x02", b"\xe0\xc8" + b"7" * 200 + b"\x01\xca"))
+    ),
     "a sorted set with a long name": payload(3, ascii_scores((b"a" * 65, b"1.5"), (b"b", b"-7"))),
     "a small sorted set as if large": payload(5, length(1), string(b"a"), struct.pack("<d", -0.0)),
     "a zipmap": payload(9, string(zipmap((b"f", b"1"), (b"", b"x" * 60))), version=2),
