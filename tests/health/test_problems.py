@@ -187,6 +187,7 @@ def test_a_follower_that_stalls_alone_has_a_broken_link(facts) -> None:
     ("changed", "kind"),
     [
         ([report(5, commits_stalled_ms=9000, disk_stalled_ms=9000)], "disk_stalled"),
+        ([report(5, leader_silent_ms=9000, disk_stalled_ms=9000)], "disk_stalled"),
         ([report(5, INFO | {"disk_is_full": "1"}, commits_stalled_ms=9000)], "disk_full"),
         ([report(5, None, commits_stalled_ms=9000)], "unchecked"),
         ([report(4, commits_stalled_ms=9000), report(5, commits_stalled_ms=9000)], "commits_stalled"),

@@ -13,7 +13,8 @@ lacks: the path of a file. While it exists, the machine lacks what the file says
 has_small_disks: see `small_disks.py`.
 pauses: once the private member runs, log its address, and wait for SIGUSR1.
 at_second_batch: what the private member does when it gets its second batch of keys. "snapshot" begins a snapshot, which
-    stays in progress until the member stops. "kill" kills the member, and "error" raises MemoryError.
+    stays in progress until the member stops. "kill" kills the member, and "error" raises MemoryError. "quota" lets its
+    writes fail from then on, although the disk has free space.
 """
 
 import errno
@@ -145,6 +146,9 @@ def disturb_direct_keys(how):
                 os.kill(os.getpid(), signal.SIGKILL)
             if how == "error":
                 raise MemoryError
+            if how == "quota":
+                os.pwritev = mock.Mock(side_effect=OSError(errno.EDQUOT, os.strerror(errno.EDQUOT)))
+                return execute(self, keyspace)
             [snapshots] = made
             snapshots.begin_at_once()
             for _ in range(8):  # it has listed the keys, and written some

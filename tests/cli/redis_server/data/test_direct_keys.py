@@ -42,6 +42,11 @@ def test_a_member_that_ends_during_a_batch_changes_nothing(volume, dump, fault, 
     assert (volume.names(), volume.redis_files()) == (["dump.rdb"], {"dump.rdb": dump})
 
 
+def test_a_quota_that_stops_the_last_entry_is_named_as_the_cause(volume, dump):
+    assert "No space left" in volume.server(at_second_batch="quota").refusal(code=3)
+    assert (volume.names(), volume.redis_files()) == (["dump.rdb"], {"dump.rdb": dump})
+
+
 @pytest.mark.parametrize("is_pure", [False, True])
 def test_the_keys_count_for_maxmemory(volume, is_pure):
     content = rdb(10, *(key(b"%d" % number, payload(1, strings(b"x" * 20_000))) for number in range(6000)))
