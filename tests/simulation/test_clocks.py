@@ -7,10 +7,12 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.command import Kind
+from raftkv.group.log_time import LogTime
+from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clock import HOUR_MS, YEAR_MS
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.simulation import Simulation
-from tests.simulation.directing import IMPATIENT, directed, leader_of
+from tests.simulation.directing import IMPATIENT, directed, leader_of, restart
 from tests.support.current import current
 
 pytestmark = pytest.mark.slow
@@ -168,3 +170,43 @@ def test_a_follower_finds_only_late_messages_and_then_leads() -> None:
 
     lock_lasts(simulation, 30_000, meanwhile)
     lock_lasts(simulation, 6000, lambda: hand_over(simulation, other))
+
+
+@pytest.mark.long
+def test_a_key_expires_later_if_only_a_busy_member_has_heard_the_last_leader() -> None:
+    simulation = directed(3, IMPATIENT)
+    leader = leader_of(simulation)
+    busy, other = (member for member in simulation.members.values() if member is not leader)
+    sent_us = simulation.schedule.now_us
+    set_key(simulation, b"PX", b"6000")
+    busy.compute(3_000_000)
+    hand_over(simulation, other)
+    leader.crash()
+    other.crash()
+    simulation.run_for(3000)
+    leader.start()
+    leader = leader_of(simulation)
+    simulation.ask_until_done(leader, Kind.WRITE, [[b"SET", b"other", b"1"]], 5000)
+    simulation.run_until(lambda: not has_key(leader), 10_000, "the end of the key")
+    assert 1000 < (simulation.schedule.now_us - sent_us) / 1000 - 6000 < 3100
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["busy", "restart"])
+def test_one_fault_excuses_no_leader_that_loses_time(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    def lead_from_the_last_entry(time: LogTime, *arguments: int) -> int:
+        time._bound.ahead_ms = time.applied_ms - time.read_clock()
+        return lead(time, *arguments)
+
+    simulation, lead = directed(3, IMPATIENT), LogTime.lead
+    follower = simulation.members[leader_of(simulation).id % 3 + 1]
+    set_key(simulation, b"EX", b"60")
+    monkeypatch.setattr(LogTime, "lead", lead_from_the_last_entry)
+    if fault == "busy":
+        follower.compute(2_000_000)
+    else:
+        restart(simulation, follower.id)
+    simulation.run_for(3000)
+    hand_over(simulation, follower)
+    with pytest.raises(RuleBroken, match="keeps a key"):
+        set_key(simulation, b"EX", b"61")

@@ -7,7 +7,8 @@ ones, by the simulator's true time. That covers every key, field, session and de
 An entry gets its time after the last of its commands was sent, and before its leader writes it.
 
 A new leader cannot know how late a message was. If all that tell the time were seconds late, deadlines move by as much.
-So in runs with such delays, only the time within a term must keep up.
+So in runs with such delays, only the time within a term must keep up. A paused or busy member reads its messages late,
+too. That excuses a new leader only after a restart, because otherwise other members still know the time.
 """
 
 from __future__ import annotations
@@ -49,6 +50,12 @@ class TimeToLive(Invariant):
         """When the running time may last have jumped ahead, because it went by a wrong wall clock."""
 
         self._starts_ms: list[float] = []
+        self._stepped_ms: dict[int, float] = {}
+        """Member -> when it has last started, or taken a step."""
+
+        self._read_late_ms = -inf
+        """When a member has last taken a step after a long gap."""
+
         self._had_wrong_date = bool(drift)
         self._earliest = self._latest = _NO_ENTRY
         """The entry whose keys expire soonest, and latest: by how much that is so, its running time, its true time."""
@@ -61,8 +68,9 @@ class TimeToLive(Invariant):
         for argv in commands:
             self._sent_ms.setdefault(tuple(argv), self._now_ms)
 
-    def on_start(self, member: SimulatedMember) -> None:  # noqa: ARG002
+    def on_start(self, member: SimulatedMember) -> None:
         self._starts_ms.append(self._now_ms)
+        self._stepped_ms[member.id] = self._now_ms
 
     def on_write(self, member: SimulatedMember, write: Write) -> None:  # noqa: ARG002
         for entry in write.entries:
@@ -71,13 +79,16 @@ class TimeToLive(Invariant):
 
     def after_step(self, member: SimulatedMember) -> None:
         self._had_wrong_date = self._had_wrong_date or member.clock.wall_offset_ms != 0
+        if self._now_ms - self._stepped_ms[member.id] > LATE_MS_MAX:
+            self._read_late_ms = self._now_ms
+        self._stepped_ms[member.id] = self._now_ms
         for entry in self.observed.committed[self._checked :]:
             if written := self._written.get((entry.index, entry.term)):
                 batch, written_ms, had_wrong_date = written
                 if entry.term != self._term and had_wrong_date and self._may_go_by_dates(written_ms):
                     self._earliest = self._latest = _NO_ENTRY
                     self.jumped_ms = written_ms
-                if entry.term != self._term and LONG_DELAYS.keys() & self.observed.scenario.faults.keys():
+                if entry.term != self._term and self._may_go_by_late_messages(written_ms):
                     self._latest = _NO_ENTRY
                 self._term, self._written_ms = entry.term, written_ms
                 self._compare(entry.index, batch, written_ms)
@@ -85,8 +96,14 @@ class TimeToLive(Invariant):
 
     def _may_go_by_dates(self, written_ms: float) -> bool:
         """Whether a member has started since the last entry. Datagrams may also overtake the message with the time."""
-        has_started = any(self._written_ms <= start_ms <= written_ms for start_ms in self._starts_ms)
-        return has_started or self.observed.scenario.datagrams
+        return self._has_started(written_ms) or self.observed.scenario.datagrams
+
+    def _may_go_by_late_messages(self, written_ms: float) -> bool:
+        has_delays = not LONG_DELAYS.keys().isdisjoint(self.observed.scenario.faults)
+        return has_delays or (self._read_late_ms > self._written_ms and self._has_started(written_ms))
+
+    def _has_started(self, written_ms: float) -> bool:
+        return any(self._written_ms <= start_ms <= written_ms for start_ms in self._starts_ms)
 
     def _compare(self, index: int, batch: Batch, written_ms: float) -> None:
         time_ms = batch.time_ms
