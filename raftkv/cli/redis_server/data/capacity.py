@@ -25,6 +25,11 @@ IMPORTER_BYTES: Final = 48 * MIB
 """The memory that the importer needs beside the member."""
 
 
+def no_space_for(directory: str) -> OSError:
+    """The error for a full disk. It names the parent, because the private member's `directory` is temporary."""
+    return OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), os.path.dirname(directory))
+
+
 class ImportCapacity:
     """The limits of the member that will serve the data of `source`."""
 
@@ -35,12 +40,10 @@ class ImportCapacity:
         self._settings = config.overridden(settings, founding_settings(settings))
         self._automatic_bytes = automatic_limit_bytes(self._settings)
 
-    def check_disk(self, directory: str, *, is_full: bool = False) -> None:
-        """Raise OSError if a member refuses writes there. The importer would retry for a minute.
-
-        is_full: whether the member says so. It also notices a quota, which the free space does not show."""
-        if is_full or disk_space.measure(Files(), directory, self._settings.storage).is_low:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), os.path.dirname(directory))
+    def check_disk(self, directory: str) -> None:
+        """Raise OSError if a member refuses writes there. The importer would retry for a minute."""
+        if disk_space.measure(Files(), directory, self._settings.storage).is_low:
+            raise no_space_for(directory)
 
     def check_machine(self, used_bytes: int, share_done: float) -> None:
         """Raise YourFault before the kernel ends the import, which would tell the operator nothing."""

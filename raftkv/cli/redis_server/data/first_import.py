@@ -19,7 +19,7 @@ from typing import Any, Final
 import trio
 
 from raftkv.archive.descriptions import shown_args
-from raftkv.cli.redis_server.data.capacity import ImportCapacity
+from raftkv.cli.redis_server.data.capacity import ImportCapacity, no_space_for
 from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, Persistence
 from raftkv.cli.redis_server.data.private_member import PrivateMember
 from raftkv.cli.redis_server.data.refusals import incomplete_import, remains_of_member
@@ -141,7 +141,8 @@ class FirstImport:
         while True:
             await trio.sleep(WATCH_INTERVAL_S)
             info = await _info(carrier)
-            self._capacity.check_disk(directory, is_full=info["disk_is_full"] == "1")
+            if info["disk_is_full"] == "1":  # also at a quota, which the free space does not show
+                raise no_space_for(directory)
             self._capacity.check_machine(int(info["used_memory"]), self._share_done)
 
     @contextmanager
