@@ -214,7 +214,7 @@ def main(
             wire.start()
             for number in range(rounds):
                 for row, checkout in checkouts.items():
-                    wire.set(cases[0].trip_ms, 0)  # raftkv would remember the quick entries of a start without delay
+                    wire.set(cases[0].trip_ms, 0)  # before the start, or raftkv first paces itself for one machine
                     with wire.running(SYSTEMS[row], checkout, SYNC_MS) as peer:
                         for case in (each for each in cases if each.is_possible_for(peer)):
                             wire.set(case.trip_ms, case.loss_percent)

@@ -45,8 +45,8 @@ PIPELINED_READ_MS_MIN: Final = 0.5
 """Between near members, entries and read rounds that take less are not pipelined."""
 
 QUICK_BATCH_MEMORY_MS: Final = 10_000
-"""A saturated machine also makes batches slow, and pipelining would make that worse. Unlike a round trip, it lets a
-quick batch through now and then. So members count as across zones only after this long without one."""
+"""Members are taken to be in different zones if no batch took less than `_PIPELINED_MS_MIN` for this long. CPU
+saturation also delays batches, and pipelining would make it worse. But only network latency delays every batch."""
 
 ROUNDS_PER_MEAN: Final = 32
 """About so many read rounds make up the moving average of their time."""
@@ -131,7 +131,7 @@ class Pace:
 
     @property
     def _is_across_zones(self) -> bool:
-        """Whether batches can be pipelined, and none was quick lately."""
+        """Whether batches can be pipelined, and their delay is network latency (QUICK_BATCH_MEMORY_MS)."""
         return self._can_pipeline and self._confirmed_ms >= self._quick_until_ms
 
     def on_begun(self, weight: int, now_ms: int) -> None:

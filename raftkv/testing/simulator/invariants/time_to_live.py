@@ -95,7 +95,7 @@ class TimeToLive(Invariant):
         self._checked = len(self.observed.committed)
 
     def _may_go_by_dates(self, written_ms: float) -> bool:
-        """Whether a member has started since the last entry. Datagrams may also overtake the message with the time."""
+        """Whether a new leader may have relied on wall clocks. Datagrams may overtake the message with the time."""
         return self._has_started(written_ms) or self.observed.scenario.datagrams
 
     def _may_go_by_late_messages(self, written_ms: float) -> bool:
@@ -103,6 +103,7 @@ class TimeToLive(Invariant):
         return has_delays or (self._read_late_ms > self._written_ms and self._has_started(written_ms))
 
     def _has_started(self, written_ms: float) -> bool:
+        """Whether a member has started since the last entry."""
         return any(self._written_ms <= start_ms <= written_ms for start_ms in self._starts_ms)
 
     def _compare(self, index: int, batch: Batch, written_ms: float) -> None:
