@@ -18,7 +18,8 @@ FORMAT_0_12: Final = 7
 FORMAT_0_13: Final = 8
 FORMAT_0_14: Final = 9
 FORMAT_0_15: Final = 10
-NEWEST_FORMAT: Final = FORMAT_0_15
+FORMAT_0_16: Final = 11
+NEWEST_FORMAT: Final = FORMAT_0_16
 
 
 def needs_finalization(feature: str) -> str:
