@@ -23,6 +23,7 @@ from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
 from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import Batch, Context, StateMachine
 from raftkv.machine.meter import Meter
+from raftkv.machine.return_values import snapshot_slices
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.redis.machine import RedisMachine
@@ -204,7 +205,7 @@ class Replay:
 
     def slices(self) -> Slices:
         """The present state as a snapshot."""
-        return all_slices(self.state.system_machine.snapshot(), self.machine.snapshot())
+        return all_slices(self.state.system_machine.snapshot(), snapshot_slices(self.machine))
 
     @property
     def table(self) -> GroupTable | None:

@@ -18,6 +18,7 @@ from raftkv.commands.replies import Error
 from raftkv.errors import Fatal, MemberFailed
 from raftkv.group.part import Part, ReplicaContext
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.return_values import call_for_change, warn_of_definition
 from raftkv.machine.user_code import call_transition
 from raftkv.raft.state import Role
 
@@ -31,7 +32,7 @@ def internal_error(argv: list[bytes], error: BaseException) -> Error:
 def initialise(machine: StateMachine) -> None:
     """Call the machine's `init`. Raises MemberFailed if that raises an exception."""
     try:
-        machine.init()
+        call_for_change(machine, "init")
     except Fatal:
         raise
     except Exception as error:
@@ -46,6 +47,7 @@ class Callbacks(Part):
         self._report = group.report
         self._told_role = ""
         self._untold: list[Role] = []
+        warn_of_definition(self._machine)
         self._tell_role(Role.FOLLOWER)
         if type(self._machine).is_command is not StateMachine.is_command:
             group.admission.checks.append(self._refusal)

@@ -54,6 +54,7 @@ from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age
 from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
+from raftkv.machine.return_values import checked_replies
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.raft.state import LEADER
 
@@ -236,7 +237,7 @@ class ReadExecutor:
     def _handle(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
         mark = self._meter.begin()
         try:
-            replies = self._machine.handle_read(context, commands)
+            replies = checked_replies("handle_read", self._machine.handle_read(context, commands), len(commands))
         except (Fatal, MemoryError):
             raise
         except Exception as error:

@@ -28,6 +28,7 @@ from raftkv.group.system.formats import FORMAT_0_6
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import DEFERRED, Batch, Context, StateMachine
 from raftkv.machine.meter import Mark, Meter
+from raftkv.machine.return_values import call_for_change
 from raftkv.machine.user_code import is_custom
 from raftkv.raft.log import Log
 from raftkv.raft.membership import Membership, decode_membership
@@ -229,7 +230,7 @@ class ReplicatedState:
         )
         context.base_version = self.system_machine.version
         if tells_machine:
-            self.machine.handle_system_write("config", list(self.voters), context)
+            call_for_change(self.machine, "handle_system_write", "config", list(self.voters), context)
         self._check_changes(context)
         # Up to 0.5.0, these effects did not enter the outbox, and old entries must replay so. But an `@effect` method
         # stopped the member, so it needs no gate, and works in a cluster's first entry, which precedes the format.

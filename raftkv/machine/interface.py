@@ -27,6 +27,9 @@ To keep a failing command from stopping all members, catch its exception in `han
 `context.contain(argv, error)`, as the Redis machine does. The client gets an error, the traceback is logged, and the
 members compare their states. Partial changes are not rolled back, so do this only if the machine tolerates them.
 
+**Return values.** The log names a callback that returns something else than its docstring says. If that is
+`handle_write` or `handle_read`, the clients get errors.
+
 A member that starts again creates a new machine object, calls `init`, and restores the state from snapshot and log.
 
 MemoryError and RecursionError in a write always stop the member: one member may run into them while the others do not.
@@ -337,9 +340,8 @@ class Context:
         """
         if isinstance(error, ONE_MEMBER_ALONE):
             raise error
-        name = printable(argv[0].lower()) if argv else ""
-        self.exceptions.append((name, error))
-        return Error(HANDLER_RAISED.text.format(name=name, exception=type(error).__name__))
+        self.exceptions.append((_command_name(argv), error))
+        return raised_reply(argv, error)
 
     def part(self, first: int, stop: int, *, session: int = 0, wants_replies: bool | None = None) -> Context:
         """Return the context of the commands from `first` up to, but not including, `stop`. Their positions count from
@@ -398,6 +400,15 @@ class Context:
         if self._random is None:
             self._random = Random(self.seed) if self._whole is None else self._whole.random
         return self._random
+
+
+def raised_reply(argv: list[bytes], error: Exception) -> Error:
+    """Return the reply to a write that a bug has ended. See `Context.contain`."""
+    return Error(HANDLER_RAISED.text.format(name=_command_name(argv), exception=type(error).__name__))
+
+
+def _command_name(argv: list[bytes]) -> str:
+    return printable(argv[0].lower()) if argv else ""
 
 
 def _as_bytes(text: object) -> bytes:
@@ -515,7 +526,10 @@ class StateMachine(ABC):
         return {}
 
     def init(self) -> None:
-        """Initialize the machine. Called once, before any other method. An exception aborts startup."""
+        """Initialize the machine. Called once, before any other method. An exception aborts startup.
+
+        Begin with an empty state, also if it is in a file, because each start applies the log again.
+        """
         return
 
     def is_command(self, argv: list[bytes]) -> bool | Error:
@@ -581,6 +595,8 @@ class StateMachine(ABC):
 
         Writes continue between slices, but the snapshot must reflect the state at the first `next`. The machine must
         therefore preserve overwritten values until they are serialized (copy-on-write).
+
+        An empty state needs no slice. A machine without `restore` takes no snapshots.
         """
         raise Unsupported(f"the machine {self.name!r} has no snapshots")
 

@@ -20,6 +20,7 @@ from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import DEFERRED, Context, StateMachine
 from raftkv.machine.internal_commands import WatchedTransaction
 from raftkv.machine.meter import Meter
+from raftkv.machine.return_values import execute_writes
 
 
 def commands_inside(machine: StateMachine, argv: list[bytes]) -> list[list[bytes]]:
@@ -33,7 +34,7 @@ def write_unwrapped(machine: StateMachine, meter: Meter, context: Context, comma
     """Like `StateMachine.handle_write`, for commands that may be transactions."""
     positions = transaction_positions(commands)
     if not positions:
-        return machine.handle_write(context, commands)
+        return execute_writes(machine, meter, context, commands)
     # Only the replies tell which commands are deferred, so every member needs them. A `Machine` defers none.
     wants_replies = context.wants_replies or declared_machine(machine) is None
     replies: list[Reply] = []
@@ -41,7 +42,7 @@ def write_unwrapped(machine: StateMachine, meter: Meter, context: Context, comma
         first = len(replies)
         if first < stop or context.waiters:
             part = context.part(first, stop, wants_replies=wants_replies)
-            replies += machine.handle_write(part, commands[first:stop])
+            replies += execute_writes(machine, meter, part, commands[first:stop])
         if stop < len(commands) and not _ends_deferred(replies):
             part = context.part(stop, stop + 1, wants_replies=wants_replies)
             replies.append(_write_transaction(machine, meter, part, commands[stop]))
@@ -58,7 +59,7 @@ def _write_transaction(machine: StateMachine, meter: Meter, context: Context, ar
     effects_before, entered = len(context.effects), meter.enter(argv)
     mark = meter.begin_transaction()
     try:
-        replies = _write_until_done(machine, context, transaction)
+        replies = _write_until_done(machine, meter, context, transaction)
         meter.end_transaction(mark, transaction.commands[: len(replies)], replies)
     finally:
         meter.leave(entered)
@@ -70,14 +71,16 @@ def _write_transaction(machine: StateMachine, meter: Meter, context: Context, ar
     return DEFERRED if missing and not replies else replies + [ENTRY_FULL] * missing
 
 
-def _write_until_done(machine: StateMachine, context: Context, transaction: WatchedTransaction) -> list[Reply]:
+def _write_until_done(
+    machine: StateMachine, meter: Meter, context: Context, transaction: WatchedTransaction
+) -> list[Reply]:
     """A transaction cannot continue in a later entry. So the machine gets the commands that it defers again at once,
     until it executes none of them. Return the replies to the executed ones."""
     replies: list[Reply] = []
     while True:
         first = len(replies)
         context.databases = {at - first: number for at, number in transaction.databases.items() if at >= first}
-        more = machine.handle_write(context, transaction.commands[first:])
+        more = execute_writes(machine, meter, context, transaction.commands[first:])
         replies += takewhile(lambda reply: reply is not DEFERRED, more)
         if len(replies) == first or not _ends_deferred(more):
             return replies

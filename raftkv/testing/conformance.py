@@ -22,6 +22,7 @@ The suite generates a random log from the machine's command table, and replays i
 `state_hash()` must match after every entry. A failure reports the entry, the command that reproduces it, and one of
 these rules:
 
+  callbacks have the right form            `snapshot` yields bytes and has a `restore`; no callback returns the state
   nothing from outside                     a handler used a clock, randomness, a file, the network or the like
   the same log gives the same              two machines in this process
   a fresh process does the same            another process, with other hash seeds, time zone, environment and clocks
@@ -133,15 +134,15 @@ def check(
     """
     if isinstance(factory, Extension):
         factory = ExtensionFactory(factory)
-    machine = new_machine(factory)
-    log = make_log(machine, seed, entries, commands)
-    if isinstance(factory, ExtensionFactory):
-        log = with_plausible_calls(log, machine, seed)
-    suite = ConformanceChecks(factory, log, seed)
     once, every_value = _OncePerBug(), EveryValue()
     logger = logging.getLogger("raftkv.machine")
     logger.addFilter(once)
     try:
+        machine = new_machine(factory)
+        log = make_log(machine, seed, entries, commands)
+        if isinstance(factory, ExtensionFactory):
+            log = with_plausible_calls(log, machine, seed)
+        suite = ConformanceChecks(factory, log, seed)
         for each in track(suite.checks(strict=strict, processes=processes)):
             with every_value.checked():
                 each()

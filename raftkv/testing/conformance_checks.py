@@ -25,9 +25,11 @@ from raftkv.errors import Unsupported
 from raftkv.machine.declared.machine import declared_machine, executor_of, next_deadline_ms
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
+from raftkv.machine.return_values import definition_mistakes, snapshot_slices
 from raftkv.machine.strict import watch
 from raftkv.testing.conformance_log import Argv, LoggedCommands, make_reads, spec_of
 from raftkv.testing.conformance_run import (
+    RIGHT_FORM,
     ContractBroken,
     EntryOutcome,
     MachineFactory,
@@ -36,11 +38,13 @@ from raftkv.testing.conformance_run import (
     apply_log_in_new_process,
     begin_entry,
     call_system_write,
+    call_without_result,
     call_write,
     check_replies,
     must_not_raise,
     new_machine,
     outcome_of,
+    right_form,
 )
 
 SAMPLES: Final = 12
@@ -64,7 +68,8 @@ class ConformanceChecks:
     def checks(self, *, strict: bool, processes: int) -> list[Callable[[], None]]:
         """Return the checks in the order in which they must be called. Each raises ContractBroken."""
         return [
-            # This one comes first, because it names the forbidden call that makes all other results differ.
+            self._definition,
+            # This one comes early, because it names the forbidden call that makes all other results differ.
             *([self._watched] if strict else []),
             self._reference,
             self._twice_here,
@@ -77,6 +82,10 @@ class ConformanceChecks:
             self._snapshot_everywhere,
             *(partial(self._snapshot_at, index) for index in self.samples),
         ]
+
+    def _definition(self) -> None:
+        if mistake := next(definition_mistakes(self.machine), None):
+            raise ContractBroken(RIGHT_FORM, 0, mistake)
 
     # ---- ways to apply the log
 
@@ -152,7 +161,7 @@ class ConformanceChecks:
         for argv in make_reads(machine, random, time_ms):
             context = ReadContext(time_ms + random.choice((0, 1, 10_000)))
             replies = ask(argv, partial(machine.handle_read, context, [list(argv)]))
-            check_replies(replies, [argv], index)
+            check_replies("handle_read", replies, [argv], index)
         for argv in self.log[index - 1].commands:
             spec = spec_of(machine, argv)
             if spec is not None and spec.kind is Kind.WRITE:
@@ -185,7 +194,7 @@ class ConformanceChecks:
     @cached_property
     def _has_snapshots(self) -> bool:
         try:
-            next(iter(self._machine_at(1).snapshot()), None)
+            next(_slices(self._machine_at(1), 1), None)
         except Unsupported:
             return False
         return True
@@ -199,7 +208,7 @@ class ConformanceChecks:
         for index in self._indices():
             apply_entry(machine, self.log[index - 1], index)
             restored = new_machine(self.factory)
-            restored.restore(iter(list(machine.snapshot())))
+            call_without_result(restored, "restore", index, iter(list(_slices(machine, index))))
             if restored.state_hash() != self.expected[index - 1].state:
                 raise ContractBroken(rule, index, "after restore() the state_hash() differs")
             if (sum(restored.digests()) - sum(machine.digests())) % HASH_MODULUS:
@@ -209,20 +218,19 @@ class ConformanceChecks:
         if not self._has_snapshots:
             return
         rule = "a restored machine is the same"
-        self._restored(rule, index, list(self._machine_at(index).snapshot()))
+        self._restored(rule, index, list(_slices(self._machine_at(index), index)))
         machine, slices, later = self._machine_at(index), list[bytes](), iter(range(index + 1, len(self.log) + 1))
         outcomes: list[EntryOutcome] = []
-        for slice_ in machine.snapshot():
+        for slice_ in _slices(machine, index):
             slices.append(slice_)
             outcomes += [apply_entry(machine, self.log[at - 1], at) for at in itertools.islice(later, 1)]
         self._compare("a snapshot does not disturb writes", outcomes, index + 1, every_reply=False)
         self._restored("writes between slices do not show", index, slices)
 
     def _restored(self, rule: str, index: int, slices: list[bytes]) -> None:
-        machine = new_machine(self.factory)
         # The machine has another state before. restore() must replace all of it.
-        apply_entry(machine, self.log[-1], 1)
-        machine.restore(iter(slices))
+        machine = self._machine_at(len(self.log))
+        call_without_result(machine, "restore", index, iter(slices))
         if machine.state_hash() != self.expected[index - 1].state:
             raise ContractBroken(rule, index, f"after restore() the state_hash() differs ({len(slices)} slices)")
         self._compare(rule, apply_log(machine, self.log[index:], index + 1), index + 1, every_reply=False)
@@ -261,6 +269,11 @@ class ConformanceChecks:
             spec = spec_of(self.machine, argv)
             if every_reply or spec is None or not any(tip.startswith("nondeterministic_output") for tip in spec.tips):
                 yield at, argv
+
+
+def _slices(machine: StateMachine, index: int) -> Iterator[bytes]:
+    with right_form(index):
+        yield from snapshot_slices(machine)
 
 
 def _deadline_ms(machine: StateMachine, index: int) -> int | None:

@@ -22,6 +22,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.errors import NonDeterministic
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
+from raftkv.machine.return_values import WrongReturnValue, check_nothing_returned, checked_replies
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken
 from raftkv.wire.resp_encode import encode
@@ -30,6 +31,8 @@ MachineFactory = Callable[[], StateMachine]
 _log = logging.getLogger("raftkv.machine")
 _TIMEOUT_S: Final = 300
 _CLOCKS_AHEAD_S: Final = 100_000_000
+
+RIGHT_FORM: Final = "callbacks have the right form"
 
 _DATES_AHEAD_MS: Final = (0, 3_600_000, -3_600_000)
 """The date of an entry may go back and forth, because members' clocks differ."""
@@ -56,8 +59,24 @@ class EntryOutcome(msgspec.Struct, array_like=True):
 def new_machine(factory: MachineFactory) -> StateMachine:
     """Make a machine and initialize it."""
     machine = as_state_machine(factory())
-    machine.init()
+    call_without_result(machine, "init", 0)
     return machine
+
+
+def call_without_result(machine: StateMachine, callback: str, index: int, *arguments: object) -> None:
+    """Call `init`, `restore` or `handle_system_write`. Raises ContractBroken if it returns something."""
+    returned = getattr(machine, callback)(*arguments)
+    with right_form(index):
+        check_nothing_returned(machine, callback, returned)
+
+
+@contextmanager
+def right_form(index: int, rule: str = RIGHT_FORM) -> Iterator[None]:
+    """Around a check of `return_values.py`: a wrong return value breaks `rule`."""
+    try:
+        yield
+    except WrongReturnValue as error:
+        raise ContractBroken(rule, index, str(error)) from error
 
 
 def context_of(entry: LoggedCommands, index: int, *, wants_replies: bool = True) -> Context:
@@ -80,6 +99,8 @@ def must_not_raise(rule: str, index: int, what: object) -> Iterator[None]:
     """Around a call of the machine: an exception breaks `rule`. `what` names the call."""
     try:
         yield
+    except ContractBroken:
+        raise
     except NonDeterministic as error:
         raise ContractBroken("nothing from outside", index, str(error)) from error
     except (Exception, SystemExit) as error:
@@ -99,21 +120,20 @@ def call_write(machine: StateMachine, context: Context, commands: list[list[byte
     """Call `handle_write` and check what must hold for every call. Raises ContractBroken."""
     with must_not_raise("every argv is answered", context.index, f"one of {commands}"):
         replies = machine.handle_write(context, [list(argv) for argv in commands])
-    if context.wants_replies:
-        check_replies(replies, commands, context.index)
-    return replies
+    return check_replies("handle_write", replies, commands, context.index) if context.wants_replies else []
 
 
-def check_replies(replies: list[Reply], commands: list[list[bytes]], index: int) -> None:
-    """Check that there is one reply for each command, and that RESP2 and RESP3 can encode it."""
-    if len(replies) != len(commands):
-        raise ContractBroken("one reply for each command", index, f"{len(replies)} replies to {commands}")
+def check_replies(callback: str, returned: object, commands: list[list[bytes]], index: int) -> list[Reply]:
+    """Check that there is one reply for each command, and that RESP2 and RESP3 can encode it. Return the replies."""
+    with right_form(index, "one reply for each command"):
+        replies = checked_replies(callback, returned, len(commands))
     for reply, argv in zip(replies, commands, strict=True):
         try:
             encode(reply, resp3=False)
             encode(reply, resp3=True)
         except Exception as error:
             raise ContractBroken("replies are encodable", index, f"{argv} is answered {reply!r}: {error!r}") from error
+    return replies
 
 
 def apply_entry(
@@ -128,12 +148,12 @@ def apply_entry(
         replies = call_write(machine, context, entry.commands)
     for name, error in context.exceptions:
         _log.error("%s: %r raised", type(machine).__name__, name, exc_info=error)
-    return outcome_of(machine, replies if wants_replies else [], context)
+    return outcome_of(machine, replies, context)
 
 
 def call_system_write(machine: StateMachine, entry: LoggedCommands, context: Context) -> None:
     with must_not_raise("system writes are taken", context.index, f"the new members {entry.members}"):
-        machine.handle_system_write("config", entry.members, context)
+        call_without_result(machine, "handle_system_write", context.index, "config", entry.members, context)
 
 
 def outcome_of(machine: StateMachine, replies: list[Reply], context: Context) -> EntryOutcome:

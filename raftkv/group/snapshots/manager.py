@@ -32,6 +32,7 @@ from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.snapshots.taker import SnapshotTaker
 from raftkv.group.state import Extent
 from raftkv.machine.meter import SNAPSHOT_SLICE
+from raftkv.machine.return_values import snapshot_slices
 from raftkv.raft.membership import decode_membership
 from raftkv.raft.messages import SnapshotChunk, SnapshotReply
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotReader, SnapshotStore
@@ -285,7 +286,7 @@ class Snapshots(Part):
         self._is_early = not self._is_needed
         self._early.on_begun(self.group.node.now_ms)
         try:
-            slices = all_slices(state.system_machine.snapshot(), state.machine.snapshot())
+            slices = all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine))
         except Unsupported as error:
             self._supported = self.taker.wanted = False
             self._served, self._outcome = self._requested, str(error)

@@ -9,6 +9,7 @@ from typing import Final
 from raftkv.errors import StorageCorrupt
 from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import StateMachine
+from raftkv.machine.return_values import call_for_change
 
 SYSTEM_MACHINE: Final = 1
 MACHINE: Final = 2
@@ -40,14 +41,14 @@ def restore(index: int, slices: Slices, system_machine: SystemMachine, machine: 
     """Replace the state of both machines by that of the snapshot at entry `index`. Raises StorageCorrupt; the states
     are then unusable."""
     parts = itertools.groupby(slices, key=lambda part: part[0])
-    for kind, expected, target in (
-        (SYSTEM_MACHINE, "the system machine", system_machine.restore),
-        (MACHINE, "the machine", machine.restore),
-    ):
-        found, own = next(parts, (0, iter(())))
-        if found != kind:
-            raise StorageCorrupt(f"the snapshot at entry {index} holds no state of {expected}")
-        target(_data(own))
+    kind, own = next(parts, (0, iter(())))
+    if kind != SYSTEM_MACHINE:
+        raise StorageCorrupt(f"the snapshot at entry {index} holds no state of the system machine")
+    system_machine.restore(_data(own))
+    kind, own = next(parts, (MACHINE, iter(())))  # a machine with an empty state may have yielded no slice
+    if kind != MACHINE:
+        raise StorageCorrupt(f"the snapshot at entry {index} holds no state of the machine")
+    call_for_change(machine, "restore", _data(own))
     if next(parts, None) is not None:
         raise StorageCorrupt(f"the snapshot at entry {index} holds more than this version knows")
 

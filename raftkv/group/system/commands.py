@@ -17,6 +17,7 @@ from raftkv.group.system.sessions import NEW, no_session
 from raftkv.group.system.state import SystemState
 from raftkv.machine.envelope import inside_once, unwrap
 from raftkv.machine.interface import DEFERRED, Context
+from raftkv.machine.return_values import execute_writes
 
 command: Final = Specs("server", in_transaction="refused", is_system=True)
 
@@ -72,7 +73,7 @@ def once(system: SystemState, context: Context, position: int, argv: list[bytes]
         return reply
     # Every member needs the reply, because it is kept, and so is part of the state.
     part = context.part(position, position + 1, session=session_id, wants_replies=True)
-    [reply] = system.machine.handle_write(part, [inside_once(argv)])
+    [reply] = execute_writes(system.machine, system.meter, part, [inside_once(argv)])
     return reply if reply is DEFERRED else system.sessions.keep(session, seq, reply)
 
 

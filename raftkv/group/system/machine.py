@@ -53,7 +53,7 @@ from raftkv.machine.declared.results import result_refusal
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
-from raftkv.machine.meter import Meter
+from raftkv.machine.return_values import execute_writes
 from raftkv.machine.transactions import write_unwrapped
 
 Handler = Callable[[Context, int, list[bytes]], Reply]
@@ -91,7 +91,6 @@ class SystemMachine(SystemState):
         self._handlers[EFFECTS_DONE.lower()] = self._effects_done
         self._handlers[EFFECT_RESULT.lower()] = self._record_result
         self._handlers[MARK.lower()] = self._mark
-        self.meter = Meter()
         self.is_marked = False
         """Whether an entry with a RAFT.MARK was executed. Whoever reads this sets it back. Not part of the state."""
 
@@ -238,7 +237,7 @@ class SystemMachine(SystemState):
         """Execute committed commands, none of which is for the system machine."""
         if self.unwraps_transactions:
             return write_unwrapped(self.machine, self.meter, context, commands)
-        return self.machine.handle_write(context, commands)
+        return execute_writes(self.machine, self.meter, context, commands)
 
     def _execute(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
         entered = self.meter.enter(argv)
@@ -299,7 +298,7 @@ class SystemMachine(SystemState):
             return OK
         reply: Reply = result_refusal(self.machine, write)
         if reply is None:
-            [reply] = self.machine.handle_write(context.part(position, position + 1), [write])
+            [reply] = execute_writes(self.machine, self.meter, context.part(position, position + 1), [write])
         context.record_change("raftkv.then", (effect_id, isinstance(reply, Error)))
         if not isinstance(reply, Error):
             self.outbox.remove([effect_id])

@@ -25,6 +25,7 @@ from raftkv.machine.digests import part_hash
 from raftkv.machine.extensions import ActiveVersions, missing_extension, newest_of
 from raftkv.machine.interface import Batch, Effect, StateMachine
 from raftkv.machine.lineage import Lineage
+from raftkv.machine.meter import Meter
 from raftkv.machine.options import Options, Values, as_flag
 from raftkv.machine.schemas.schema import Schemas, later_of
 
@@ -105,6 +106,7 @@ class SystemState:
     def __init__(self, machine: StateMachine, *, only_copies: bool = False) -> None:
         """`only_copies`: no entries will be executed, so `machine` need not be the one that wrote the data."""
         self.machine = machine
+        self.meter = Meter()
         self._only_copies = only_copies
         self.lineage = Lineage(machine)
         self.options = Options(machine, self.lineage.fixed_options)
