@@ -65,7 +65,7 @@ class Log:
         self._tail: list[Entry] = []
         self._tail_first = self.last_index + 1
         self._tail_bytes = 0
-        self._cache_bytes_max = cache_bytes_max
+        self.cache_bytes_max = cache_bytes_max
         self._read_stored = read_stored
 
     def check(self) -> None:
@@ -188,10 +188,10 @@ class Log:
     def trim(self, last: int) -> None:
         """Forget old entries in memory when they take more than `cache_bytes_max`, until they take half of that. Only
         entries up to `last` that are committed and synced may go."""
-        if self._tail_bytes <= self._cache_bytes_max:
+        if self._tail_bytes <= self.cache_bytes_max:
             return
         keep_from = min(last, self.commit, self.synced) + 1
-        count, too_many_bytes = 0, self._tail_bytes - self._cache_bytes_max // 2
+        count, too_many_bytes = 0, self._tail_bytes - self.cache_bytes_max // 2
         for entry in self._tail:
             if entry.index >= keep_from or too_many_bytes <= 0:
                 break

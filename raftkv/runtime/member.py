@@ -18,7 +18,7 @@ from raftkv.runtime.automatic_limit import automatic_limit_bytes, founding_setti
 from raftkv.runtime.certificates import Certificates
 from raftkv.runtime.cluster_setup import ClusterSetup, UnassignedMember
 from raftkv.runtime.effect_runner import EffectStats
-from raftkv.runtime.memory import PROGRAM, MemoryGauge
+from raftkv.runtime.memory import PROGRAM, MemoryGauge, log_cache_bytes
 from raftkv.runtime.peers.failures import LinkFailures
 from raftkv.runtime.peers.histories import Histories
 from raftkv.runtime.peers.links import Links
@@ -187,6 +187,7 @@ class Member:
         with self.meter.contained("memory limit"):
             self.memory.grace_bytes = grace_bytes(limit_bytes) if is_automatic else 0
             if self.memory.look(limit_bytes, self.now_ms()):
+                self._size_log_cache()
                 self._excused_bytes = min(self.memory.grace_bytes, eviction.held_bytes) if self.memory.is_full else 0
                 if is_automatic:
                     eviction.forget()
@@ -200,6 +201,11 @@ class Member:
         is_far_below = is_automatic and excess_bytes < -NEAR_BYTES
         before_entry = self._look_at_memory_if_due if is_far_below else self.look_at_memory
         admission.look_at_memory = before_entry if limit_bytes else None
+
+    def _size_log_cache(self) -> None:
+        node = self.replica.node
+        maxmemory = self.settings.redis.memory_bytes_max
+        node.log.cache_bytes_max = log_cache_bytes(node.settings.log_cache_bytes_max, maxmemory)
 
     def _look_at_memory_if_due(self) -> None:
         if self.memory.is_due(self.now_ms()):

@@ -18,6 +18,11 @@ _RAISED_BYTES_MIN: Final = MIB
 _HEADROOM_BYTES: Final = 64 * MIB
 """The addition stops this far below the member's memory, because the given value may already allow for the process."""
 
+_SMALL_LIMIT_BYTES: Final = 96 * MIB
+_SMALL_LIMIT_SHARE: Final = 0.75
+"""The addition may always reach this limit, or this share of the memory if that is less. With the whole headroom, an
+empty member in a small container would refuse all writes."""
+
 
 def shown_maxmemory(settings: Settings) -> int:
     limit_bytes, process_bytes = settings.redis.memory_bytes_max, settings.redis_conf.process_bytes
@@ -35,4 +40,6 @@ def limit_for(maxmemory: int, settings: Settings) -> int:
 
 def raised_limit(maxmemory: int, process_bytes: int) -> int:
     """Return the limit for a directive or CONFIG SET: the value, plus as much of `process_bytes` as fits."""
-    return max(maxmemory, min(maxmemory + process_bytes, available_bytes() - _HEADROOM_BYTES))
+    small_limit_bytes = min(_SMALL_LIMIT_BYTES, int(available_bytes() * _SMALL_LIMIT_SHARE))
+    highest_bytes = max(available_bytes() - _HEADROOM_BYTES, small_limit_bytes)
+    return max(maxmemory, min(maxmemory + process_bytes, highest_bytes))

@@ -12,7 +12,7 @@ from raftkv.commands.replies import OK
 from raftkv.frontend.handlers import config_maxmemory
 from raftkv.health.report import read_info
 from raftkv.settings import DEFAULTS, MIB
-from tests.cli.redis_server.data.volume import Volume
+from tests.cli.redis_server.data.volume import Volume, dump_of
 from tests.integration.cluster import Client, ReplyError
 from tests.support.containers import peak_bytes
 from tests.support.forked import run_raftkv
@@ -60,6 +60,48 @@ def test_the_addition_to_a_directive_has_the_same_bound(given_bytes, limit_bytes
         assert translate(DirectiveReader(arguments).read(), {}).settings.redis.memory_bytes_max == limit_bytes
 
 
+@pytest.mark.parametrize(
+    ("memory_mib", "given_mib", "limit_mib"),
+    [(100, 50, 75), (128, 1, 96), (128, 64, 96), (128, 110, 110), (150, 64, 96), (160, 64, 96), (161, 64, 97)],
+)
+def test_the_addition_leaves_room_for_data_in_little_memory(memory_mib, given_mib, limit_mib, monkeypatch):
+    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: memory_mib * MIB)
+    settings = translate(DirectiveReader(["--maxmemory", f"{given_mib}mb"]).read(), {}).settings
+    assert settings.redis.memory_bytes_max == limit_mib * MIB
+    assert config_maxmemory.limit_for(given_mib * MIB, with_limit(0)) == limit_mib * MIB
+    assert config_maxmemory.limit_for(MIB - 1, with_limit(0)) == MIB - 1
+    assert config_maxmemory.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
+
+
+@pytest.mark.long
+@pytest.mark.processes
+@pytest.mark.parametrize("source", ["flag", "file", "reload", "CONFIG SET"])
+def test_a_member_in_128_mib_takes_writes(volume, source):
+    file = volume / "redis.conf"
+    file.write_text("maxmemory 64mb" if source == "file" else "")
+    flags = ("--maxmemory", "64mb") if source == "flag" else ()
+    server = volume.server("--include", file, *flags, memory_bytes=128 * MIB).ready()
+    if source == "reload":
+        file.write_text("maxmemory 64mb")
+        server.process.send_signal(signal.SIGHUP)
+        wait_until("it has reloaded", lambda: server.events("settings_reloaded"))
+    elif source == "CONFIG SET":
+        server("CONFIG", "SET", "maxmemory", "64mb")
+    for _ in range(150):
+        assert server("SET", "key", os.urandom(100_000)) == b"OK"
+    assert int(info_of(server)["maxmemory_configured"]) == 96 * MIB
+    assert int(info_of(server)["mem_not_counted_for_evict"]) < 3 * MIB
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_a_dump_of_5_mb_starts_in_128_mib(volume):
+    (volume / "dump.rdb").write_bytes(dump_of(**{str(number): os.urandom(1000) for number in range(5000)}))
+    server = volume.server("--maxmemory", "64mb", memory_bytes=128 * MIB).ready()
+    assert server("SET", "key", 1) == b"OK"
+    assert server("DBSIZE") == 5001
+
+
 @pytest.mark.long
 @pytest.mark.processes
 def test_a_reload_and_config_set_give_the_same_limit(volume):
@@ -80,16 +122,22 @@ def test_a_reload_and_config_set_give_the_same_limit(volume):
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_a_cache_with_the_usual_flags_stays_within_its_container(volume):
-    flags = ("--maxmemory", "200mb", "--maxmemory-policy", "allkeys-lru")
-    server = volume.server(*flags, memory_bytes=256 * MIB).ready()
+@pytest.mark.parametrize(
+    ("memory_mib", "maxmemory", "writes", "peak_mib_max", "keys_min"),
+    [(256, "200mb", 4000, 250, 1000), (128, "64mb", 1500, 125, 100)],
+)
+def test_a_cache_with_the_usual_flags_stays_within_its_container(
+    volume, memory_mib, maxmemory, writes, peak_mib_max, keys_min
+):
+    flags = ("--maxmemory", maxmemory, "--maxmemory-policy", "allkeys-lru")
+    server = volume.server(*flags, memory_bytes=memory_mib * MIB).ready()
     with Client(server.port, TIMEOUT_S) as client:
-        for number in range(4000):
+        for number in range(writes):
             client("SET", number, os.urandom(100_000))
     peak_mib, keys = peak_bytes(server.process) // MIB, server("DBSIZE")
     print(f"peak RSS: {peak_mib} MiB, with {keys // 10} MB of values")
-    assert peak_mib < 250
-    assert keys >= 1000
+    assert peak_mib < peak_mib_max
+    assert keys >= keys_min
 
 
 @pytest.mark.parametrize("limit_bytes", [0, 1, 64 * MIB, 96 * MIB, 96 * MIB + 1, 200 * MIB, 2**63 - 1])
