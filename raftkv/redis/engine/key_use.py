@@ -33,6 +33,12 @@ PIECE_PLACES: Final = 1 << 21
 TIME_UNIT_MS: Final = 100
 
 
+def table_bytes(policy: str, keys: int) -> int:
+    """Return the size to which the table of an eviction policy grows for so many keys."""
+    place_bytes = 4 if policy.endswith(("lru", "lrm")) else 1 if policy.endswith("lfu") else 0
+    return place_bytes * max(PLACES_MIN, 1 << (keys * PLACES_PER_KEY_MIN - 1).bit_length())
+
+
 class KeyUse(ABC):
     """The table of one policy."""
 

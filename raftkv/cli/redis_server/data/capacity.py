@@ -9,7 +9,9 @@ from typing import Any, Final
 
 from raftkv import config
 from raftkv.errors import YourFault
-from raftkv.portable.resources import available_bytes
+from raftkv.group.parts.eviction import KEPT_FREE
+from raftkv.portable.resources import available_bytes, release_free_pages
+from raftkv.redis.engine.key_use import table_bytes
 from raftkv.runtime.automatic_limit import automatic_limit_bytes, founding_settings
 from raftkv.runtime.memory import PROGRAM
 from raftkv.settings import Settings
@@ -24,6 +26,9 @@ HEADROOM: Final = 1.1
 IMPORTER_BYTES: Final = 48 * MIB
 """The memory that the importer needs beside the member."""
 
+MARGIN_BYTES: Final = 4 * MIB
+"""An allowance for the member's first clients, and for the error of the estimate, which is about 1 MiB."""
+
 
 def no_space_for(directory: str) -> OSError:
     """The error for a full disk. It names the parent, because the private member's `directory` is temporary."""
@@ -35,9 +40,13 @@ class ImportCapacity:
 
     def __init__(self, source: str, settings: Settings) -> None:
         PROGRAM.is_member = True  # only a member has the automatic limit, and this process is about to become one
-        PROGRAM.measure()
         self._source = source
         self._settings = config.overridden(settings, founding_settings(settings))
+        self._measure()
+
+    def _measure(self) -> None:
+        release_free_pages()  # the member would count what the importer has freed as a part of the program
+        PROGRAM.measure()
         self._automatic_bytes = automatic_limit_bytes(self._settings)
 
     def check_disk(self, directory: str) -> None:
@@ -50,8 +59,21 @@ class ImportCapacity:
         if share_done and used_bytes > max(available_bytes() - IMPORTER_BYTES, self._automatic_bytes):
             raise self._machine_too_small(PROGRAM.size_bytes + (used_bytes - PROGRAM.size_bytes) / share_done)
 
+    def needed_bytes(self, data_bytes: int, keys: int) -> int:
+        """Estimate the lowest limit at which the member keeps all keys and takes writes. `data_bytes`: by how much the
+        private member has grown, without its log.
+
+        Call this after the import. This process becomes the member, and keeps all that the importer has loaded.
+        """
+        self._measure()
+        redis = self._settings.redis
+        data_bytes += table_bytes(redis.eviction_policy, keys)
+        if redis.memory_bytes_max and redis.eviction_policy != "noeviction":
+            data_bytes = data_bytes * KEPT_FREE // (KEPT_FREE - 1)
+        return PROGRAM.size_bytes + data_bytes + MARGIN_BYTES
+
     def check_limit(self, used_bytes: int, log: Any) -> None:
-        """Raise YourFault if the member would refuse writes with all the data."""
+        """Raise YourFault if the member would refuse writes or evict keys, unless its policy may evict any key."""
         redis = self._settings.redis
         if 0 < self._automatic_bytes < used_bytes:
             raise self._machine_too_small(used_bytes)

@@ -71,10 +71,11 @@ class FirstImport:
             with member.running(), self._opened() as content:
                 is_from_valkey = content.copy is not None and content.copy.written_by == "valkey"
                 try:
-                    keys = trio.run(self._load, content, member)
+                    keys, data_bytes = trio.run(self._load, content, member)
                 except ExceptionGroup as group:  # the importer and a watcher have noticed a failure at the same time
                     raise group.exceptions[0] from None
                 snapshot = member.stop()
+            self._capacity.check_limit(self._capacity.needed_bytes(data_bytes, keys), self._log)
             self._restore(snapshot, new)
             if is_from_valkey:
                 files.replace_whole(new, FROM_VALKEY, b"")
@@ -113,8 +114,8 @@ class FirstImport:
         with content.copy or nullcontext():
             yield content
 
-    async def _load(self, content: AppendOnlyFiles, member: PrivateMember) -> int:
-        """Import the data, and return the number of keys."""
+    async def _load(self, content: AppendOnlyFiles, member: PrivateMember) -> tuple[int, int]:
+        """Import the data. Return the number of keys, and the memory that they take."""
         address, password, direct = member.address, member.password, member.execute
         async with background_tasks() as nursery:
             nursery.start_soon(self._watch_process, member)
@@ -128,8 +129,7 @@ class FirstImport:
                     content, "append-only files", address, password, False, self._progress, self._warn, direct
                 )
             self._check_complete(report)
-            self._capacity.check_limit(int((await _info(carrier))["used_memory"]), self._log)
-            return await count_keys(carrier)
+            return await count_keys(carrier), _data_bytes(await _info(carrier))
 
     async def _watch_process(self, member: PrivateMember) -> None:
         while True:
@@ -191,6 +191,11 @@ class FirstImport:
             self._log.info("data_set_aside", data_dir=self._data_dir, kept_as=set_aside(files, self._data_dir))
         files.rename(new, self._data_dir)
         files.fsync_directory(os.path.dirname(self._data_dir))
+
+
+def _data_bytes(info: Info) -> int:
+    """Return the memory of a member without its program and its log."""
+    return int(info["used_memory"]) - int(info["used_memory_startup"]) - int(info["mem_not_counted_for_evict"])
 
 
 async def _info(carrier: Carrier) -> Info:
