@@ -11,6 +11,7 @@ from typing import cast
 import pytest
 import trio
 
+from raftkv.commands.replies import Error
 from raftkv.errors import YourFault
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier
@@ -229,6 +230,34 @@ def test_a_large_stream(tmp_path: Path) -> None:
     load(carrier, store(tmp_path, rdb(10, key(b"st", source.call(b"DUMP", b"st")))))
     assert any(step.position.half for step in carrier.steps)
     assert carrier.call(0, "DUMP", "st") == source.call(b"DUMP", b"st")
+
+
+def released_ids(carrier: MachineCarrier) -> list[int]:
+    """Return the times of the IDs that XNACK has released in the group g, in this order."""
+    group = carrier.client.machine.keyspace.databases[0].values[b"s"].groups[b"g"]
+    return [entry_id >> 64 for entry_id, _ in group.without_consumer()]
+
+
+@pytest.mark.parametrize(
+    "removal", ["XTRIM s MINID 3", "XTRIM s MAXLEN 0", "XDEL s 2 6", "XDEL s 3 4", "XTRIM s MAXLEN 0; XSETID s 2"]
+)
+def test_a_stream_in_parts_keeps_pending_entries_without_messages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, removal: str
+) -> None:
+    monkeypatch.setattr(values, "PART_BYTES", 2)
+    source, carrier = MachineClient(), MachineCarrier()
+    lines = [f"XADD s {number} field value" for number in range(1, 7)]
+    for group in "gh":
+        lines += [f"XGROUP CREATE s {group} 0", f"XREADGROUP GROUP {group} me STREAMS s >"]
+    lines += [f"XNACK s g FAIL IDS 1 {number}" for number in (5, 2, 4, 1)]
+    for line in (*lines, *removal.split("; ")):
+        assert not isinstance(source.call(*line.encode().split()), Error)
+    whole = source.call(b"DUMP", b"s")
+    assert load(carrier, store(tmp_path, rdb(14, key(b"s", whole)))).is_complete
+    expected = MachineCarrier()
+    expected.call(0, "RESTORE", "s", "0", whole)
+    assert carrier.call(0, "XINFO", "STREAM", "s", "FULL") == expected.call(0, "XINFO", "STREAM", "s", "FULL")
+    assert released_ids(carrier) == released_ids(expected) == [5, 2, 4, 1]
 
 
 def test_a_type_that_nobody_knows(tmp_path: Path) -> None:

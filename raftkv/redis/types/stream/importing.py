@@ -1,4 +1,9 @@
-"""The commands with which `raftkv import` creates a large stream."""
+"""The commands with which `raftkv import` creates a large stream.
+
+Only XCLAIM and XNACK create pending entries, and both ignore an ID without a message. So the pending entries whose
+messages are trimmed or deleted come first, while the stream has only placeholders with their IDs. XTRIM removes the
+placeholders, because XDEL would raise `max-deleted-entry-id`, which XSETID cannot reset to 0.
+"""
 
 from __future__ import annotations
 
@@ -7,40 +12,65 @@ from collections.abc import Iterator
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import stream_id_text
 from raftkv.redis.rdb.importing import Arguments
-from raftkv.redis.types.stream.groups import ConsumerGroup
+from raftkv.redis.types.stream.groups import ConsumerGroup, Pending
 from raftkv.redis.types.stream.value import Stream
 
 
 def commands_for_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
-    """Yield commands as Redis writes them into its AOF file. Entries that are pending but deleted are lost, and so are
-    the messages that the stream remembers of its producers."""
+    """Yield the commands that create the stream. The consumers' times are lost, and so are the messages that the stream
+    remembers of its producers."""
+    for group_name, group in stream.groups.items():
+        yield [b"XGROUP", b"CREATE", name, group_name, b"0", b"MKSTREAM"]
+        for consumer in group.consumers:
+            yield [b"XGROUP", b"CREATECONSUMER", name, group_name, consumer]
+        yield from _pending_without_messages(name, stream, group_name)
     for _, _, entries in stream.nodes():
         for entry_id, fields in entries:
             yield [b"XADD", name, stream_id_text(entry_id), *fields]
-    for group_name, group in stream.groups.items():
-        yield from _commands_for_group(name, group_name, group)
     added = min(stream.entries_added, INT64_MAX)  # XSETID takes no more
     counters = [b"ENTRIESADDED", b"%d" % added, b"MAXDELETEDID", stream_id_text(stream.max_deleted_id)]
     yield [b"XSETID", name, stream_id_text(stream.last_id), *counters]
+    for group_name in stream.groups:  # after XSETID, because ENTRIESREAD is capped at ENTRIESADDED
+        yield from _rest_of_group(name, stream, group_name)
     if (producers := stream.producers) is not None:
         settings = [b"IDMP-DURATION", b"%d" % producers.duration_s, b"IDMP-MAXSIZE", b"%d" % producers.size_max]
         yield [b"XCFGSET", name, *settings]
 
 
-def _commands_for_group(stream_name: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Arguments]:
+def _pending_without_messages(name: bytes, stream: Stream, group_name: bytes) -> Iterator[Arguments]:
+    """These commands need a stream without entries whose last ID is 0, and leave it so."""
+    has_placeholders = False
+    for entry_id, pending in _pending_entries(stream, stream.groups[group_name], with_messages=False):
+        yield [b"XADD", name, stream_id_text(entry_id), b"", b""]
+        yield _make_pending(name, group_name, entry_id, pending)
+        has_placeholders = True
+    if has_placeholders:
+        yield [b"XTRIM", name, b"MAXLEN", b"0"]
+        yield [b"XSETID", name, b"0"]
+
+
+def _rest_of_group(name: bytes, stream: Stream, group_name: bytes) -> Iterator[Arguments]:
+    group = stream.groups[group_name]
     entries_read = -1 if group.entries_read is None else min(group.entries_read, INT64_MAX)
-    counter = [b"ENTRIESREAD", b"%d" % entries_read]
-    yield [b"XGROUP", b"CREATE", stream_name, name, stream_id_text(group.last_id), b"MKSTREAM", *counter]
-    for consumer in group.consumers:
-        yield [b"XGROUP", b"CREATECONSUMER", stream_name, name, consumer]
-    for entry_id, pending in group.without_consumer():
-        options = [b"RETRYCOUNT", b"%d" % pending.deliveries, b"FORCE"]
-        yield [b"XNACK", stream_name, name, b"FAIL", b"IDS", b"1", stream_id_text(entry_id), *options]
-    for entry_id, pending in group.pending.items():
-        if pending.consumer is None:
-            continue
-        options = [b"TIME", b"%d" % pending.delivered_ms, b"RETRYCOUNT", b"%d" % pending.deliveries]
-        yield [
-            *(b"XCLAIM", stream_name, name, pending.consumer, b"0", stream_id_text(entry_id)),
-            *(*options, b"FORCE", b"JUSTID"),
-        ]
+    yield [b"XGROUP", b"SETID", name, group_name, stream_id_text(group.last_id), b"ENTRIESREAD", b"%d" % entries_read]
+    for entry_id, pending in group.without_consumer():  # also those without messages again, which restores the order
+        yield _make_pending(name, group_name, entry_id, pending)
+    for entry_id, pending in _pending_entries(stream, group, with_messages=True):
+        if pending.consumer is not None:
+            yield _make_pending(name, group_name, entry_id, pending)
+
+
+def _pending_entries(stream: Stream, group: ConsumerGroup, *, with_messages: bool) -> Iterator[tuple[int, Pending]]:
+    """Yield (ID, pending entry) for those whose messages exist, or for the others, in the order of their IDs."""
+    messages = stream.find_each(entry_id for entry_id, _ in group.pending.items())
+    for item, message in zip(group.pending.items(), messages, strict=True):
+        if (message is not None) == with_messages:
+            yield item
+
+
+def _make_pending(name: bytes, group_name: bytes, entry_id: int, pending: Pending) -> Arguments:
+    id_text, options = stream_id_text(entry_id), [b"RETRYCOUNT", b"%d" % pending.deliveries, b"FORCE"]
+    if pending.consumer is None:
+        return [b"XNACK", name, group_name, b"FAIL", b"IDS", b"1", id_text, *options]
+    options += [b"TIME", b"%d" % pending.delivered_ms, b"JUSTID"]
+    return [b"XCLAIM", name, group_name, pending.consumer, b"0", id_text, *options]
