@@ -59,6 +59,7 @@ _KEEP_ONE: Final = (
     f" keep, and rebuild the others one by one with {_REBUILD}: see {_REPAIR}"
 )
 _MAKE_MEMORY: Final = "Delete keys, {more_memory}, or move slots to another shard. `raftkv top-keys` lists big keys"
+_IF_FRAGMENTED: Final = f"If the usage is far below the limit, the cause is fragmentation: see {_MEMORY}#fragmentation"
 _ADD_THROUGHPUT: Final = (
     "To add throughput, move whole databases or prefixes to other shards, or shard single-key commands and use cluster"
     f" clients: see {USE_ALL_CORES}"
@@ -101,7 +102,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
     "needs_rebuild": (CRITICAL, f"Rebuild them with the code of the majority and {_REBUILD}: see {_REPAIR}"),
     "diverged": (CRITICAL, f"Rebuild these members: see {_TROUBLESHOOTING}#diverged-data"),
     "log_damaged": (CRITICAL, f"Keep them running until it is repaired: see {_TROUBLESHOOTING}#corrupt-files"),
-    "memory_full": (CRITICAL, _MAKE_MEMORY),
+    "memory_full": (CRITICAL, f"{_MAKE_MEMORY}. {_IF_FRAGMENTED}"),
     "index_too_large": (CRITICAL, "FT.INFO shows which one. Drop it, delete keys, or raise maxmemory"),
     "disk_full": (CRITICAL, _MAKE_DISK_SPACE),
     "outbox_full": (CRITICAL, _MAKE_OUTBOX_ROOM),
@@ -164,7 +165,7 @@ KINDS: Final[Mapping[str, tuple[str, str]]] = {
 
 _DELETE_DATA: Final = "Delete data, or {more_memory}"
 _STEPS_WITHOUT_KEYSPACE: Final = {
-    "memory_full": _DELETE_DATA,
+    "memory_full": f"{_DELETE_DATA}. {_IF_FRAGMENTED}",
     "memory_low": _DELETE_DATA,
     "memory_exhausted": f"Restart them one by one with more memory, or delete data: see {_MEMORY}",
     "overloaded": _REDUCE_LOAD,

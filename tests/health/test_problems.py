@@ -365,3 +365,8 @@ def test_the_remedy_for_a_full_shard_fits_its_limit_and_its_machine(info, hosts,
     assert (
         assess(everybody(full, info=info, hosts=hosts)).problems[0].next_step.startswith(f"Delete keys, {remedy}, or")
     )
+
+
+def test_the_remedy_for_a_full_shard_names_fragmentation() -> None:
+    [problem] = assess(everybody(report(4, INFO | {"shard_memory_is_full": "1"}))).problems
+    assert problem.next_step.endswith("the cause is fragmentation: see docs/operations/memory.md#fragmentation")

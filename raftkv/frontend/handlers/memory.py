@@ -16,6 +16,7 @@ from raftkv.frontend.health_watch import own_report
 from raftkv.frontend.info_sources import InfoSources
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.health.problems import NEARLY_FULL
+from raftkv.portable.resources import release_free_pages
 from raftkv.runtime.memory import PROGRAM
 
 command: Final = LocalSpecs("server")
@@ -80,7 +81,7 @@ def _named(fields: Mapping[str, Any]) -> Reply:
 
 @command("memory|purge", 2)
 def purge(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
-    """Python returns free memory to the system on its own. Scripts that send PURGE now and then should go on."""
+    release_free_pages()
     return OK
 
 
