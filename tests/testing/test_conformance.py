@@ -172,7 +172,7 @@ def test_on_a_terminal_a_bar_tells_how_far_it_is(machine: str, lines: int) -> No
         found = ran.stdout.read().decode()
     os.close(terminal)
     assert b"checks" in shown
-    assert b"0/34" in shown
+    assert b"0/35" in shown
     assert b"\x1b" not in found.encode()
     assert len(found.splitlines()) == lines
 
