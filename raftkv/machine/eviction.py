@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
 from raftkv.settings import DEFAULTS
+
+KEPT_FREE: Final = 32
+"""One part in this many of the memory for data is kept free, because memory is measured only ten times a second."""
 
 
 class EvictionSettings(msgspec.Struct, frozen=True):

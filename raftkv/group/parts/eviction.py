@@ -37,13 +37,10 @@ from raftkv.commands.replies import Reply
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.group.snapshots.taker import SnapshotTaker
-from raftkv.machine.eviction import Deletion, EvictionSettings, Evictor
+from raftkv.machine.eviction import KEPT_FREE, Deletion, EvictionSettings, Evictor
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.state import Role
 from raftkv.wire.peer import KeysRead, MemoryExcess
-
-KEPT_FREE: Final = 32
-"""One part in this many of the memory for data is kept free, because memory is measured only ten times a second."""
 
 KEPT_SHARE: Final = 0.75
 """This part of the memory for data is never taken away from them. Without this rule, fragments of free memory, which

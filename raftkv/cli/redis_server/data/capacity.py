@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from raftkv import config
 from raftkv.errors import YourFault
-from raftkv.group.parts.eviction import KEPT_FREE
+from raftkv.machine.eviction import KEPT_FREE
 from raftkv.portable.resources import available_bytes, release_free_pages
 from raftkv.redis.engine.key_use import table_bytes
 from raftkv.runtime.automatic_limit import automatic_limit_bytes, founding_settings

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from raftkv.group.parts.eviction import KEPT_FREE
 from raftkv.health.report import read_info
+from raftkv.machine.eviction import KEPT_FREE
 from raftkv.redis.engine.key_use import LastUses, UseCounts, table_bytes
 from raftkv.settings import MIB
 from tests.cli.redis_server.data.volume import Volume
