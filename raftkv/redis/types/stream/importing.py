@@ -7,13 +7,19 @@ placeholders, because XDEL would raise `max-deleted-entry-id`, which XSETID cann
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import stream_id_text
 from raftkv.redis.rdb.importing import Arguments
 from raftkv.redis.types.stream.groups import ConsumerGroup, Pending
 from raftkv.redis.types.stream.value import Stream
+
+_IDS_PER_COMMAND_MAX: Final = 100
+"""A batch of the importer is one transaction. So it claims no more entries than a single XCLAIM may."""
 
 
 def commands_for_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
@@ -39,12 +45,12 @@ def commands_for_stream(name: bytes, stream: Stream) -> Iterator[Arguments]:
 
 def _pending_without_messages(name: bytes, stream: Stream, group_name: bytes) -> Iterator[Arguments]:
     """These commands need a stream without entries whose last ID is 0, and leave it so."""
-    has_placeholders = False
-    for entry_id, pending in _pending_entries(stream, stream.groups[group_name], with_messages=False):
+    group, has_placeholders = stream.groups[group_name], False
+    for entry_id, _ in _pending_entries(stream, group, with_messages=False):
         yield [b"XADD", name, stream_id_text(entry_id), b"", b""]
-        yield _make_pending(name, group_name, entry_id, pending)
         has_placeholders = True
     if has_placeholders:
+        yield from _make_pending(name, group_name, _pending_entries(stream, group, with_messages=False))
         yield [b"XTRIM", name, b"MAXLEN", b"0"]
         yield [b"XSETID", name, b"0"]
 
@@ -53,11 +59,10 @@ def _rest_of_group(name: bytes, stream: Stream, group_name: bytes) -> Iterator[A
     group = stream.groups[group_name]
     entries_read = -1 if group.entries_read is None else min(group.entries_read, INT64_MAX)
     yield [b"XGROUP", b"SETID", name, group_name, stream_id_text(group.last_id), b"ENTRIESREAD", b"%d" % entries_read]
-    for entry_id, pending in group.without_consumer():  # also those without messages again, which restores the order
-        yield _make_pending(name, group_name, entry_id, pending)
-    for entry_id, pending in _pending_entries(stream, group, with_messages=True):
-        if pending.consumer is not None:
-            yield _make_pending(name, group_name, entry_id, pending)
+    # Those without messages are released a second time here, which restores the order of the releases.
+    yield from _make_pending(name, group_name, group.without_consumer())
+    entries = _pending_entries(stream, group, with_messages=True)
+    yield from _make_pending(name, group_name, (item for item in entries if item[1].consumer is not None))
 
 
 def _pending_entries(stream: Stream, group: ConsumerGroup, *, with_messages: bool) -> Iterator[tuple[int, Pending]]:
@@ -68,9 +73,13 @@ def _pending_entries(stream: Stream, group: ConsumerGroup, *, with_messages: boo
             yield item
 
 
-def _make_pending(name: bytes, group_name: bytes, entry_id: int, pending: Pending) -> Arguments:
-    id_text, options = stream_id_text(entry_id), [b"RETRYCOUNT", b"%d" % pending.deliveries, b"FORCE"]
-    if pending.consumer is None:
-        return [b"XNACK", name, group_name, b"FAIL", b"IDS", b"1", id_text, *options]
-    options += [b"TIME", b"%d" % pending.delivered_ms, b"JUSTID"]
-    return [b"XCLAIM", name, group_name, pending.consumer, b"0", id_text, *options]
+def _make_pending(name: bytes, group_name: bytes, entries: Iterable[tuple[int, Pending]]) -> Iterator[Arguments]:
+    """Consecutive entries of the same delivery share a command."""
+    for pending, run in groupby(entries, key=itemgetter(1)):
+        options = [b"RETRYCOUNT", b"%d" % pending.deliveries, b"FORCE"]
+        while ids := [stream_id_text(entry_id) for entry_id, _ in islice(run, _IDS_PER_COMMAND_MAX)]:
+            if pending.consumer is None:
+                yield [b"XNACK", name, group_name, b"FAIL", b"IDS", b"%d" % len(ids), *ids, *options]
+            else:
+                time = [b"TIME", b"%d" % pending.delivered_ms]
+                yield [b"XCLAIM", name, group_name, pending.consumer, b"0", *ids, *time, *options, b"JUSTID"]
