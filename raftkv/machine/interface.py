@@ -27,7 +27,7 @@ To keep a failing command from stopping all members, catch its exception in `han
 `context.contain(argv, error)`, as the Redis machine does. The client gets an error, the traceback is logged, and the
 members compare their states. Partial changes are not rolled back, so do this only if the machine tolerates them.
 
-**Return values.** The log names a callback that returns something else than its docstring says. If that is
+**Return values.** The log names a callback that returns a value that its contract does not allow. If that is
 `handle_write` or `handle_read`, the clients get errors.
 
 A member that starts again creates a new machine object, calls `init`, and restores the state from snapshot and log.
