@@ -40,6 +40,10 @@ def limit_for(maxmemory: int, settings: Settings) -> int:
 
 def raised_limit(maxmemory: int, process_bytes: int) -> int:
     """Return the limit for a directive or CONFIG SET: the value, plus as much of `process_bytes` as fits."""
+    return max(maxmemory, min(maxmemory + process_bytes, safe_limit_bytes()))
+
+
+def safe_limit_bytes() -> int:
+    """Return the highest limit that fits into the member's memory. The addition stops there."""
     small_limit_bytes = min(_SMALL_LIMIT_BYTES, int(available_bytes() * _SMALL_LIMIT_SHARE))
-    highest_bytes = max(available_bytes() - _HEADROOM_BYTES, small_limit_bytes)
-    return max(maxmemory, min(maxmemory + process_bytes, highest_bytes))
+    return max(available_bytes() - _HEADROOM_BYTES, small_limit_bytes)

@@ -95,11 +95,12 @@ def test_a_member_in_128_mib_takes_writes(volume, source):
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_a_dump_of_5_mb_starts_in_128_mib(volume):
-    (volume / "dump.rdb").write_bytes(dump_of(**{str(number): os.urandom(1000) for number in range(5000)}))
+@pytest.mark.parametrize(("keys", "value_bytes"), [(5000, 1000), (120_000, 34)])
+def test_a_dump_of_5_mb_starts_in_128_mib(volume, keys, value_bytes):
+    (volume / "dump.rdb").write_bytes(dump_of(**{str(number): os.urandom(value_bytes) for number in range(keys)}))
     server = volume.server("--maxmemory", "64mb", memory_bytes=128 * MIB).ready()
     assert server("SET", "key", 1) == b"OK"
-    assert server("DBSIZE") == 5001
+    assert server("DBSIZE") == keys + 1
 
 
 @pytest.mark.long

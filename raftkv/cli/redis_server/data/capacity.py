@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from raftkv import config
 from raftkv.errors import YourFault
+from raftkv.frontend.handlers.config_maxmemory import safe_limit_bytes
 from raftkv.machine.eviction import KEPT_FREE
 from raftkv.portable.resources import available_bytes, release_free_pages
 from raftkv.redis.engine.key_use import table_bytes
@@ -56,7 +57,8 @@ class ImportCapacity:
 
     def check_machine(self, used_bytes: int, share_done: float) -> None:
         """Raise YourFault before the kernel ends the import, which would tell the operator nothing."""
-        if share_done and used_bytes > max(available_bytes() - IMPORTER_BYTES, self._automatic_bytes):
+        limit_bytes = self._automatic_bytes or safe_limit_bytes()
+        if share_done and used_bytes > max(available_bytes() - IMPORTER_BYTES, limit_bytes):
             raise self._machine_too_small(PROGRAM.size_bytes + (used_bytes - PROGRAM.size_bytes) / share_done)
 
     def needed_bytes(self, data_bytes: int, keys: int) -> int:
