@@ -3,7 +3,10 @@
 Just before it would propose them, the leader executes likely candidates as reads (`redis/speculation.py`). If one of
 them tries to write, the replies are dropped, and all enter the log in the same turn. Otherwise the replies wait for the
 next read round. This is linearizable for the same reason as reading ahead (`reads.py`): the state had all committed
-entries, and a quorum has confirmed afterwards that no newer leader existed.
+entries, and a quorum has confirmed after the requests arrived that no newer leader existed.
+
+A follower's `Forward` confirms that as well as its read index request does. So if the follower and the leader are a
+quorum, its replies leave at once.
 
 The requests have passed all checks for writes by then: owner, locks and admission.
 """
@@ -16,6 +19,7 @@ from typing import Final
 from raftkv.commands.command import READ
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
+from raftkv.group.forwarding.remote_replies import RemoteResponder, confirms_leader
 from raftkv.group.guards import Guards
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import INTERNAL, OwnResponder, Request, answer, join
@@ -27,6 +31,8 @@ _ENCODED_GROWTH_MAX: Final = 32
 
 
 class SpeculativeReads:
+    """The leader's filter that executes writes as reads, before they would enter the log."""
+
     def __init__(self, group: ReplicaContext, guards: Guards, has_deadline_passed: Callable[[], bool]) -> None:
         self._has_deadline_passed = has_deadline_passed
         self._group = group
@@ -47,7 +53,7 @@ class SpeculativeReads:
         if replies is None:
             self._guards.roll_back(mark)
             return requests
-        self._confirm(_Unconfirmed(self._group, candidates, replies))
+        self._answer(candidates, replies)
         taken = set(candidates)
         return [request for request in requests if request not in taken]
 
@@ -78,20 +84,46 @@ class SpeculativeReads:
         is_forwarded = any(request.responder.remote for request in requests)
         return not (is_forwarded and is_longer(replies, self._group.settings.message_bytes_max // _ENCODED_GROWTH_MAX))
 
-    def _confirm(self, unconfirmed: _Unconfirmed) -> None:
-        since_ms = min(request.since_ms for request in unconfirmed.requests)
-        question = Request(READ, [], IN_DATABASE_0, 0, unconfirmed, INTERNAL, since_ms=since_ms, has_client=False)
-        self._group.pending.reads.add(question)
+    def _answer(self, requests: list[Request], replies: list[Reply]) -> None:
+        confirmed, unconfirmed = _HeldReplies(self._group), _HeldReplies(self._group)
+        start = 0
+        for request in requests:
+            stop = start + request.admitted
+            (confirmed if self._confirms_leader(request) else unconfirmed).add(request, replies[start:stop])
+            start = stop
+        if confirmed.requests:
+            confirmed.send()
+        if unconfirmed.requests:
+            unconfirmed.send_after_round()
+
+    def _confirms_leader(self, request: Request) -> bool:
+        responder = request.responder
+        return isinstance(responder, RemoteResponder) and confirms_leader(
+            self._group.node, responder.member, responder.forward
+        )
 
 
-class _Unconfirmed(OwnResponder):
-    """Holds replies until a read round of the same term has confirmed them."""
+class _HeldReplies(OwnResponder):
+    """The replies of speculative reads, which are held until the leader is confirmed in the term that read them."""
 
-    def __init__(self, group: ReplicaContext, requests: list[Request], replies: list[Reply]) -> None:
-        self.requests = requests
+    def __init__(self, group: ReplicaContext) -> None:
+        self.requests: list[Request] = []
         self._group = group
-        self._replies = replies
+        self._replies: list[Reply] = []
         self._term = group.node.term
+
+    def add(self, request: Request, replies: list[Reply]) -> None:
+        self.requests.append(request)
+        self._replies += replies
+
+    def send(self) -> None:
+        self._group.pending.writes.on_answered(self.requests)
+        answer(self.requests, self._replies)
+
+    def send_after_round(self) -> None:
+        since_ms = min(request.since_ms for request in self.requests)
+        request = Request(READ, [], IN_DATABASE_0, 0, self, INTERNAL, since_ms=since_ms, has_client=False)
+        self._group.pending.reads.add(request)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self._on_read_index()
@@ -101,8 +133,7 @@ class _Unconfirmed(OwnResponder):
 
     def _on_read_index(self) -> None:
         if self._group.node.term == self._term:
-            self._group.pending.writes.on_answered(self.requests)
-            answer(self.requests, self._replies)
+            self.send()
         else:
             self._requeue()
 

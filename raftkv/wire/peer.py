@@ -216,8 +216,9 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     incarnation: names the sender in the entry of these writes (`machine.interface.Origin`). 0: the entry names nobody.
     term, leader_sync: the leader sync that these writes follow (`group/forwarding/leader_sync.py`).
     wants_replies: whether the leader sends the replies. Otherwise the sender has them when it applies the entry.
-    may_skip_round: for a question for the read index. The sender has not lost its data, is still in `term`, and heeds
-        `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor heed it.
+    may_skip_round: for a read index request, and for writes that may change nothing. The sender has not lost its data,
+        is still in `term`, and heeds `ForwardReply.time_ms`. Members before version 0.4.0 neither send this field nor
+        heed it. For writes, that holds before version 0.16.0.
     received: for another group. The sender has the outcomes of all its entries up to this one.
     share: for a command about the keys of several groups (`sharding/gathering.py`).
     is_of_one_client: only then may these commands wait for a lock (`sharding/transactions/locking.py`).

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import msgspec
 
+from raftkv.commands.command import Kind
 from raftkv.group.settings import GroupSettings, SnapshotSettings
+from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
+from raftkv.testing.simulator.history import Operation
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
@@ -82,3 +88,36 @@ def separate(simulation: Simulation, side: set[int], *, cut: bool = True) -> Non
         for b in sorted(simulation.members.keys() - side):
             for pair in ((a, b), (b, a)):
                 (simulation.network.cut if cut else simulation.network.heal)(*pair)
+
+
+class Directed(Simulation):
+    """A started cluster in which member 1 leads, and `k` is `old`."""
+
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__(scenario)
+        self.start()
+        self.run_for(300)
+        self.members[1].campaign()
+        self.run_until(lambda: self.members[1].leads, 1000, "the election")
+        self.ask_until_done(self.members[1], Kind.WRITE, [[b"SET", b"k", b"old"]], 1000)
+        self.run_for(300 + 4 * scenario.commit_us // 1000)
+
+    def node(self, member_id: int) -> Node:
+        return self.members[member_id].replica.node
+
+    def ask(self, at: int, kind: Kind, command: str | list[bytes]) -> Operation:
+        argv = command.encode().split() if isinstance(command, str) else command
+        return self.clients.ask(self.members[at], kind, [argv], lambda _: None)
+
+    def done(self, operation: Operation, within_ms: int = 8000) -> Operation:
+        self.run_until(lambda: operation.outcome is not None, within_ms, "a reply")
+        return operation
+
+    def change(self, kind: type, changed: Callable[[Any], object]) -> None:
+        """From now on, the network passes all messages of this kind through `changed`."""
+        send = self.network.send
+
+        def changing(sender: int, receiver: int, message: object, link: object) -> None:
+            send(sender, receiver, changed(message) if isinstance(message, kind) else message, link)
+
+        self.network.send = changing

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftkv.group.speculation import SpeculativeReads, _Unconfirmed
+from raftkv.group.speculation import SpeculativeReads, _HeldReplies
 from raftkv.redis.provisional_watches import KeyspaceWatches
 from raftkv.redis.scripting.runner import Runner
 from raftkv.testing.failure import SimulationFailed
@@ -17,12 +17,8 @@ from tests.simulation.text_mutants import put_back
 SCENARIOS = [with_stale_leaders, by_lease, with_transactions, with_failovers]
 
 MUTANTS = {
-    "no read round": (
-        SpeculativeReads._confirm,
-        "self._group.pending.reads.add(",
-        "unconfirmed._on_read_index() and (",
-    ),
-    "a round of another term": (_Unconfirmed._on_read_index, "self._group.node.term == self._term", "True"),
+    "no read round": (SpeculativeReads._answer, "unconfirmed.send_after_round()", "unconfirmed.send()"),
+    "a round of another term": (_HeldReplies._on_read_index, "self._group.node.term == self._term", "True"),
     "the attempt writes": (Runner.run, "script.may_write and not is_read", "script.may_write"),
     "a stamp from the future": (KeyspaceWatches.watch_as_read, "version + 1", "version + 2"),
 }

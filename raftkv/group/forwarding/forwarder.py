@@ -127,7 +127,8 @@ class _Forwarded(msgspec.Struct, eq=False):
 
 
 def _may_skip_round(request: Request) -> bool:
-    return isinstance(request.responder, Question) and not request.responder.needs_time
+    responder = request.responder
+    return request.kind is Kind.WRITE or (isinstance(responder, Question) and not responder.needs_time)
 
 
 def _same(error: Failure) -> Failure:
@@ -206,7 +207,7 @@ class Forwarder:
             first = part[0]
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
-            skips = has_data and not first.commands and all(map(_may_skip_round, part))
+            skips = has_data and all(map(_may_skip_round, part))
             share, is_alone = first.share, len(part) == 1 and first.clients == 1
             messages.append(Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone))
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE

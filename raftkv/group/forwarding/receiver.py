@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftkv.commands.command import KINDS, Kind
 from raftkv.errors import ProtocolError
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.forwarding.remote_replies import RemoteResponder
+from raftkv.group.forwarding.remote_replies import RemoteResponder, confirms_leader
 from raftkv.group.part import Handlers, Part, ReplicaContext
 from raftkv.group.parts.users import UserChanges
 from raftkv.group.reads import ROUND_WEIGHT_MAX, LeaderReads
@@ -60,7 +60,7 @@ class ForwardReceiver(Part):
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
         elif origin in links.foreign:
             self._take(origin, message, *self._estimate(message))
-        elif message.may_skip_round and not message.commands and node.is_confirmed_by(origin, message.term):
+        elif not message.commands and confirms_leader(node, origin, message):
             node.on_asked(origin)
             index, time_ms = self._reads.without_round()
             links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))

@@ -12,6 +12,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import ReplicaContext
 from raftkv.group.system.stored_replies import is_longer
 from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin
+from raftkv.raft.node import Node
 from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown
 from raftkv.wire.resp_encode import encode, encode_separately
 
@@ -74,6 +75,11 @@ class RemoteResponder:
         """A member of this group has a time limit of its own."""
         if self.is_foreign:
             self._send(ForwardUnknown(self.forward.request_id, error.text))
+
+
+def confirms_leader(node: Node, sender: int, forward: Forward) -> bool:
+    """Whether this `Forward` proves as much as a read round that begins after its commands have arrived."""
+    return forward.may_skip_round and node.is_confirmed_by(sender, forward.term)
 
 
 def encoded_for_member(replies: list[Reply], resp3: bool, bytes_max: int) -> list[bytes]:

@@ -1,0 +1,105 @@
+"""How many round trips a lone client needs at a follower, with members that are 40 ms apart."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raftkv.commands.command import WRITE
+from raftkv.group.settings import GroupSettings
+from raftkv.group.speculation import SpeculativeReads
+from raftkv.machine.envelope import Envelope
+from raftkv.machine.internal_commands import watch_command
+from raftkv.testing.simulator.scenario import Scenario
+from raftkv.wire.peer import Forward
+from tests.simulation import mutants
+from tests.simulation.directing import PATIENT, Directed
+from tests.simulation.text_mutants import put_back
+
+pytestmark = pytest.mark.slow
+
+TRIP_MS, SYNC_MS = 40, 1.5
+LEADER, FOLLOWER, OTHER = 1, 2, 3
+READING = [b"EVAL", b"return redis.call('GET', KEYS[1])", b"1", b"k"]
+WATCH = Envelope(watch_command([b"k"]), is_provisional=True).encode()
+
+
+def far_apart(members: int = 3) -> Directed:
+    scenario = Scenario(
+        members=members,
+        replica=GroupSettings(raft=PATIENT),
+        tick_ms=10,
+        delay_us=(500 * TRIP_MS, 500 * TRIP_MS),
+        sync_us=(round(1000 * SYNC_MS),) * 2,
+        speculates=True,
+        client_timeout_ms=60_000,
+    )
+    cluster = Directed(scenario)
+    cluster.done(cluster.ask(LEADER, WRITE, READING))  # only an entry can cache a script
+    cluster.run_for(10 * TRIP_MS)
+    return cluster
+
+
+def assert_takes(cluster: Directed, began_us: int, trips: int, syncs: int = 0) -> None:
+    """Each trip may lose a millisecond to waking the members."""
+    least_ms = trips * TRIP_MS + syncs * SYNC_MS
+    assert least_ms <= (cluster.schedule.now_us - began_us) / 1000 <= least_ms + trips, "trips"
+
+
+def assert_call_takes(cluster: Directed, at: int, argv: list[bytes], trips: int, syncs: int = 0) -> object:
+    operation = cluster.done(cluster.ask(at, WRITE, argv))
+    assert_takes(cluster, operation.invoked_us, trips, syncs)
+    return operation.replies[0]
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+def test_a_write_that_changes_nothing_takes_one_trip_and_no_entry(at: int) -> None:
+    cluster = far_apart()
+    last_index = cluster.node(LEADER).log.last_index
+    assert assert_call_takes(cluster, at, READING, 1) == b"old"
+    assert assert_call_takes(cluster, at, WATCH, 1) < 0
+    assert cluster.node(LEADER).log.last_index == last_index
+
+
+def test_a_client_of_the_leader_does_not_delay_that_of_a_follower() -> None:
+    cluster = far_apart()
+    forwarded = cluster.ask(FOLLOWER, WRITE, READING)
+    cluster.run_for(TRIP_MS // 2 - 1)
+    cluster.members[LEADER].compute(2000)  # both arrive in one turn
+    own = cluster.ask(LEADER, WRITE, WATCH)
+    assert cluster.done(forwarded).replies == [b"old"]
+    assert own.outcome is None, "trips"
+    assert cluster.done(own).replies[0] < 0
+
+
+def test_with_five_voters_it_takes_a_round() -> None:
+    assert_call_takes(far_apart(5), FOLLOWER, READING, 2)
+
+
+def test_it_takes_a_round_at_a_member_that_has_lost_its_data() -> None:
+    cluster = far_apart()
+    cluster.node(FOLLOWER).is_blank = True
+    assert_call_takes(cluster, FOLLOWER, READING, 2)
+
+
+def test_it_takes_a_round_at_an_older_member() -> None:
+    cluster = far_apart()
+    cluster.change(Forward, lambda forward: msgspec.structs.replace(forward, may_skip_round=False))
+    assert_call_takes(cluster, FOLLOWER, READING, 2)
+
+
+@pytest.mark.parametrize(
+    ("mutant", "test"),
+    [
+        (mutants.takes_any_two_for_a_quorum, test_with_five_voters_it_takes_a_round),
+        (mutants.believes_a_member_without_its_data, test_it_takes_a_round_at_a_member_that_has_lost_its_data),
+        (
+            lambda patch: put_back(patch, SpeculativeReads._answer, "(request) else", "(requests[0]) else"),
+            test_a_client_of_the_leader_does_not_delay_that_of_a_follower,
+        ),
+    ],
+)
+def test_a_skipped_round_is_found(mutant, test, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant(monkeypatch)
+    with pytest.raises(AssertionError, match="trips"):
+        test()
