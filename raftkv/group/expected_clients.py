@@ -96,7 +96,7 @@ class ExpectedClients:
             self._pace.was_in_vain = True
             self.absent = 0
         if self._waits_for_rounds and self._switched and self.other is not None:
-            self.other._pace.try_with(self._pace)
+            self.other._pace.probe_with(self._pace)
         if clients == 1:  # a lone client that has paused is no sign of random arrivals
             self._unexpected = 0
         self._switched = self._due_ms = 0

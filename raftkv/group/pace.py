@@ -1,4 +1,4 @@
-"""When the next batch may go: the next entry, read round, or question for the read index. Each has its own `Pace`.
+"""When the next batch may go: the next entry, read round, or read index request. Each has its own `Pace`.
 
 A batch costs every member about the same, however many commands it has. There are two kinds of load.
 
@@ -15,16 +15,22 @@ it is *pipelined*: it joins those in flight. That depends on the round trip:
 - In between, as across zones, a batch goes at once while the member has spare CPU time. Entries stop doing so when they
   begin to queue at any member.
 
-Trying tells the two loads apart. In a closed loop, all expected clients come, and nobody comes while their batch is in
-flight. If that fails often, waiting is *suspended*, and tried again later. A follower's clients arrive in several
-messages, even in a closed loop. So a batch with forwarded requests is a failure only across zones, where pipelining
-takes the place of waiting. Between distant members batches never wait, because the round trip costs far more than a
-batch.
+Only waiting tells the two loads apart. A wait *succeeds* if all expected clients come, and nobody else comes while
+their batch is in flight. Otherwise it *fails*. A pace is in one of four states:
+
+========== ================================================================ ==========================================
+State      Batches                                                          Next state
+========== ================================================================ ==========================================
+waiting    wait. A success earns credit, and a failure costs twice as much  suspended, when no credit is left
+suspended  do not wait, and may be pipelined                                probing, after a number of batches
+probing    wait, with credit for one failure                                waiting, as credit grows; or suspended
+distant    are pipelined, because the round trip costs more than a batch    one of the others, when a batch is quick
+========== ================================================================ ==========================================
 """
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import Final
 
 BATCHES_PER_TRIP: Final = 8
 INTERVAL_MS_MIN: Final = 3
@@ -44,41 +50,42 @@ PIPELINED_MS_MIN: Final = 2
 PIPELINED_READ_MS_MIN: Final = 0.5
 """Between near members, entries and read rounds that take less are not pipelined."""
 
-QUICK_BATCH_MEMORY_MS: Final = 10_000
-"""Members are taken to be in different zones if no batch took less than `_PIPELINED_MS_MIN` for this long. CPU
-saturation also delays batches, and pipelining would make it worse. But only network latency delays every batch."""
+UNEXPECTED_IN_A_ROW_MIN: Final = 3
+"""A follower's clients arrive in several messages, so even in a closed loop, some batches have unexpected clients.
+With random arrivals, most have. So a wait for forwarded requests fails only from this many such batches in a row on,
+and only with spare CPU time, because smaller batches take more of it."""
 
 ROUNDS_PER_MEAN: Final = 32
 """About so many read rounds make up the moving average of their time."""
 
 CREDIT_MAX: Final = 32
-CREDIT_TO_TRY: Final = 3
+CREDIT_TO_PROBE: Final = 3
 BATCHES_TO_COUNT: Final = 4
-BATCHES_BETWEEN_TRIES: Final = 500
+BATCHES_BETWEEN_PROBES: Final = 500
 
 STREAK_MIN: Final = 8
-BATCHES_BETWEEN_TRIES_MIN: Final = 8
-"""After STREAK_MIN successful waits in a row, failures are probably a passing disturbance. So the first try follows
+BATCHES_BETWEEN_PROBES_MIN: Final = 8
+"""After STREAK_MIN successful waits in a row, failures are probably a passing disturbance. So the first probe follows
 soon, and each further suspension is twice as long."""
 
 
 class Pace:
-    _PIPELINED_MS_MIN: ClassVar[float] = PIPELINED_MS_MIN
+    """The policy that says when a batch may join those in flight, and whether it waits for expected clients."""
 
     __slots__ = (
         "_confirmed_ms",
         "_credit",
+        "_has_waited",
         "_is_distant",
-        "_is_try",
         "_is_worth_pipelining",
         "_next_ms",
         "_next_suspension",
-        "_quick_until_ms",
         "_streak",
         "_suspended_batches",
-        "_trip_ms",
-        "_trying_ms",
+        "_suspended_ms",
+        "_unexpected_in_a_row",
         "has_spare_cpu",
+        "trip_ms",
         "waits",
         "was_in_vain",
     )
@@ -98,21 +105,24 @@ class Pace:
 
         self._suspended_batches = 0.0
         """For how many more batches waiting is suspended. Exactly one of this and `_credit` is 0. A pipelined batch
-        counts as a fraction. Otherwise tries would be so frequent that their delays determined the p99 latency."""
+        counts as a fraction. Otherwise probes would be so frequent that their delays determined the p99 latency."""
 
-        self._next_suspension = BATCHES_BETWEEN_TRIES
-        self._streak = 0
-        self._trying_ms = -1
-        self._is_try = True
-        """Whether the last batch has begun after `_trying_ms`, when batches began to wait."""
+        self._next_suspension = BATCHES_BETWEEN_PROBES
+        self._streak = self._unexpected_in_a_row = 0
+        """How many waits in a row have succeeded, and how many in a row have had unexpected clients."""
 
-        self._trip_ms = 0.0
+        self._suspended_ms = -1
+        """When the last batch of a suspension was confirmed."""
+
+        self._has_waited = True
+        """Whether the last confirmed batch began after that. An earlier one says nothing about the load."""
+
+        self.trip_ms = 0.0
         """How long a batch takes that queues behind no other."""
 
         self._confirmed_ms = 0
         self._is_distant = False
         self._is_worth_pipelining = False
-        self._quick_until_ms = 0
         self._next_ms = 0
 
     def allows(self, in_flight: int, now_ms: int) -> bool:
@@ -129,44 +139,39 @@ class Pace:
         """Whether batches between near members are pipelined if they do not wait."""
         return self.has_spare_cpu and self._is_worth_pipelining
 
-    @property
-    def _is_across_zones(self) -> bool:
-        """Whether batches can be pipelined, and their delay is network latency (QUICK_BATCH_MEMORY_MS)."""
-        return self._can_pipeline and self._confirmed_ms >= self._quick_until_ms
-
     def on_begun(self, weight: int, now_ms: int) -> None:
-        interval_ms = max(INTERVAL_MS_MIN, int(self._trip_ms) // BATCHES_PER_TRIP) if self._is_distant else 0
+        interval_ms = max(INTERVAL_MS_MIN, int(self.trip_ms) // BATCHES_PER_TRIP) if self._is_distant else 0
         self._next_ms = now_ms + max(interval_ms, weight // WEIGHT_PER_MS)
 
     def on_confirmed(self, began_ms: int, now_ms: int, sync_ms: int = 0) -> None:
         """A batch is confirmed. `sync_ms`: the share of the disk. Only a batch that was alone can raise the measured
         time. Otherwise a queue at a busy member would allow more batches, and these would lengthen the queue."""
-        taken_ms, before_ms = now_ms - began_ms, self._trip_ms
+        taken_ms, before_ms = now_ms - began_ms, self.trip_ms
         if taken_ms < before_ms:
-            self._trip_ms = taken_ms
+            self.trip_ms = taken_ms
         elif began_ms >= self._confirmed_ms:
-            self._trip_ms = (before_ms + taken_ms) / 2
+            self.trip_ms = (before_ms + taken_ms) / 2
         self._confirmed_ms = now_ms
         self._is_distant = min(before_ms, taken_ms) - sync_ms >= DISTANT_MS  # one busy moment is no distance
         self._assess_pipelining(taken_ms)
-        if taken_ms < self._PIPELINED_MS_MIN:
-            self._quick_until_ms = now_ms + QUICK_BATCH_MEMORY_MS
-        self._is_try = began_ms >= self._trying_ms
+        self._has_waited = began_ms >= self._suspended_ms
         if self._suspended_batches:
-            self._trying_ms = now_ms
+            self._suspended_ms = now_ms
 
     def _assess_pipelining(self, taken_ms: int) -> None:
-        self._is_worth_pipelining = self._trip_ms >= self._PIPELINED_MS_MIN and taken_ms < DISTANT_MS
+        self._is_worth_pipelining = self.trip_ms >= PIPELINED_MS_MIN and taken_ms < DISTANT_MS
 
     def on_answered(self, answered: int, waiting: int, *, is_forwarded: bool = False) -> None:
         """`answered` clients have got their replies, and `waiting` others have come meanwhile."""
         assert (self._credit == 0) != (self._suspended_batches == 0)
+        self._unexpected_in_a_row = self._unexpected_in_a_row + 1 if waiting and not self._suspended_batches else 0
         if self._suspended_batches:
             self._suspended_batches -= 1 / BATCHES_PER_TRIP if self._can_pipeline else 1
             if self._suspended_batches <= 0:
-                self._suspended_batches, self._credit = 0, CREDIT_TO_TRY
-        elif self._is_try and (waiting or self.was_in_vain) and (not is_forwarded or self._is_across_zones):
-            self._on_failure()
+                self._suspended_batches, self._credit = 0, CREDIT_TO_PROBE
+        elif self._has_waited and (waiting or self.was_in_vain):
+            if not is_forwarded or (self._unexpected_in_a_row >= UNEXPECTED_IN_A_ROW_MIN and self.has_spare_cpu):
+                self._on_failure()
         elif answered > 1:
             self._on_success()
         self.was_in_vain = False
@@ -174,11 +179,11 @@ class Pace:
 
     @property
     def counts_clients(self) -> bool:
-        """Whether batches wait, or soon try to. A try must also expect the clients of the last few batches."""
+        """Whether batches wait, or a probe is near. A probe must also expect the clients of the last few batches."""
         return self._suspended_batches <= BATCHES_TO_COUNT and not self._is_distant
 
-    def try_with(self, other: Pace) -> None:
-        """Join the try that `other` is about to make. If they have the same clients, neither could succeed alone."""
+    def probe_with(self, other: Pace) -> None:
+        """Join the probe that `other` is about to make. If they have the same clients, neither could succeed alone."""
         if other.counts_clients and not other.waits:
             self._credit = max(self._credit, other._credit)
             self._suspended_batches = min(self._suspended_batches, other._suspended_batches)
@@ -188,20 +193,19 @@ class Pace:
         self._credit = max(0, self._credit - 2)
         if not self._credit:
             self._suspended_batches = self._next_suspension + 1
-            self._next_suspension = min(2 * self._next_suspension, BATCHES_BETWEEN_TRIES)
+            self._next_suspension = min(2 * self._next_suspension, BATCHES_BETWEEN_PROBES)
 
     def _on_success(self) -> None:
         self._streak += 1
         self._credit = min(self._credit + 1, CREDIT_MAX)
         if self._streak >= STREAK_MIN:
-            self._next_suspension = BATCHES_BETWEEN_TRIES_MIN
+            self._next_suspension = BATCHES_BETWEEN_PROBES_MIN
 
 
 class ReadPace(Pace):
-    """The pace of read rounds, and of a follower's questions. They need no disk, so pipelining pays off below the
-    clock's resolution of a millisecond. Such a round seems to take 0 or 1 ms, and only the mean is its true time."""
-
-    _PIPELINED_MS_MIN = PIPELINED_READ_MS_MIN
+    """The pace of read rounds, and of a follower's read index requests. They need no disk, so pipelining pays off
+    below the clock's resolution of a millisecond. Such a round seems to take 0 or 1 ms, and only the mean is its true
+    time."""
 
     __slots__ = ("_mean_ms",)
 
@@ -212,4 +216,4 @@ class ReadPace(Pace):
 
     def _assess_pipelining(self, taken_ms: int) -> None:
         self._mean_ms += ((taken_ms > 0) - self._mean_ms) / ROUNDS_PER_MEAN
-        self._is_worth_pipelining = self._mean_ms >= self._PIPELINED_MS_MIN
+        self._is_worth_pipelining = self._mean_ms >= PIPELINED_READ_MS_MIN

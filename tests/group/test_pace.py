@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.commands.command import WRITE
 from raftkv.group.expected_clients import ExpectedClients
-from raftkv.group.pace import BATCHES_BETWEEN_TRIES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace, ReadPace
+from raftkv.group.pace import BATCHES_BETWEEN_PROBES, BATCHES_PER_TRIP, IN_FLIGHT_MAX, WEIGHT_PER_MS, Pace, ReadPace
 from raftkv.group.request import INTERNAL, ErrorResponder, Request, RequestBatch
 
 CLOCK = count(step=1000)
@@ -44,27 +44,30 @@ def test_random_arrivals_stop_the_waiting_and_a_closed_loop_brings_it_back() -> 
     pace = Pace()
     assert run(pace, 100, late=3, trip_ms=2)[20:] == [3] * 80
     assert not pace.allows(1, 5000), "near members have one batch in flight"
-    assert run(pace, BATCHES_BETWEEN_TRIES, late=0)[-1] == 10
+    assert run(pace, BATCHES_BETWEEN_PROBES, late=0)[-1] == 10
 
 
-@pytest.mark.parametrize(("has_spare", "trip_ms", "waits"), [(True, 3, False), (False, 3, True), (True, 1, True)])
-def test_forwarded_requests_stop_the_waiting_only_for_pipelining(has_spare: bool, trip_ms: int, waits: bool) -> None:
-    pace = Pace()
+def waits_for_forwarded(unexpected: list[int], *, trip_ms: int, has_spare: bool = True) -> bool:
+    """Whether batches wait all the time, while their numbers of unexpected clients repeat this pattern."""
+    pace, waits = Pace(), []
     pace.has_spare_cpu = has_spare
-    for began_ms in range(0, 1000, 10):
-        pace.on_confirmed(began_ms, began_ms + trip_ms)
-        pace.on_answered(1, 1, is_forwarded=True)
-    assert pace.waits is waits
+    for number, waiting in enumerate(unexpected * 100):
+        pace.on_confirmed(10 * number, 10 * number + trip_ms)
+        pace.on_answered(10, waiting, is_forwarded=True)
+        waits.append(pace.waits)
+    return all(waits)
 
 
-@pytest.mark.parametrize(("quick_every", "waits"), [(500, True), (5000, False)])
-def test_a_saturated_machine_is_told_from_zones_by_its_quick_batches(quick_every: int, waits: bool) -> None:
-    pace = Pace()
-    pace.has_spare_cpu = True
-    for number in range(2000):
-        pace.on_confirmed(10 * number, 10 * number + (3 if number % quick_every else 1))
-        pace.on_answered(1, 1, is_forwarded=True)
-    assert pace.waits is waits
+@pytest.mark.parametrize("trip_ms", [0, 1, 3])
+def test_random_arrivals_at_followers_are_recognized_at_any_distance(trip_ms: int) -> None:
+    assert not waits_for_forwarded([1, 2, 1, 3, 0], trip_ms=trip_ms)
+    assert waits_for_forwarded([1, 2, 1, 3, 0], trip_ms=trip_ms, has_spare=False)
+
+
+@pytest.mark.parametrize("trip_ms", [0, 1, 3])
+def test_a_closed_loop_at_followers_may_have_some_unexpected_clients(trip_ms: int) -> None:
+    assert waits_for_forwarded([1, 2, 0], trip_ms=trip_ms)
+    assert waits_for_forwarded([1] * 8 + [0] * 16, trip_ms=trip_ms)
 
 
 def test_waits_for_clients_that_do_not_come_stop_too() -> None:
@@ -156,12 +159,12 @@ def test_a_pause_does_not_make_loopback_look_like_zones() -> None:
 
 
 @pytest.mark.parametrize(("has_spare", "batches"), [(False, 1), (True, BATCHES_PER_TRIP)])
-def test_pipelined_batches_count_less_towards_the_next_try(has_spare: bool, batches: int) -> None:
+def test_pipelined_batches_count_less_towards_the_next_probe(has_spare: bool, batches: int) -> None:
     pace = Pace()
     pace.has_spare_cpu = has_spare
     while pace.waits:
         run(pace, 1, late=3, trip_ms=3)
-    run(pace, batches * BATCHES_BETWEEN_TRIES, late=0, trip_ms=3)
+    run(pace, batches * BATCHES_BETWEEN_PROBES, late=0, trip_ms=3)
     assert not pace.waits
     run(pace, batches, late=0, trip_ms=3)
     assert pace.waits
