@@ -19,18 +19,18 @@ and the client could have seen exactly this state then.
 
 **On the other members** (`FollowerReads`), from their own state (thesis, section 6.4)::
 
-    waiting  --question sent-->  asked  --answer: the read index-->  confirmed  --applied up to there--> answered
+    waiting  --read index request-->  asked  --the read index-->  confirmed  --applied up to there-->  answered
 
-The waiting reads share one question, so any number of them costs the leader one place in a read round, and no reading.
-Reads that arrive later wait for the next question: the answer to one that was asked before a read had arrived would not
-cover the writes in between. If the asker and the leader are a quorum, the leader answers without a round.
+The waiting reads share one read index request, so any number of them costs the leader one place in a read round, and no
+reading. Reads that arrive later wait for the next request: the answer to one that was sent before a read had arrived
+would not cover the writes in between. If the follower and the leader are a quorum, the leader answers without a round.
 
-The question is a READ request without commands. So it travels, is repeated and waits for a leader like any other read.
+A read index request is a READ without commands. So it travels, is repeated and waits for a leader like any other read.
 If it fails, its reads have failed.
 
 **Deadlines.** Reads that may show something whose deadline has passed wait for an entry that tells the machine the time
 (`log_time.py`). The leader does not know the keys of another member's reads. So an answer without a round has the
-leader's time, and the asker looks at the keys. If they need the entry, it asks again, and takes a round.
+leader's time, and the follower looks at the keys. If they need the entry, it asks again, and takes a round.
 """
 
 from __future__ import annotations
@@ -62,12 +62,15 @@ ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
 together, and nobody else is served meanwhile."""
 
 UNANSWERED_MAX: Final = 3
-"""A member that is near its leader has one question in flight, and up to so many if the answers are late."""
+"""A member that is near its leader has one read index request in flight, and up to so many if answers are late."""
 
 
 class _Round(msgspec.Struct, eq=False):
-    """number: that of `raft/reads.py`. None: the leader holds a lease.
-    replies: the answers, if they were read ahead."""
+    """A read round, and the reads that wait for it.
+
+    number: that of `raft/reads.py`. None: the leader holds a lease.
+    replies: the answers, if they were read ahead.
+    """
 
     requests: list[Request]
     read_index: int
@@ -79,6 +82,8 @@ class _Round(msgspec.Struct, eq=False):
 
 
 class LeaderReads:
+    """The reads that the leader serves, from the beginning of their round to their replies."""
+
     def __init__(self, group: ReplicaContext, proposer: Proposer, reader: ReadExecutor) -> None:
         self.rounds: deque[_Round] = deque()
         """The rounds in flight, oldest first."""
@@ -120,7 +125,7 @@ class LeaderReads:
         reads.on_begun(requests, node.now_ms)
 
     def without_round(self) -> tuple[int, int]:
-        """The answer to a question that needs no round: the read index, and `ForwardReply.time_ms`."""
+        """The answer to a read index request that needs no round: the read index, and `ForwardReply.time_ms`."""
         self._proposer.read_ms = self._node.now_ms
         return self._node.log.commit, self._state.time.now_ms if self._proposer.has_deadline_passed else 0
 
@@ -179,6 +184,8 @@ class LeaderReads:
 
 
 class ReadExecutor:
+    """The caller of the state machine's `handle_read`, on any member. It does not check that the state is current."""
+
     def __init__(self, group: ReplicaContext) -> None:
         self._group = group
         self._machine = group.state.machine
@@ -251,19 +258,21 @@ class ReadExecutor:
 
 
 class FollowerReads:
+    """The reads that a follower or learner serves from its own state, once it has applied their read index."""
+
     def __init__(self, group: ReplicaContext, reader: ReadExecutor) -> None:
         self.answered = 0
         """How many reads were answered here since the start."""
 
         self.waiting = RequestBatch(ReadPace())
-        """Reads for which no question was asked yet."""
+        """Reads for which no read index request was sent yet."""
 
-        self.asked: list[Question] = []
-        """The questions that are in flight."""
+        self.asked: list[ReadIndexRequest] = []
+        """The read index requests in flight."""
 
-        self.confirmed: deque[Question] = deque()
-        self._needs_time = False
-        """`Question.needs_time` of the next question."""
+        self.confirmed: deque[ReadIndexRequest] = deque()
+        self._needs_round = False
+        """`ReadIndexRequest.needs_round` of the next request."""
 
         self._group = group
         self._node = group.node
@@ -272,56 +281,56 @@ class FollowerReads:
 
     @property
     def wants_turn(self) -> bool:
-        """Whether a question can be asked now."""
+        """Whether a read index request can be sent now."""
         waiting = self.waiting
         if not waiting.is_ready:
             return False
         in_flight, now_ms = len(self.asked) + len(self.confirmed), self._node.now_ms
         if not in_flight or waiting.pace.allows(in_flight, now_ms):
             return True
-        # The question or its answer may be lost. TCP notices that at once if a packet follows, otherwise after 200 ms.
+        # The request or its answer may be lost. TCP notices that at once if a packet follows, otherwise after 200 ms.
         return 0 < len(self.asked) < UNANSWERED_MAX and now_ms - self.asked[-1].asked_ms >= ROUND_PATIENCE_MS
 
     def take(self, request: Request) -> None:
         self.waiting.on_arrived(request)
 
     def requeue(self) -> list[Request]:
-        """Give back the reads for which no question was asked yet. This member leads now, or sends its reads to the
-        leader again."""
+        """Give back the reads for which no read index request was sent yet. This member leads now, or sends its reads
+        to the leader again."""
         return self.waiting.take_all()
 
-    def ask(self, questions: RequestBatch) -> None:
-        """Add the question for the waiting reads to `questions`. It goes to the leader."""
+    def ask(self, to_leader: RequestBatch) -> None:
+        """Add a read index request for the waiting reads to the batch that goes to the leader."""
         requests, now_ms = self.waiting.take(ROUND_WEIGHT_MAX), self._node.now_ms
         if requests:
-            self.asked.append(Question(self, requests, now_ms, needs_time=self._needs_time))
-            self._needs_time = self._needs_time and self.waiting.clients > 0
-            questions.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], INTERNAL, since_ms=now_ms))
+            self.asked.append(ReadIndexRequest(self, requests, now_ms, needs_round=self._needs_round))
+            self._needs_round = self._needs_round and self.waiting.clients > 0
+            to_leader.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], INTERNAL, since_ms=now_ms))
             self.waiting.on_begun(requests, now_ms)
 
-    def on_answered(self, question: Question, read_index: int) -> None:
-        self.asked.remove(question)
-        self.waiting.pace.on_confirmed(question.asked_ms, self._node.now_ms)
-        question.read_index = read_index
-        if question.requests:
-            self.confirmed.append(question)
+    def on_answered(self, index_request: ReadIndexRequest, read_index: int) -> None:
+        self.asked.remove(index_request)
+        self.waiting.pace.on_confirmed(index_request.asked_ms, self._node.now_ms)
+        index_request.read_index = read_index
+        if index_request.requests:
+            self.confirmed.append(index_request)
 
-    def on_own_answer(self, question: Question) -> None:
+    def on_own_answer(self, index_request: ReadIndexRequest) -> None:
         """This member leads by now, and has applied the read index."""
-        self.on_answered(question, self._state.applied)
+        self.on_answered(index_request, self._state.applied)
 
-    def on_failed(self, question: Question, tell: Callable[[Request], None]) -> None:
-        self.asked.remove(question)
-        for request in question.requests:
+    def on_failed(self, index_request: ReadIndexRequest, tell: Callable[[Request], None]) -> None:
+        self.asked.remove(index_request)
+        for request in index_request.requests:
             tell(request)
 
     def serve(self) -> None:
         """Answer the reads whose read index this member has applied."""
         while self.confirmed and self.confirmed[0].read_index <= self._state.applied:
-            question = self.confirmed.popleft()
-            requests = question.requests
-            if question.time_ms and self._reader.awaited_ms(requests, question.time_ms):
-                self._needs_time = True
+            index_request = self.confirmed.popleft()
+            requests = index_request.requests
+            if index_request.time_ms and self._reader.awaited_ms(requests, index_request.time_ms):
+                self._needs_round = True
                 self.waiting.add_all(requests)
                 continue
             self.waiting.on_answered(requests)
@@ -336,17 +345,17 @@ class FollowerReads:
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them."""
         late = self.waiting.take_older_than(since_ms)
-        for question in (*self.asked, *self.confirmed):
-            too_late, question.requests = by_age(question.requests, since_ms)
+        for index_request in (*self.asked, *self.confirmed):
+            too_late, index_request.requests = by_age(index_request.requests, since_ms)
             late += too_late
-        self.confirmed = deque(question for question in self.confirmed if question.requests)
+        self.confirmed = deque(index_request for index_request in self.confirmed if index_request.requests)
         return late
 
 
-class Question:
-    """A question for the read index: the `Responder` that gets the answer, and the reads that wait for it.
+class ReadIndexRequest:
+    """A follower's read index request: the `Responder` that gets the answer, and the reads that wait for it.
 
-    needs_time: whether the read index must cover all deadlines that have passed.
+    needs_round: whether it must take a read round, whose read index covers all deadlines that have passed.
     read_index, time_ms: the answer (`ForwardReply`).
     """
 
@@ -355,10 +364,10 @@ class Question:
     readonly = True
     read_index = time_ms = 0
 
-    def __init__(self, reads: FollowerReads, requests: list[Request], asked_ms: int, *, needs_time: bool) -> None:
+    def __init__(self, reads: FollowerReads, requests: list[Request], asked_ms: int, *, needs_round: bool) -> None:
         self.requests = requests
         self.asked_ms = asked_ms
-        self.needs_time = needs_time
+        self.needs_round = needs_round
         self._reads = reads
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:

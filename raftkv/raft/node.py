@@ -12,7 +12,7 @@
     node.compact(index)                  forget the entries up to `index`: a snapshot has them
     node.install_snapshot(...)           a snapshot of the leader is durable here: the log goes on after it
     node.begin_read_round()              leader: prove once more that this member leads
-    node.is_confirmed_by(peer, term)     leader: whether a follower's question is proof enough
+    node.is_confirmed_by(peer, term)     leader: whether a follower's request is proof enough
     node.on_synced(sequence)             all disk writes up to that number are durable
     node.on_link_reset(peer)             messages that were in flight to `peer` may be lost
     node.on_link_lost(peer)              there is no connection to `peer` any more

@@ -8,8 +8,8 @@ all earlier rounds, because it was given after they began::
 
 Any number of reads costs one round, and no disk write. Several rounds may be in flight.
 
-**A follower's question** for the read index leaves after its reads have arrived, and names its term. So for these reads
-it proves as much as an answer to a round. If this follower and the leader are a quorum, they need no round.
+**A follower's read index request** leaves after its reads have arrived, and names its term. So for these reads it
+proves as much as an answer to a round. If this follower and the leader are a quorum, they need no round.
 
 **Leases** (thesis, 6.4.1; off by default) save the round, and rely on clocks instead. A voter that has answered a round
 grants no vote for `election_timeout_ms_min`, not even to itself (`RaftState.has_granted_lease`). So nobody else leads

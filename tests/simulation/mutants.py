@@ -31,7 +31,7 @@ from raftkv.group.parts.blocking.clients import WaitingClients
 from raftkv.group.parts.blocking.queue import _Client
 from raftkv.group.parts.members import Goal, Members, _MembershipChange
 from raftkv.group.proposer import Proposal, Proposals, Proposer
-from raftkv.group.reads import FollowerReads, LeaderReads, Question, ReadExecutor
+from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor, ReadIndexRequest
 from raftkv.group.replica import Replica, Turn
 from raftkv.group.request import Request, RequestBatch
 from raftkv.group.settings import GroupSettings, SnapshotSettings
@@ -846,7 +846,7 @@ def believes_its_own_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower does not ask the leader, and uses its own commit index."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        self.confirmed.append(Question(self, [request], 0, needs_time=False))
+        self.confirmed.append(ReadIndexRequest(self, [request], 0, needs_round=False))
 
     monkeypatch.setattr(FollowerReads, "take", take)
 
@@ -975,7 +975,7 @@ def keeps_an_earlier_read_index(patch: pytest.MonkeyPatch) -> None:
     """A follower waits for the answer to each question, but uses that to an earlier one if both were in flight."""
     on_answered = FollowerReads.on_answered
 
-    def forgetful(self: FollowerReads, question: Question, read_index: int) -> None:
+    def forgetful(self: FollowerReads, question: ReadIndexRequest, read_index: int) -> None:
         for other in self.asked[self.asked.index(question) + 1 :]:
             other.read_index = other.read_index or read_index
         on_answered(self, question, question.read_index or read_index)
@@ -987,7 +987,7 @@ def uses_one_answer_for_all_questions(patch: pytest.MonkeyPatch) -> None:
     """The answer to one question also counts for the reads of later questions."""
     on_answered = FollowerReads.on_answered
 
-    def hasty(self: FollowerReads, question: Question, read_index: int) -> None:
+    def hasty(self: FollowerReads, question: ReadIndexRequest, read_index: int) -> None:
         for other in self.asked:
             if other is not question:
                 question.requests, other.requests = question.requests + other.requests, []

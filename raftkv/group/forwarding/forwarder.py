@@ -51,7 +51,7 @@ from raftkv.errors import ProtocolError
 from raftkv.group.abandoned import SHED_AFTER_MS, is_abandoned, shed
 from raftkv.group.deferral import continued
 from raftkv.group.outbound import Outbound
-from raftkv.group.reads import Question
+from raftkv.group.reads import ReadIndexRequest
 from raftkv.group.request import Request, Submit, answer, join, with_errors
 from raftkv.machine.interface import Origin
 from raftkv.wire.peer import (
@@ -128,7 +128,7 @@ class _Forwarded(msgspec.Struct, eq=False):
 
 def _may_skip_round(request: Request) -> bool:
     responder = request.responder
-    return request.kind is Kind.WRITE or (isinstance(responder, Question) and not responder.needs_time)
+    return request.kind is Kind.WRITE or (isinstance(responder, ReadIndexRequest) and not responder.needs_round)
 
 
 def _same(error: Failure) -> Failure:
@@ -316,7 +316,7 @@ class Forwarder:
             own = replies[start:stop] if request.commands else replies
             for position, error in (request.refusals or {}).items():  # in ascending order
                 own.insert(position, encode(error, request.responder.resp3))
-            if time_ms and isinstance(request.responder, Question):
+            if time_ms and isinstance(request.responder, ReadIndexRequest):
                 request.responder.time_ms = time_ms
             request.responder.on_encoded(own)
             start = stop
