@@ -98,14 +98,14 @@ class Admission:
         """Whether any of these writes has to be looked at."""
         if self.look_at_memory is not None:
             self.look_at_memory()
-        if self._may_refuse or (self.has_system and any(request.system for request in requests)):
+        if self.may_refuse or (self.has_system and any(request.system for request in requests)):
             return True
         if self.arguments.exist and any(self.arguments.concern(request.commands) for request in requests):
             return True
         return self._lacks_transactions and any(transaction_positions(request.commands) for request in requests)
 
     @property
-    def _may_refuse(self) -> bool:
+    def may_refuse(self) -> bool:
         """Whether `_machine_refusal` may find anything."""
         return (
             self.version_check is not None
@@ -205,7 +205,7 @@ class Admission:
             return MEMORY_FULL
         if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
-        may_refuse = self._may_refuse or self.arguments.exist
+        may_refuse = self.may_refuse or self.arguments.exist
         if refusal is None and may_refuse and (branch := extension.machine_command_in(argv)) is not None:
             return self.branch_refusal(request.kind, branch)
         if refusal is not None or inner is None:

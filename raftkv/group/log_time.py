@@ -256,6 +256,10 @@ class LogTime:
     def has_timers(self) -> bool:
         return self._timers is not None
 
+    def has_deadline_until(self, time_ms: int) -> bool:
+        """Whether the applied state has a deadline or a timer at or before this running time."""
+        return any(each is not None and each <= time_ms for each in (self.deadline_ms, self._timers_deadline_ms))
+
     def deadline_due(self, *, with_timers: bool = True) -> int | None:
         """The machine's deadline, if it has passed and the machine has to be told so by an entry."""
         if not self._deadline_is_known:

@@ -31,6 +31,10 @@ If it fails, its reads have failed.
 **Deadlines.** Reads that may show something whose deadline has passed wait for an entry that tells the machine the time
 (`log_time.py`). The leader does not know the keys of another member's reads. So an answer without a round has the
 leader's time, and the follower looks at the keys. If they need the entry, it asks again, and takes a round.
+
+**Announced entries** may be acknowledged before the leader has committed them (`raft/follower_commit.py`). So a round
+also waits until it knows which of them are committed, and reads ahead only from a state that has them all. Without a
+round, the read index includes them all. They may bring deadlines that have passed, so those are checked afterwards.
 """
 
 from __future__ import annotations
@@ -54,6 +58,7 @@ from raftkv.group.request import INTERNAL, Request, RequestBatch, answer, by_age
 from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext
 from raftkv.machine.meter import READ_ROUND
+from raftkv.raft.follower_commit import is_settled
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.raft.state import LEADER
 
@@ -69,6 +74,8 @@ class _Round(msgspec.Struct, eq=False):
     """A read round, and the reads that wait for it.
 
     number: that of `raft/reads.py`. None: the leader holds a lease.
+    announced: the highest announced index at its beginning.
+    unchecked_ms: see `LeaderReads._unchecked_ms`.
     replies: the answers, if they were read ahead.
     """
 
@@ -78,6 +85,8 @@ class _Round(msgspec.Struct, eq=False):
     number: int | None
     began_ms: int
     began_ns: int
+    announced: int
+    unchecked_ms: int
     replies: list[Reply] | None = None
 
 
@@ -92,6 +101,7 @@ class LeaderReads:
         self.awaits_clock = False
         """Whether answers were just read by lease, so that a turn has to look at the clock before they are sent."""
 
+        self._group = group
         self._node = group.node
         self._state = group.state
         self._pending = group.pending
@@ -121,13 +131,22 @@ class LeaderReads:
         began_ns = self._state.meter.begin_long()
         has_lease = node.lease_from_ms is not None and node.holds_lease
         number = None if has_lease else node.begin_read_round()
-        self.rounds.append(_Round(requests, read_index, node.term, number, node.now_ms, began_ns))
+        announced, unchecked_ms = node.announcements.highest, self._unchecked_ms
+        self.rounds.append(
+            _Round(requests, read_index, node.term, number, node.now_ms, began_ns, announced, unchecked_ms)
+        )
         reads.on_begun(requests, node.now_ms)
 
     def without_round(self) -> tuple[int, int]:
         """The answer to a read index request that needs no round: the read index, and `ForwardReply.time_ms`."""
         self._proposer.read_ms = self._node.now_ms
-        return self._node.log.commit, self._state.time.now_ms if self._proposer.has_deadline_passed else 0
+        time_ms = self._state.time.now_ms if self._proposer.has_deadline_passed else self._unchecked_ms
+        return self._node.commit_bound, time_ms
+
+    @property
+    def _unchecked_ms(self) -> int:
+        """The running time, if announced entries are not applied, so that their deadlines are unknown. Otherwise 0."""
+        return self._state.time.now_ms if self._node.announcements.highest > self._state.applied else 0
 
     # ---- in flight
 
@@ -148,6 +167,11 @@ class LeaderReads:
             )
             if not is_confirmed:
                 return
+            if oldest.announced > oldest.read_index:
+                assert oldest.number is not None  # a leader with leases announces nothing
+                if not is_settled(node, oldest.announced, oldest.number):
+                    return
+                oldest.read_index = max(oldest.read_index, min(oldest.announced, node.log.commit))
             self._state.meter.note(READ_ROUND, oldest.began_ns)
             self._pending.reads.pace.on_confirmed(oldest.began_ms, node.now_ms)
             self.confirmed.append(rounds.popleft())
@@ -159,13 +183,32 @@ class LeaderReads:
         applied = self._state.applied
         while self.confirmed and self.confirmed[0].read_index <= applied:
             done = self.confirmed.popleft()
+            if done.unchecked_ms and done.replies is None and self._misses_deadline(done):
+                self._wait_for_time(done)
+                continue
             self._pending.reads.on_answered(done.requests)
             answer(done.requests, self._reader.read_requests(done.requests) if done.replies is None else done.replies)
         for each in self.rounds:
-            if each.replies is None and each.read_index <= applied:
+            if each.replies is None and each.read_index <= applied and each.announced <= applied:
+                if each.unchecked_ms and self._misses_deadline(each):
+                    continue
                 each.replies = self._reader.read_requests(each.requests)
                 self.awaits_clock = self.awaits_clock or each.number is None
                 prepare(each.requests, each.replies)
+
+    def _misses_deadline(self, round_: _Round) -> bool:
+        """Whether announced entries have brought a deadline that had passed when the round began."""
+        time_ms = round_.unchecked_ms
+        return self._proposer.has_deadline_passed and self._reader.needs_time(round_.requests, time_ms)
+
+    def _wait_for_time(self, round_: _Round) -> None:
+        """Let a confirmed round wait for an entry that tells the machine the time."""
+        self._group.ask_turn()
+        if self._group.may_propose and self._node.term == round_.term:
+            round_.read_index = self._proposer.index_after(round_.unchecked_ms)
+            self.confirmed.appendleft(round_)
+        else:
+            self._pending.requeue(round_.requests)
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them, whether they wait for the quorum or for
@@ -203,6 +246,12 @@ class ReadExecutor:
         if awaited_ms is None:
             return now_ms
         return awaited_ms if awaited_ms > self._time.applied_ms else 0
+
+    def needs_time(self, requests: Sequence[Request], time_ms: int) -> bool:
+        """Whether the applied state may show these reads something whose deadline is at or before `time_ms`."""
+        if time_ms <= self._time.applied_ms or not self._time.has_deadline_until(time_ms):
+            return False
+        return self.awaited_ms(requests, time_ms) > 0
 
     def read_requests(self, requests: list[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
@@ -303,7 +352,7 @@ class FollowerReads:
         """Add a read index request for the waiting reads to the batch that goes to the leader."""
         requests, now_ms = self.waiting.take(ROUND_WEIGHT_MAX), self._node.now_ms
         if requests:
-            self.asked.append(ReadIndexRequest(self, requests, now_ms, needs_round=self._needs_round))
+            self.asked.append(ReadIndexRequest(self, requests, now_ms, self._node.term, needs_round=self._needs_round))
             self._needs_round = self._needs_round and self.waiting.clients > 0
             to_leader.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], INTERNAL, since_ms=now_ms))
             self.waiting.on_begun(requests, now_ms)
@@ -329,9 +378,8 @@ class FollowerReads:
         while self.confirmed and self.confirmed[0].read_index <= self._state.applied:
             index_request = self.confirmed.popleft()
             requests = index_request.requests
-            if index_request.time_ms and self._reader.awaited_ms(requests, index_request.time_ms):
-                self._needs_round = True
-                self.waiting.add_all(requests)
+            if index_request.time_ms and self._reader.needs_time(requests, index_request.time_ms):
+                self._retry_with_round(requests)
                 continue
             self.waiting.on_answered(requests)
             for request in requests:
@@ -341,6 +389,23 @@ class FollowerReads:
             self._group.pending.reads.add_all(self.requeue())
         if self.wants_turn:
             self._group.ask_turn()
+
+    def retry_uncommitted(self) -> None:
+        """Retry the reads whose read index is an announced entry that this member cannot commit soon. After a change of
+        the term, the log may never get that long. If its own sync is late, they take a round, which needs no disk. The
+        leader sends its time with every such index."""
+        node = self._node
+        for index_request in [each for each in self.confirmed if each.read_index > node.log.commit]:
+            if index_request.term != node.term:
+                self.confirmed.remove(index_request)
+                self._group.pending.requeue(index_request.requests)
+            elif index_request.time_ms and node.awaited_write_age_ms >= ROUND_PATIENCE_MS:
+                self.confirmed.remove(index_request)
+                self._retry_with_round(index_request.requests)
+
+    def _retry_with_round(self, requests: list[Request]) -> None:
+        self._needs_round = True
+        self.waiting.add_all(requests)
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
         """Give up the reads that arrived before `since_ms`, and return them."""
@@ -355,7 +420,8 @@ class FollowerReads:
 class ReadIndexRequest:
     """A follower's read index request: the `Responder` that gets the answer, and the reads that wait for it.
 
-    needs_round: whether it must take a read round, whose read index covers all deadlines that have passed.
+    needs_round: whether it must take a read round, whose read index is committed, and covers all deadlines that have
+        passed.
     read_index, time_ms: the answer (`ForwardReply`).
     """
 
@@ -364,9 +430,12 @@ class ReadIndexRequest:
     readonly = True
     read_index = time_ms = 0
 
-    def __init__(self, reads: FollowerReads, requests: list[Request], asked_ms: int, *, needs_round: bool) -> None:
+    def __init__(
+        self, reads: FollowerReads, requests: list[Request], asked_ms: int, term: int, *, needs_round: bool
+    ) -> None:
         self.requests = requests
         self.asked_ms = asked_ms
+        self.term = term
         self.needs_round = needs_round
         self._reads = reads
 

@@ -2,8 +2,8 @@
 
 Just before it would propose them, the leader executes likely candidates as reads (`redis/speculation.py`). If one of
 them tries to write, the replies are dropped, and all enter the log in the same turn. Otherwise the replies wait for the
-next read round. This is linearizable for the same reason as reading ahead (`reads.py`): the state had all committed
-entries, and a quorum has confirmed after the requests arrived that no newer leader existed.
+next read round. This is linearizable for the same reason as reading ahead (`reads.py`): the state had all committed and
+announced entries, and a quorum has confirmed after the requests arrived that no newer leader existed.
 
 A follower's `Forward` confirms that as well as its read index request does. So if the follower and the leader are a
 quorum, its replies leave at once.
@@ -60,7 +60,7 @@ class SpeculativeReads:
     def _is_state_current(self) -> bool:
         state = self._state
         return (
-            state.applied == self._group.node.log.commit
+            state.applied == self._group.node.commit_bound
             and not self._has_deadline_passed()  # only an entry can expire a key
             and state.system_machine.version == state.machine.version  # reads follow the newest version
         )

@@ -48,6 +48,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     verdict: the last result of RAFT.VERIFY while this member led.
     differing: the members whose state once differed -> the entry at which it was seen. A member is in this mapping
         until its state is found equal.
+    commit_bound: see `RaftState.commit_bound`.
     proposals_waiting: entries that this member has proposed and not applied yet.
     forwards_waiting: messages with commands that this member has sent to the leader, and that are not answered yet.
     uncounted_bytes: memory that does not count when keys are deleted because memory is full.
@@ -75,6 +76,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     last: int
     synced: int
     commit: int
+    commit_bound: int
     applied: int
     peers: Mapping[int, PeerStatus]
     clock_offsets_ms: Mapping[int, int]

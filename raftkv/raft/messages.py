@@ -87,6 +87,9 @@ class Append(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaul
     """AppendEntries (paper, section 5.3). Without entries it only asks whether the logs agree at `prev_index`.
 
     only_tells_commit: the leader needs no answer if the logs agree. Members of version 0.2.0 answer all the same.
+    announced: the highest index that the leader has announced to any member in this term (`follower_commit.py`).
+    synced: an announcement to the receiver. The leader's disk has the entries up to here. Members before version
+        0.16.0 ignore both fields.
     """
 
     term: Number
@@ -95,6 +98,8 @@ class Append(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaul
     commit: Number
     entries: list[Entry]
     only_tells_commit: bool = False
+    announced: Number = 0
+    synced: Number = 0
 
 
 class AppendReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=4):
@@ -123,11 +128,15 @@ class Heartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=5):
     round: Number
 
 
-class HeartbeatReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=6):
-    """Confirms a read round: when `round` arrived, the sender knew no newer term than `term`."""
+class HeartbeatReply(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True, tag=6):
+    """Confirms a read round: when `round` arrived, the sender knew no newer term than `term`.
+
+    commit: the sender's commit index then, which may be above the leader's (`follower_commit.py`).
+    """
 
     term: Number
     round: Number
+    commit: Number = 0
 
 
 class SnapshotChunk(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=7):

@@ -7,6 +7,7 @@
     node.on_liveness(sender, ...)        another member is alive, though perhaps too busy for messages
     node.on_stalled(now_ms)              this member was stopped, or too busy to hear anybody
     node.propose(data)                   leader: append an entry
+    node.want_announced(index)           leader: followers with waiting clients may commit this entry first
     node.propose_membership(target)      leader: change the members
     node.transfer_leadership(target)     leader: hand over
     node.compact(index)                  forget the entries up to `index`: a snapshot has them
@@ -40,7 +41,7 @@ from typing import Any
 import msgspec
 
 from raftkv.errors import HandingOver, LeaseInForce, NotLeader
-from raftkv.raft import changes, election, reads, replication, transfer
+from raftkv.raft import changes, election, follower_commit, reads, replication, transfer
 from raftkv.raft.election import advance_if_elected, become_candidate, take_over_term
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import (
@@ -183,6 +184,20 @@ class Node(RaftState):
             raise HandingOver(f"leadership goes to member {self.transferring}")
         return self.append_own(EntryKind.COMMANDS, data)
 
+    def want_announced(self, index: int) -> None:
+        """Announce this entry once it is synced, if `follower_commit.py` allows it."""
+        self.announcements.wanted = index
+
+    @property
+    def has_announcement_due(self) -> bool:
+        """Whether this leader's next output has an announcement."""
+        return any(follower_commit.is_due(self, peer) for peer in self.awaiting_commit & self.progress.keys())
+
+    @property
+    def commits_on_sync(self) -> bool:
+        """Whether this follower has an announcement, and lacks only its own sync to commit."""
+        return self.announcements.received > self.log.commit
+
     def propose_membership(self, target: Membership) -> int:
         """Change the members to `target`. Its fields `outgoing` and `removed` are worked out here.
 
@@ -249,9 +264,12 @@ class Node(RaftState):
             replication.commit_what_a_quorum_has(self)
         elif self.role is CANDIDATE:
             advance_if_elected(self)
+        elif self.commits_on_sync:
+            replication.advance_commit(self, follower_commit.committable(self))
 
     def on_link_reset(self, peer: int) -> None:
         """The connection to `peer` is new. Find out again where the logs agree, at once."""
+        follower_commit.on_link_reset(self, peer)
         progress = self.progress.get(peer)
         if progress is not None:
             # While probing, `next` stays: a new leader knows no match yet, and must not start again at the first entry.

@@ -36,6 +36,7 @@ from operator import attrgetter
 from typing import Final
 
 from raftkv.errors import ProtocolError
+from raftkv.raft import follower_commit
 from raftkv.raft.election import become_follower
 from raftkv.raft.membership import are_enough
 from raftkv.raft.messages import Heartbeat, HeartbeatReply
@@ -66,7 +67,7 @@ def begin_round(state: RaftState) -> int:
 
 
 def is_confirmed_by(state: RaftState, peer: int, term: int) -> bool:
-    """Whether the commit index covers all that was committed before `peer` sent a message in `term`. `peer` must not
+    """Whether `commit_bound` covers all that was committed before `peer` sent a message in `term`. `peer` must not
     have lost its data, because it may have forgotten a later term."""
     return (
         state.leads_and_is_ready
@@ -105,8 +106,10 @@ def _quickest(state: RaftState) -> tuple[int, ...]:
     """The voters that answered last: as many as make a quorum with this member.
 
     Asking more would wake them for nothing. If one of these does not answer, the next tick asks everybody
-    (`ask_again`). So does the next round, if it comes first: a lost packet then delays no read."""
-    if len(state.voter_sets) > 1 or state.confirmed_round < state.round - 1:
+    (`ask_again`). So does the next round, if it comes first: a lost packet then delays no read. While an announcement
+    is open, any follower's answer may be needed."""
+    has_open_announcement = state.announcements.highest > state.log.commit
+    if len(state.voter_sets) > 1 or state.confirmed_round < state.round - 1 or has_open_announcement:
         return state.voter_peers
     progress, voter_set = state.progress, state.voter_sets[0]
     wanted = voter_set.needed - voter_set.has_self
@@ -134,12 +137,15 @@ def on_heartbeat(state: RaftState, sender: int, message: Heartbeat) -> None:
     if state.settings.lease_drift_percent_max:
         state.no_vote_before_ms = state.now_ms + state.settings.election_timeout_ms_min
     advance_commit(state, min(message.commit, state.log.last_index))
-    state.send_after_sync(sender, HeartbeatReply(state.term, message.round), needs_entries=False)
+    state.send_after_sync(sender, HeartbeatReply(state.term, message.round, state.log.commit), needs_entries=False)
 
 
 def on_heartbeat_reply(state: RaftState, sender: int, reply: HeartbeatReply) -> None:
     progress = state.progress[sender]
     progress.heard_ms = state.now_ms
+    if reply.commit > state.log.commit:
+        advance_commit(state, follower_commit.reported_commit(state, reply))
+        state.has_commit_to_tell = True
     if reply.round > progress.round:
         if reply.round > state.round:
             # Such an answer would confirm rounds that have not begun, and old reads with them.

@@ -219,6 +219,24 @@ class Unsynced(msgspec.Struct, gc=False):
     since_ms: int
 
 
+class SyncAnnouncements(msgspec.Struct):
+    """The state of follower commit in one term (`follower_commit.py`). All values are indexes, and only the last field
+    is a follower's.
+
+    wanted: the last entry that is worth announcing.
+    highest: the highest announced index. Invariant: `highest <= min(wanted, log.synced)`.
+    sent: member -> the highest index that was announced to it on its present link.
+    on_earlier_link: the highest index that was announced on a link that has been replaced since.
+    received: the highest index that the leader has announced to this member.
+    """
+
+    wanted: int = 0
+    highest: int = 0
+    sent: dict[int, int] = {}
+    on_earlier_link: int = 0
+    received: int = 0
+
+
 class RaftState:
     def __init__(
         self,
@@ -372,6 +390,7 @@ class RaftState:
 
         # ---- every member
 
+        self.announcements = SyncAnnouncements()
         self.is_stopping = False
         """Whether this member takes no more entries than it needs to learn what is committed (`stopping.py`)."""
 
@@ -410,6 +429,12 @@ class RaftState:
         """Whether this leader has committed an entry of its own term. Only then does it know what is committed (paper,
         section 8)."""
         return self.role is LEADER and self.log.commit >= self.term_start
+
+    @property
+    def commit_bound(self) -> int:
+        """The higher of the commit index and the announced index. At a leader that is ready, it covers every write that
+        any member has acknowledged. Entries above the commit index may still be lost if the term ends."""
+        return max(self.log.commit, self.announcements.highest)
 
     @property
     def membership(self) -> Membership:
@@ -544,6 +569,8 @@ class RaftState:
         if (term, vote) != (self.term, self.vote):
             if term < self.term or (term == self.term and self.vote not in (0, vote)):
                 raise BrokenInvariant(f"term {self.term} vote {self.vote} cannot become term {term} vote {vote}")
+            if term > self.term:
+                self.announcements = SyncAnnouncements()
             self.term, self.vote = term, vote
             self._hard_state_changed = True
 

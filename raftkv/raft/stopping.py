@@ -41,7 +41,8 @@ def may_leave(state: RaftState, connected: Container[int]) -> bool:
 
 
 def has_entries_in_doubt(state: RaftState) -> bool:
-    """Whether a leader may have committed this member's last entry without telling it. A leader's own entries do not
-    count: only a successor can commit them, whose log is longer then."""
+    """Whether a leader may have committed this member's last entry without telling it. A leader's own entries count
+    only if it has announced them. Otherwise only a successor can commit them, whose log is longer then."""
     log = state.log
-    return log.commit < log.last_index and not (state.vote == state.id and log.last_term == state.term)
+    are_own = state.vote == state.id and log.last_term == state.term
+    return log.commit < (state.commit_bound if are_own else log.last_index)

@@ -45,7 +45,7 @@ from raftkv.group.events import (
 )
 from raftkv.group.settings import group_settings
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.meter import DISK_SYNC, ELECTION, Meter
+from raftkv.machine.meter import ELECTION, Meter
 from raftkv.machine.nondeterminism import NondeterminismWarnings
 from raftkv.machine.user_code import user_code_of
 from raftkv.net.event_loop import EventLoop
@@ -261,7 +261,7 @@ class Incarnation:
             event_loop,
             self._links,
             self.replica.on_synced,
-            partial(self.replica.meter.note_duration, DISK_SYNC),
+            self.replica.disk_speed.on_measured,
             is_awaited=lambda: self._driver.awaits_disk(),
         )
         self._jobs = JobThread(event_loop, self.replica.snapshots.on_job_done)

@@ -222,6 +222,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     received: for another group. The sender has the outcomes of all its entries up to this one.
     share: for a command about the keys of several groups (`sharding/gathering.py`).
     is_of_one_client: only then may these commands wait for a lock (`sharding/transactions/locking.py`).
+    sync_us: how long the sender's syncs take (`group/announcer.py`).
     """
 
     request_id: int
@@ -239,6 +240,7 @@ class Forward(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=18):
     received: Number = 0
     share: bytes = b""
     is_of_one_client: bool = False
+    sync_us: Number = 0
 
 
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
@@ -250,7 +252,7 @@ class ForwardReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1
 
     more: the next message has further replies, because all together would not fit into a frame.
     unfinished: `replies` has a piece of a single reply, and the next message has the next piece.
-    time_ms: the leader's running time, if deadlines have passed that the read index does not cover. Otherwise 0.
+    time_ms: the leader's running time, if deadlines may have passed that the read index does not cover. Otherwise 0.
     """
 
     request_id: int

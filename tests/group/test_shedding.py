@@ -7,7 +7,7 @@ import pytest
 from raftkv.commands.failures import OVERLOADED, SHED
 from raftkv.commands.replies import OK
 from raftkv.frontend.health_watch import own_report
-from raftkv.raft.messages import AppendReply
+from raftkv.raft.messages import Append, AppendReply
 from raftkv.wire.peer import ABANDONED_PROTOCOL, Forward, ForwardsAbandoned
 from tests.support.overload import queueing, send_and_leave, work
 
@@ -92,11 +92,12 @@ def test_work_during_an_election_does_not_count(cluster):
 
 @pytest.mark.parametrize("at", [1, 2])
 def test_a_request_in_the_log_is_answered(cluster, monkeypatch, at):
+    def tells_sync(message):
+        return type(message) is AppendReply or (type(message) is Append and message.synced)
+
     client, deliver = cluster.connect(at=at), cluster.deliver
     with monkeypatch.context() as patch:
-        patch.setattr(
-            cluster, "deliver", lambda at, sends: deliver(at, [s for s in sends if type(s[1]) is not AppendReply])
-        )
+        patch.setattr(cluster, "deliver", lambda at, sends: deliver(at, [s for s in sends if not tells_sync(s[1])]))
         send_and_leave(client, "SET a 1")
         work(cluster, 1000)
         cluster.advance(400)

@@ -64,6 +64,8 @@ def describe(message: RaftMessage) -> str:
             return f"{kind} for term {term}? log ends at {last_index}/{last_term}"
         case VoteReply(term, granted, pre):
             return f"{'pre-vote' if pre else 'vote'} {'granted' if granted else 'refused'}, term {term}"
+        case Append(term, commit=commit, synced=synced) if synced:
+            return f"my disk has up to {synced}, commit {commit}, term {term}"
         case Append(term, prev_index, prev_term, commit, entries):
             carried = " ".join(f"{entry.index}/{entry.term}" for entry in entries) or "nothing"
             return f"append {carried} after {prev_index}/{prev_term}, commit {commit}, term {term}"

@@ -846,7 +846,7 @@ def believes_its_own_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower does not ask the leader, and uses its own commit index."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        self.confirmed.append(ReadIndexRequest(self, [request], 0, needs_round=False))
+        self.confirmed.append(ReadIndexRequest(self, [request], 0, self._node.term, needs_round=False))
 
     monkeypatch.setattr(FollowerReads, "take", take)
 
@@ -1019,7 +1019,7 @@ def is_content_with_any_entry_in_flight(patch: pytest.MonkeyPatch) -> None:
 
 def tells_the_asker_no_time(patch: pytest.MonkeyPatch) -> None:
     """An answer without a round does not say that deadlines have passed."""
-    patch.setattr(LeaderReads, "without_round", lambda self: (self._node.log.commit, 0))
+    patch.setattr(LeaderReads, "without_round", lambda self: (self._node.commit_bound, 0))
 
 
 # ---- reads by lease

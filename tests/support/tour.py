@@ -47,6 +47,7 @@ class TracedCluster(Cluster):
         self.unreachable = set()
         """Members that send messages, but receive none."""
 
+        self.loses_acknowledgements = False
         self._topics = set()
         super().__init__(voters, **flags)
         self.does_jobs = True
@@ -76,7 +77,7 @@ class TracedCluster(Cluster):
     def deliver(self, sender, sends):
         for peer, message in sends:
             topic, text = _topic_and_text(message)
-            is_lost = peer in self.unreachable
+            is_lost = peer in self.unreachable or (self.loses_acknowledgements and type(message) is raft.AppendReply)
             self._print(topic, {sender, peer}, f"{sender}->{peer} {text}{' (lost)' if is_lost else ''}")
             if not is_lost:
                 super().deliver(sender, [(peer, message)])

@@ -85,7 +85,7 @@ def _shard_node(frontend: Frontend, shard: Shard, node: PeerView) -> Reply:
         b"ip": host,
         b"endpoint": host,
         b"role": "master" if node.id == shard.leader_id else "replica",
-        b"replication-offset": frontend.replica.status().commit if is_followed else node.offset,
+        b"replication-offset": frontend.replica.status().commit_bound if is_followed else node.offset,
         b"health": "online" if node.is_connected else "fail",
     }
 

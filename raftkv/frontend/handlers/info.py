@@ -396,7 +396,7 @@ def _replication(sources: InfoSources) -> Fields:
         "master_failover_state": "no-failover",
         "master_replid": forty_digits(frontend.cluster_id),
         "master_replid2": "0" * 40,
-        "master_repl_offset": status.commit,
+        "master_repl_offset": status.commit_bound,
         "second_repl_offset": -1,
         "repl_backlog_active": 1,
         "repl_backlog_size": value_of("repl-backlog-size", frontend.unused_settings),

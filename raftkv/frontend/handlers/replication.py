@@ -38,7 +38,7 @@ def role(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
             host, port = peer.client_host_and_port
             if host:
                 replicas.append([host, b"%d" % port, b"%d" % peer.offset])
-        return [b"master", frontend.replica.status().commit, replicas]
+        return [b"master", frontend.replica.status().commit_bound, replicas]
     address = leader_address(frontend)
     host, port = host_and_port(address)
     return [b"slave", host, port, b"connected" if address else b"connect", frontend.replica.applied]
@@ -83,7 +83,9 @@ class Copies(OwnResponder):
     def __init__(self, client: ClientState) -> None:
         self._client = client
         frontend = self._frontend = client.frontend
-        self._index = frontend.replica.status().commit if frontend.replica.leads else None
+        status = frontend.replica.status()
+        self._term = status.term
+        self._index = status.commit_bound if frontend.replica.leads else None
         """The last of these writes. A follower's own commit index may be behind the replies that it has passed on, so
         it takes the leader's."""
 
@@ -94,6 +96,8 @@ class Copies(OwnResponder):
 
     def count(self) -> int:
         status = self._frontend.replica.status()
+        if status.term != self._term:  # the index may not have been committed, and the log may never get that long
+            self._term, self._index = status.term, None
         known = self._count_in([peer.match or 0 for peer in status.peers.values()])
         # An acknowledged write is on a quorum of disks, even if this member has not heard from them.
         return max(known, self._told, status.quorum - 1)

@@ -16,6 +16,8 @@ replies for its clients when it applies this one, whoever leads by then::
       │            │ <── committed ────────────────── │
       │ <── 8 ─────┤ applies the entry                │ applies the entry
 
+With follower commit, this member does not wait for the last two messages (`raft/follower_commit.py`).
+
 If the leader dies, the next one syncs with this member. Writes that no entry names by then were certainly not executed,
 and are sent again (`leader_sync.py`). So the clients of a member that lives notice nothing but a pause.
 
@@ -32,7 +34,8 @@ names a change of the members or of the leader. So if the leader is lost, the ou
 sent again: a refusal of the second attempt would deny the first.
 
 A read without commands asks for the leader's *read index*. Its one reply is an index at or above everything that was
-committed before the question.
+committed before the request. Only a `ReadIndexRequest` may skip the read round, and so get an index that is not
+committed.
 """
 
 from __future__ import annotations
@@ -171,6 +174,7 @@ class Forwarder:
         wants_replies: bool,
         has_data: bool = False,
         received: int = 0,
+        sync_us: int = 0,
     ) -> list[Forward]:
         """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
         would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
@@ -178,7 +182,7 @@ class Forwarder:
         because the leader may answer it much later. So does a request with `goes_alone`: a leader refuses a message as
         a whole, and keys that are on their way must not hold up the others.
 
-        `has_data`: whether this member has not lost its data. `received`: see `Forward`."""
+        `has_data`: whether this member has not lost its data. `received`, `sync_us`: see `Forward`."""
         parts: list[list[Request]] = []
         weights: list[int] = []
         filling: dict[tuple[object, ...], int] = {}
@@ -209,7 +213,9 @@ class Forwarder:
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
             skips = has_data and all(map(_may_skip_round, part))
             share, is_alone = first.share, len(part) == 1 and first.clients == 1
-            messages.append(Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone))
+            messages.append(
+                Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone, sync_us)
+            )
             is_certain = leader_sync.names_forwards or first.kind is not Kind.WRITE
             forwarded = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms, is_certain)
             self.in_flight[self._last_id] = forwarded

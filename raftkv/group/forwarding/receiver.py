@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftkv.commands.command import KINDS, Kind
 from raftkv.errors import ProtocolError
+from raftkv.group.announcer import Announcer
 from raftkv.group.forwarding.leader_sync import LeaderSyncSender
 from raftkv.group.forwarding.remote_replies import RemoteResponder, confirms_leader
 from raftkv.group.part import Handlers, Part, ReplicaContext
@@ -28,6 +29,7 @@ class ForwardReceiver(Part):
         sync_sender: LeaderSyncSender,
         users: UserChanges,
         reads: LeaderReads,
+        announcer: Announcer,
         submit: Submit,
     ) -> None:
         super().__init__(group)
@@ -35,6 +37,7 @@ class ForwardReceiver(Part):
         self._sync_sender = sync_sender
         self._users = users
         self._reads = reads
+        self._announcer = announcer
         self._submit = submit
 
     def messages(self) -> Handlers:
@@ -60,13 +63,21 @@ class ForwardReceiver(Part):
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
         elif origin in links.foreign:
             self._take(origin, message, *self._estimate(message))
-        elif not message.commands and confirms_leader(node, origin, message):
-            node.on_asked(origin)
-            index, time_ms = self._reads.without_round()
-            links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
         else:
             node.on_asked(origin)
-            self._take(origin, message, message.commands, message.weight)
+            self._announcer.on_forward(origin, message.sync_us)
+            if not message.commands and self._skips_round(origin, message):
+                index, time_ms = self._reads.without_round()
+                links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
+            else:
+                self._take(origin, message, message.commands, message.weight)
+
+    def _skips_round(self, origin: int, message: Forward) -> bool:
+        """Without a round, the read index may be an announced entry, for which a slow disk would make reads wait."""
+        node = self.group.node
+        if origin in self._announcer.slow_disks and node.commit_bound > node.log.commit:
+            return False
+        return confirms_leader(node, origin, message)
 
     def _estimate(self, message: Forward) -> tuple[list[list[bytes]], int]:
         """A foreign member lacks the data to tell how long commands take. Return those to execute now, and their

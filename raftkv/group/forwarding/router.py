@@ -75,6 +75,7 @@ class Router(Part):
 
     def on_tick(self, tick: Tick) -> None:
         self._deposed = None
+        self._follower_reads.retry_uncommitted()
         leader_id = self.group.node.leader_id
         if leader_id is not None and leader_id in self.group.links.connected:
             self.forwarder.on_leader_linked(leader_id, tick.now_ms)
@@ -122,7 +123,14 @@ class Router(Part):
         wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
         weight_max, has_data = group.entry_limit.weight or group.settings.entry_bytes_max, not node.is_blank
         for message in self.forwarder.forward(
-            mine, leader_id, leader_sync, node.now_ms, weight_max, wants_replies=wants_replies, has_data=has_data
+            mine,
+            leader_id,
+            leader_sync,
+            node.now_ms,
+            weight_max,
+            wants_replies=wants_replies,
+            has_data=has_data,
+            sync_us=group.disk_speed.sync_us,
         ):
             group.links.send(leader_id, message)
 

@@ -119,12 +119,12 @@ class Backups(Part):
             return msgspec.structs.replace(plan, member=0, problem=NOBODY)
         member = min(offers, key=lambda each: self._drawbacks(each, offers[each]))
         offer = offers[member]
-        needed = node.log.commit
+        needed = node.commit_bound
         if self.group.named_group:  # another group may build on an entry that is still on its way
             needed, now_ms = node.log.last_index, self.group.moments.end_millisecond(now_ms)
         has_all = offer.index >= needed and not offer.problem
         safe_ms = now_ms if has_all else min(now_ms, max(plan.safe_ms, offer.date_ms))
-        return BackupPlan(member, max(plan.index, offer.index), safe_ms, offer.problem, node.log.commit)
+        return BackupPlan(member, max(plan.index, offer.index), safe_ms, offer.problem, node.commit_bound)
 
     def _drawbacks(self, member: int, offer: BackupOffer) -> tuple[int, ...]:
         """What speaks against a member, the worst first. So the leader writes only if nobody else can."""

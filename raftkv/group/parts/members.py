@@ -192,7 +192,7 @@ def _matches(node: Node) -> Reply | None:
     if not node.leads_and_is_ready:
         return None if node.role is Role.LEADER else LEADERSHIP_LOST
     matches = (node.progress[peer].match for peer in node.peers if peer in node.members)
-    return Simple(" ".join(map(str, (node.log.commit, *matches))))
+    return Simple(" ".join(map(str, (node.commit_bound, *matches))))
 
 
 def _is_reached(change: _MembershipChange, node: Node) -> bool:
