@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.testing.simulator.scenario import BACKLOG_SEEDS, WORKLOAD_SEEDS, draw_scenario
+from raftkv.testing.simulator.scenario import BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS, WORKLOAD_SEEDS, draw_scenario
 
 ROOT = Path(__file__).parents[1]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
@@ -67,8 +67,8 @@ def test_sim_long_has_sharded_clusters_by_default() -> None:
     assert {draw_scenario(int(first) + offset).groups for offset in range(16)} == {1, 2, 4}
 
 
-def test_sim_long_draws_workloads_and_slow_members_for_any_seed() -> None:
+def test_sim_long_draws_from_each_special_range_for_any_seed() -> None:
     mapped = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
-    for (first, count), seeds in zip(mapped, (WORKLOAD_SEEDS, BACKLOG_SEEDS), strict=True):
+    for (first, count), seeds in zip(mapped, (WORKLOAD_SEEDS, BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS), strict=True):
         assert int(first) in seeds
         assert int(first) + int(count) in seeds

@@ -13,6 +13,7 @@ Start reading in `simulation.py`, which puts the parts together:
   clients.py session_clients.py transaction_clients.py speculating_clients.py waiting_clients.py pipeline_clients.py
   data_client.py bank_clients.py history.py
                              the clients, and what they asked and were answered
+  follower_commits.py        clients and faults for the moments in which a follower is ahead of its leader
   group_operator.py          with several groups: adds and removes them, moves databases, changes what they share
   workloads/                 with several groups: clients of TTLs, scripts, backups and other features; long outages
   invariants/                rules that are checked after every step

@@ -41,6 +41,7 @@ class Disk:
         self.fails_next = False
         self.hangs = self._is_held = False
         self._sync_began_us = self._sync_ends_us = 0
+        self.last_sync_us = 0
         self.store = MemoryLogStore()
         self.hard_state = HardState()
         self.snapshot_position: LogPosition = (0, 0)
@@ -121,7 +122,7 @@ class Disk:
         for _, write in self._in_flight:
             self._make_durable(write)
         sequence = self._in_flight[-1][0]
-        self._in_flight = []
+        self._in_flight, self.last_sync_us = [], self.sync_age_us()
         self._on_synced(sequence)
         if self._waiting:
             self._start()

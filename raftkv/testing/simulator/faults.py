@@ -337,15 +337,19 @@ class Faults:
         self._schedule.after(self._duration_us() + 300_000, member.start)
 
     def lose_data(self) -> None:
-        """Let one member start again without its data, if all others have theirs. A new cluster is spared: nobody can
+        self.empty_if_safe(self._any())
+
+    def empty_if_safe(self, member: SimulatedMember) -> bool:
+        """Let this member start again without its data, if all others have theirs. A new cluster is spared: nobody can
         tell yet who was there before (`RaftState.nobody_is_new`)."""
-        member = self._any()
         known = next((entry.index for entry in self._observed.committed if SET_VERSION in entry.data), None)
         others = [other for other in self._members.values() if other is not member]
-        if known is not None and all(self._has_data(other, known) for other in others):
-            self._events.record("lose data", member.id)
-            member.lose_data()
-            self._schedule.after(self._duration_us(), member.start)
+        if known is None or not all(self._has_data(other, known) for other in others):
+            return False
+        self._events.record("lose data", member.id)
+        member.lose_data()
+        self._schedule.after(self._duration_us(), member.start)
+        return True
 
     def _has_data(self, member: SimulatedMember, index: int) -> bool:
         is_blank = member.replica is not None and member.replica.node.is_blank

@@ -9,7 +9,8 @@ does. Otherwise the link breaks.
 
 Datagrams. With `Scenario.datagrams`, Raft's messages do not use the links. Each message travels alone: it may be lost,
 repeated, or arrive very late, even after a crash of the sender or the receiver. The consensus core must work all the
-same. Forwarded commands always use links, because they must arrive at most once and in order.
+same. Forwarded commands always use links, because they must arrive at most once and in order. One rule of the core
+needs links: a leader learns of a follower's restart before it gets that follower's answer to a heartbeat.
 
 Frames. With `Scenario.frames`, messages are sent as bytes, which are cut at random places and sometimes damaged.
 """
@@ -20,7 +21,9 @@ from collections.abc import Mapping
 from random import Random
 from typing import Protocol
 
-from raftkv.raft.messages import RaftMessage
+from msgspec.structs import replace
+
+from raftkv.raft.messages import Append, HeartbeatReply, RaftMessage
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.wire.peer import FrameParser, LivenessHeartbeat, PeerMessage, encode_frame
@@ -92,6 +95,12 @@ class Network:
         self._links: dict[tuple[int, int], SimulatedLink] = {}
         self._cut: set[tuple[int, int]] = set()
         self._count = 0
+        self._unnoticed_crashes: set[tuple[int, int]] = set()
+        """(member, peer) if the peer has not had a new link since the member crashed."""
+
+        self.without_announcements: set[int] = set()
+        """Members that seem to ignore announcements, because their Appends arrive without them."""
+
         self.rough = True
         """While True, datagrams get lost and frames get damaged."""
 
@@ -156,6 +165,7 @@ class Network:
             self._break(link)
 
     def on_crash(self, member: int) -> None:
+        self._unnoticed_crashes.update((member, peer) for peer in self._members)
         for link in [link for link in self._links.values() if member in link.pair]:
             self._break(link)
 
@@ -193,19 +203,25 @@ class Network:
         self._count += 1
         link = self._links[pair] = SimulatedLink(self._count, pair, self._schedule.now_us)
         link.machine_versions = {each.id: each.machine_version for each in (caller, acceptor)}
-        acceptor.on_link_up(caller.id, caller.group, link)
+        self._tell_link(acceptor, caller, link)
         stream = link.streams[acceptor.id]
         stream.floor_us += self._delay_us()  # the reply of the handshake arrives before everything else
         self._schedule.at(stream.floor_us, self._on_handshake_done, link, caller, acceptor)
 
     def _on_handshake_done(self, link: SimulatedLink, caller: Endpoint, acceptor: Endpoint) -> None:
         if link.alive:
-            caller.on_link_up(acceptor.id, acceptor.group, link)
+            self._tell_link(caller, acceptor, link)
+
+    def _tell_link(self, member: Endpoint, peer: Endpoint, link: SimulatedLink) -> None:
+        self._unnoticed_crashes.discard((peer.id, member.id))
+        member.on_link_up(peer.id, peer.group, link)
 
     # ---- messages
 
     def send(self, sender: int, receiver: int, message: PeerMessage, link: SimulatedLink | None) -> None:
         """`link` is the link that the sender believes to have; it may be broken."""
+        if receiver in self.without_announcements and isinstance(message, Append):
+            message = replace(message, synced=0)
         if self._scenario.datagrams and isinstance(message, RAFT_MESSAGES):
             self._send_datagram(sender, receiver, message)
         elif link is not None and link.alive:
@@ -252,6 +268,8 @@ class Network:
     def _send_datagram(self, sender: int, receiver: int, message: PeerMessage) -> None:
         scenario, random = self._scenario, self._random
         if receiver not in self._members:  # it was added, and has not started yet
+            return
+        if isinstance(message, HeartbeatReply) and (sender, receiver) in self._unnoticed_crashes:
             return
         copies = 1
         if self.rough:

@@ -122,6 +122,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """The share of the steps of moves that get a fault of their own (group_operator.py). bank_clients.py aims at
     transactions, too."""
 
+    aims_at_follower_commit: bool = False
+    """Whether the clients and faults of follower_commits.py take part."""
+
     lasting_fault: str = ""
     """One of `LASTING_FAULTS`. It follows the other faults, and lasts until the verdict must show it (verdict.py)."""
 
@@ -231,6 +234,9 @@ FAILOVERS = {"crash_leader": 3, "transfer_leader": 1}
 BACKLOG_SEEDS = range(4_000_000, 5_000_000)
 """Each of these has members that apply entries slowly."""
 
+FOLLOWER_COMMIT_SEEDS = range(5_000_000, 6_000_000)
+"""Each of these has groups of three, whose followers may commit first."""
+
 EARLY_SNAPSHOT_SEEDS = range(80, 90)
 """From AUTO_SEEDS_FROM on: the values of seed % 100 whose members have no thresholds, and take early snapshots."""
 
@@ -263,6 +269,8 @@ def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
     scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
     if seed in BACKLOG_SEEDS:
         return _with_backlogs(scenario)
+    if seed in FOLLOWER_COMMIT_SEEDS:
+        return _with_follower_commit(scenario)
     if seed < AUTO_SEEDS_FROM or seed % 4:
         return scenario
     faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
@@ -279,6 +287,26 @@ def _with_backlogs(scenario: Scenario) -> Scenario:
         tick_ms=40,
         think_us=(20_000, 400_000),
         operator_pause_us=(100_000, 1_000_000),
+    )
+
+
+def _with_follower_commit(scenario: Scenario) -> Scenario:
+    """There are no leases, and few system entries, which would prevent announcements. A disk is emptied only with real
+    links and fixed members."""
+    raft = msgspec.structs.replace(scenario.replica.raft, lease_drift_percent_max=0)
+    may_lose_data = not scenario.datagrams and "change_members" not in scenario.faults
+    low_ms, high_ms = scenario.fault_interval_ms
+    return msgspec.structs.replace(
+        scenario,
+        aims_at_follower_commit=True,
+        members=3,
+        spares=scenario.spares if "change_members" in scenario.faults else 0,
+        machine="redis",
+        replica=msgspec.structs.replace(scenario.replica, raft=raft, forwards=True),
+        speculates=True,
+        session_clients=min(scenario.session_clients, 1),
+        faults=scenario.faults | ({"lose_data": 1} if may_lose_data else {}),
+        fault_interval_ms=(3 * low_ms, 3 * high_ms),
     )
 
 

@@ -33,6 +33,7 @@ from raftkv.testing.simulator.clock import EPOCH_MS, Clock
 from raftkv.testing.simulator.data_client import DataClient
 from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.faults import Faults
+from raftkv.testing.simulator.follower_commits import FollowerCommits
 from raftkv.testing.simulator.group_operator import GroupOperator
 from raftkv.testing.simulator.history import Operation, Outcome, outcomes_of
 from raftkv.testing.simulator.invariants import ALL_INVARIANTS
@@ -79,6 +80,9 @@ class SimulationReport(msgspec.Struct, frozen=True):
     checks: dict[str, int] = {}
     """A rule of the workloads -> how often it was checked."""
 
+    follower_commits: dict[str, int] = {}
+    """A situation of follower_commits.py -> how often the run has reached it."""
+
 
 class SimulatedGroup(msgspec.Struct):
     observed: ObservedCluster
@@ -123,6 +127,9 @@ class Simulation:
         observed = {number: group.observed for number, group in self.groups.items()}
         self._testbed = Testbed(self.clients, self.network, observed, self.between, times)
         self.workloads = [WORKLOADS[name](self._testbed) for name in scenario.workloads]
+        self.follower_commits = FollowerCommits(self.clients, self.network, faults)
+        for group in self.groups.values():
+            group.observers.append(self.follower_commits)
         if scenario.groups > 1:
             for group in self.groups.values():
                 group.observers += (self.between, self.across, self._moved_keys)
@@ -145,8 +152,9 @@ class Simulation:
             self._make_member(number, member_id, founders)
 
     def _common_faults(self) -> Faults:
-        """Return faults that choose among the members of all groups. Only a group changes its members."""
-        faults = {name: n for name, n in self.scenario.faults.items() if name not in ("change_members", *AUTO_FAULTS)}
+        """Return faults that choose among the members of all groups. Only a group changes its members or disks."""
+        of_one_group = ("change_members", "lose_data", *AUTO_FAULTS)
+        faults = {name: n for name, n in self.scenario.faults.items() if name not in of_one_group}
         scenario = msgspec.structs.replace(self.scenario, faults=faults)
         everybody = ObservedCluster(self.observed.founders, scenario, self.schedule)
         everybody.members = self.members
@@ -205,6 +213,7 @@ class Simulation:
                     self.pipeline_clients,
                     self.data_client,
                     self.bank_clients,
+                    self.follower_commits,
                 ):
                     special.start()
             for workload in self.workloads:
@@ -235,6 +244,7 @@ class Simulation:
                 + self.session_clients.operations_to_check()
                 + self.transaction_clients.operations_to_check()
                 + self.bank_clients.operations_to_check()
+                + self.follower_commits.operations_to_check()
             )
         except RuleBroken as broken:
             raise self._failed(broken.rule, broken.what) from broken
@@ -298,6 +308,7 @@ class Simulation:
                 "branches aborted": self.across.aborted,
             },
             dict(sum((workload.checks for workload in self.workloads), Counter[str]())),
+            dict(self.follower_commits.cases),
         )
 
     # ---- parts of a run, for tests that direct a run themselves

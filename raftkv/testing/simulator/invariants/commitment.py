@@ -2,7 +2,7 @@
 
 The paper, section 5.3: "A log entry is committed once the leader that created the entry has replicated it on a majority
 of the servers". Section 5.4.2 explains which entries a leader may count. We also check that a member's commit index
-never goes back while its process lives.
+never goes back while its process lives, and that a leader's `commit_bound` covers what its followers commit first.
 
 This invariant fills `ObservedCluster.committed`.
 """
@@ -50,4 +50,12 @@ class Commitment(Invariant):
             f"member {member.id} commits entry {index} of term {entry.term}, but only members {sorted(holders)} have it"
             " on disk",
         )
+        self._check_bound(member, index)
         self.observed.note_committed(entry)
+
+    def _check_bound(self, member: SimulatedMember, index: int) -> None:
+        assert member.replica is not None
+        for other in self.observed.members.values():
+            if other.replica is not None and other.leads and other.replica.node.term == member.replica.node.term:
+                bound = other.replica.node.commit_bound
+                self.require(index <= bound, f"member {member.id} commits entry {index}, but its leader allows {bound}")
