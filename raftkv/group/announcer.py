@@ -1,7 +1,7 @@
 """Which entries the leader announces, so that a follower can commit them first (`raft/follower_commit.py`).
 
-An announcement saves a round trip for the writes that a follower has forwarded and answers itself. The leader makes
-none while it would do harm:
+An announcement saves a round trip for the writes that a follower has forwarded and answers itself. The leader decides
+that when it proposes an entry, and makes none while it would do harm:
 
 - The leader judges writes by its applied state, which must not be older than what a client knows. That matters while a
   system entry is uncommitted, such as a new session or a change of users, and while `Admission` may refuse writes.

@@ -124,6 +124,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         """Whether this member's state may be seconds old."""
         return self.is_catching_up or not self.gets_entries
 
+    @property
+    def lacks_announced(self) -> bool:
+        """Whether this leader has not applied an announced entry, whose writes a follower may have acknowledged."""
+        return self.state.applied < self.node.announcements.highest
+
     def keeps_up(self, member: int) -> bool:
         """Whether this leader can count on a member of its group to get the next entry at once, and to apply it. A
         member that is being removed may not."""

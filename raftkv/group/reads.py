@@ -146,7 +146,7 @@ class LeaderReads:
     @property
     def _unchecked_ms(self) -> int:
         """The running time, if announced entries are not applied, so that their deadlines are unknown. Otherwise 0."""
-        return self._state.time.now_ms if self._node.announcements.highest > self._state.applied else 0
+        return self._state.time.now_ms if self._group.lacks_announced else 0
 
     # ---- in flight
 

@@ -22,7 +22,8 @@ announced entries can be in that state, so `RaftState.commit_bound` covers all a
 - A read round must learn what the followers with open announcements had committed when it began. Their answers to the
   round carry their commit indexes, so a read waits for no disk.
 - An answer proves nothing about an announcement on an earlier link. The follower may have replied to its client,
-  restarted, and forgotten its commit index. Only the leader's own commit settles that announcement.
+  restarted, and forgotten its commit index. Only the leader's own commit settles that announcement. A restart always
+  replaces the link before the leader gets another answer.
 - A member that has lost its data may have committed announced entries before. It has caught up only when it has those,
   too (`Append.announced`). Otherwise it could help to elect a leader without them.
 

@@ -128,7 +128,7 @@ class Heartbeat(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=5):
     round: Number
 
 
-class HeartbeatReply(msgspec.Struct, array_like=True, frozen=True, gc=False, omit_defaults=True, tag=6):
+class HeartbeatReply(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=6):
     """Confirms a read round: when `round` arrived, the sender knew no newer term than `term`.
 
     commit: the sender's commit index then, which may be above the leader's (`follower_commit.py`).

@@ -432,9 +432,12 @@ class RaftState:
 
     @property
     def commit_bound(self) -> int:
-        """The higher of the commit index and the announced index. At a leader that is ready, it covers every write that
-        any member has acknowledged. Entries above the commit index may still be lost if the term ends."""
-        return max(self.log.commit, self.announcements.highest)
+        """At a leader, an index that covers every write that any member has acknowledged: the higher of the commit
+        index and the announced index. Until the leader is ready, any entry of an earlier term may be committed, too.
+        Entries above the commit index may still be lost if the term ends. At other members, the commit index."""
+        if self.role is not LEADER:
+            return self.log.commit
+        return max(self.log.commit, self.announcements.highest, self.term_start - 1)
 
     @property
     def membership(self) -> Membership:

@@ -45,4 +45,4 @@ def has_entries_in_doubt(state: RaftState) -> bool:
     only if it has announced them. Otherwise only a successor can commit them, whose log is longer then."""
     log = state.log
     are_own = state.vote == state.id and log.last_term == state.term
-    return log.commit < (state.commit_bound if are_own else log.last_index)
+    return log.commit < (state.announcements.highest if are_own else log.last_index)

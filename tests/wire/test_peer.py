@@ -118,7 +118,9 @@ def test_every_kind_of_message_is_in_the_union_and_tested() -> None:
 
 
 def test_the_bytes_on_the_wire_do_not_change_by_accident() -> None:
-    assert encode_frame(raft.HeartbeatReply(1, 2)) == bytes.fromhex("04000000fbffffff89bd297d93060102")
+    assert encode_frame(raft.HeartbeatReply(1, 2, 3)) == bytes.fromhex("05000000faffffff1e70326d9406010203")
+    of_older_members = bytes.fromhex("04000000fbffffff89bd297d93060102")
+    assert peer.FrameParser().feed(of_older_members) == [raft.HeartbeatReply(1, 2)]
 
 
 @pytest.mark.parametrize(

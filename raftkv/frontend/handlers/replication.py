@@ -83,9 +83,7 @@ class Copies(OwnResponder):
     def __init__(self, client: ClientState) -> None:
         self._client = client
         frontend = self._frontend = client.frontend
-        status = frontend.replica.status()
-        self._term = status.term
-        self._index = status.commit_bound if frontend.replica.leads else None
+        self._index: int | None = None
         """The last of these writes. A follower's own commit index may be behind the replies that it has passed on, so
         it takes the leader's."""
 
@@ -96,11 +94,15 @@ class Copies(OwnResponder):
 
     def count(self) -> int:
         status = self._frontend.replica.status()
-        if status.term != self._term:  # the index may not have been committed, and the log may never get that long
-            self._term, self._index = status.term, None
+        if self._frontend.replica.leads:
+            self._take_bound(status.commit_bound)
         known = self._count_in([peer.match or 0 for peer in status.peers.values()])
         # An acknowledged write is on a quorum of disks, even if this member has not heard from them.
         return max(known, self._told, status.quorum - 1)
+
+    def _take_bound(self, commit_bound: int) -> None:
+        """Each leader's bound covers these writes. That of a later leader is lower if announced entries were lost."""
+        self._index = commit_bound if self._index is None else min(self._index, commit_bound)
 
     def _count_in(self, matches: list[int]) -> int:
         return 0 if self._index is None else sum(match >= self._index for match in matches)
@@ -108,11 +110,7 @@ class Copies(OwnResponder):
     def ask(self) -> None:
         """Ask the leader, if that is due."""
         frontend = self._frontend
-        if (
-            self._ask_ms is not None
-            and frontend.now_ms() >= self._ask_ms
-            and (self._index is None or not frontend.replica.leads)
-        ):
+        if self._ask_ms is not None and frontend.now_ms() >= self._ask_ms and not frontend.replica.leads:
             self._ask_ms = None
             frontend.replica.router.submit(
                 Request(Kind.ADMIN, [[MATCHES]], IN_DATABASE_0, len(MATCHES), self, INTERNAL)
@@ -124,8 +122,8 @@ class Copies(OwnResponder):
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         self._ask_later()
         if replies[0].startswith(b"+"):
-            commit, *matches = map(int, replies[0][1:].split())
-            self._index = commit if self._index is None else self._index
+            commit_bound, *matches = map(int, replies[0][1:].split())
+            self._take_bound(commit_bound)
             self._told = self._count_in(matches)
             self._frontend.polling.poll(self._client)
 

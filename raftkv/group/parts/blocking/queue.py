@@ -120,12 +120,13 @@ class _Reporter(msgspec.Struct):
 
 class _FollowUp(msgspec.Struct):
     """Once the entry `index` is applied: `carried` are the clients that it names, and `queues` may be able to go on.
-    is_all: any queue may be able to go on."""
+    is_all: any queue may be able to go on. unchecked: a new client whose key may have the wrong type by then."""
 
     index: int
     carried: list[_Client]
     queues: list[_Queue]
     is_all: bool = False
+    unchecked: _Client | None = None
 
 
 class WaitingQueue(Part):
@@ -294,7 +295,8 @@ class WaitingQueue(Part):
         last_index = self._node.log.last_index
         if last_index > self._state.applied:
             # Entries on their way do not name this client, even if they add what it waits for.
-            self._follow_ups.append(_FollowUp(last_index, [], client.queues))
+            unchecked = client if self.group.lacks_announced else None
+            self._follow_ups.append(_FollowUp(last_index, [], client.queues, unchecked=unchecked))
         else:
             self._to_look_at.update(dict.fromkeys(client.queues))
 
@@ -535,6 +537,8 @@ class WaitingQueue(Part):
                 if (first := queue.clients[0]) not in due_ms:
                     due_ms[first] = self._due_ms_of(first)
                 self._note_due(queue, due_ms[first])
+            if follow_up.unchecked is not None:
+                self._check_type(follow_up.unchecked)
         if applied.context.removed and self.clients:  # last, because this may have happened after all serving
             self._look_again(applied.context.removed)
             self.wake()
@@ -543,6 +547,11 @@ class WaitingQueue(Part):
         if self._is_keyless and self.clients:
             self._is_any_changed = True
             self.wake()
+
+    def _check_type(self, client: _Client) -> None:
+        ticket = client.waiter.ticket
+        if self.clients.get(ticket) is client and (read := self._failing_read(client.waiter)) is not None:
+            self._give_up(client.member, [ticket], {ticket: read})
 
     def _on_script_writes(self, writes: ScriptWrites) -> None:
         self._look_again(writes.keys)
