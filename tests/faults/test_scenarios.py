@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.faults import read_rounds
+from tests.faults import follower_commits, read_rounds
 from tests.faults.runner import run
 from tests.faults.topology import PATIENT, Topology
 from tests.faults.workloads.availability import NoErrors, Stable
@@ -76,6 +76,13 @@ def test_pipelined_reads_across_zones_are_linearizable(tmp_path):
     faults = ["kill", "pause", "partition", "transfer-leader"]
     counts = run(tmp_path, [Counters(clients_each=8)], Topology(trip_ms=2), faults, requests=100)
     assert counts[read_rounds.PIPELINED]
+
+
+@pytest.mark.long
+def test_writes_that_followers_commit_first_are_linearizable(tmp_path):
+    faults = ["kill", "pause", "partition", "transfer-leader", "hung-disk"]
+    counts = run(tmp_path, [Counters(clients_each=8)], Topology(trip_ms=20), faults, requests=100)
+    assert counts[follower_commits.FIRST]
 
 
 @pytest.mark.long

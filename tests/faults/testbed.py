@@ -14,6 +14,7 @@ from random import Random
 
 from raftkv.commands.keys import SLOTS
 from tests.faults.connection import Connection
+from tests.faults.follower_commits import FollowerCommitCounter
 from tests.faults.hung_syncs import make_hangable
 from tests.faults.read_rounds import ReadRounds
 from tests.faults.topology import Topology, check_out
@@ -73,8 +74,9 @@ class Testbed(ExitStack):
         sizes = (topology.members,) * topology.shards
         self.cluster = GroupedCluster(self.directory, sizes, *flags, partitions=has_proxies or topology.trip_ms > 0)
         if topology.trip_ms:
-            proxies = self.shards[0].partitions
-            proxies.trip_ms, proxies.observe = topology.trip_ms, ReadRounds(self.count).observe
+            proxies, counters = self.shards[0].partitions, (ReadRounds(self.count), FollowerCommitCounter(self.count))
+            proxies.trip_ms = topology.trip_ms
+            proxies.observe = lambda *passed: [counter.observe(*passed) for counter in counters]
         for member in self.cluster:
             member.checkout = checkout
             if may_hang or topology.sync_ms:

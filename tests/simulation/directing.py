@@ -9,6 +9,7 @@ import msgspec
 
 from raftkv.commands.command import Kind
 from raftkv.group.settings import GroupSettings, SnapshotSettings
+from raftkv.machine.interface import StateMachine
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.testing.simulator.history import Operation
@@ -93,8 +94,8 @@ def separate(simulation: Simulation, side: set[int], *, cut: bool = True) -> Non
 class Directed(Simulation):
     """A started cluster in which member 1 leads, and `k` is `old`."""
 
-    def __init__(self, scenario: Scenario) -> None:
-        super().__init__(scenario)
+    def __init__(self, scenario: Scenario, new_machine: Callable[[], StateMachine] | None = None) -> None:
+        super().__init__(scenario, new_machine)
         self.start()
         self.run_for(300)
         self.members[1].campaign()
@@ -114,10 +115,14 @@ class Directed(Simulation):
         return operation
 
     def change(self, kind: type, changed: Callable[[Any], object]) -> None:
-        """From now on, the network passes all messages of this kind through `changed`."""
+        """From now on, the network passes all messages of this kind through `changed`. None loses one."""
         send = self.network.send
 
         def changing(sender: int, receiver: int, message: object, link: object) -> None:
-            send(sender, receiver, changed(message) if isinstance(message, kind) else message, link)
+            if (message := changed(message) if isinstance(message, kind) else message) is not None:
+                send(sender, receiver, message, link)
 
         self.network.send = changing
+
+    def change_nothing(self) -> None:
+        del self.network.send

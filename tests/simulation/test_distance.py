@@ -41,6 +41,7 @@ def far_apart(members: int = 3, trip_ms: int = TRIP_MS, cpu_share: float = 1.0, 
         delay_us=(500 * trip_ms, 500 * trip_ms),
         sync_us=(1500, 1500),
         frames=False,
+        speculates=True,  # the members know each other's versions, so the upgrade is finalized
     )
     simulation = Simulation(scenario)
     simulation.start()
@@ -73,7 +74,8 @@ def p50_ms(simulation: Simulation, operations: list[Operation]) -> float:
     ("members", "at", "kind", "least_ms"),
     [
         (3, LEADER, Kind.WRITE, TRIP_MS + SYNC_MS),
-        (3, FOLLOWER, Kind.WRITE, 2 * TRIP_MS + SYNC_MS),
+        (3, FOLLOWER, Kind.WRITE, TRIP_MS + SYNC_MS),
+        (5, FOLLOWER, Kind.WRITE, 2 * TRIP_MS + SYNC_MS),
         (3, LEADER, Kind.READ, TRIP_MS),
         (3, FOLLOWER, Kind.READ, TRIP_MS),
         (5, FOLLOWER, Kind.READ, 2 * TRIP_MS),
@@ -109,7 +111,8 @@ def across_zones(at: int, kind: Kind, members: int = 3, cpu_share: float = 0.2) 
         (3, LEADER, Kind.READ, 1),
         (3, FOLLOWER, Kind.READ, 1),
         (5, FOLLOWER, Kind.READ, 2),
-        (3, FOLLOWER, Kind.WRITE, 2 + SYNC_MS),
+        (3, FOLLOWER, Kind.WRITE, 1 + SYNC_MS),
+        (5, FOLLOWER, Kind.WRITE, 2 + SYNC_MS),
     ],
 )
 def test_across_zones_no_request_waits_for_the_batch_in_flight(

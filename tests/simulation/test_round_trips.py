@@ -5,11 +5,13 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raftkv.commands.command import WRITE
+from raftkv.commands.command import READ, WRITE
+from raftkv.group.events import ClientServed
 from raftkv.group.settings import GroupSettings
 from raftkv.group.speculation import SpeculativeReads
 from raftkv.machine.envelope import Envelope
 from raftkv.machine.internal_commands import watch_command
+from raftkv.testing.simulator.clients import transaction
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants
@@ -41,9 +43,9 @@ def far_apart(members: int = 3) -> Directed:
 
 
 def assert_takes(cluster: Directed, began_us: int, trips: int, syncs: int = 0) -> None:
-    """Each trip may lose a millisecond to waking the members."""
+    """Each trip and sync may lose a millisecond to waking the members."""
     least_ms = trips * TRIP_MS + syncs * SYNC_MS
-    assert least_ms <= (cluster.schedule.now_us - began_us) / 1000 <= least_ms + trips, "trips"
+    assert least_ms <= (cluster.schedule.now_us - began_us) / 1000 <= least_ms + trips + syncs, "trips"
 
 
 def assert_call_takes(cluster: Directed, at: int, argv: list[bytes], trips: int, syncs: int = 0) -> object:
@@ -59,6 +61,46 @@ def test_a_write_that_changes_nothing_takes_one_trip_and_no_entry(at: int) -> No
     assert assert_call_takes(cluster, at, READING, 1) == b"old"
     assert assert_call_takes(cluster, at, WATCH, 1) < 0
     assert cluster.node(LEADER).log.last_index == last_index
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+@pytest.mark.parametrize(
+    ("argv", "reply"),
+    [
+        ([b"SET", b"k", b"new"], b"OK"),
+        (transaction(0, [[b"INCR", b"n"], [b"INCR", b"n"]], []), [1, 2]),
+        ([b"EVAL", b"return redis.call('INCR', KEYS[1])", b"1", b"n"], 1),
+        ([b"BLMOVE", b"jobs", b"taken", b"LEFT", b"RIGHT", b"0"], b"job"),
+    ],
+)
+def test_a_write_takes_one_trip_and_a_sync(at: int, argv: list[bytes], reply: object) -> None:
+    cluster = far_apart()
+    cluster.done(cluster.ask(LEADER, WRITE, "RPUSH jobs job"))
+    cluster.run_for(2 * TRIP_MS)
+    assert assert_call_takes(cluster, at, argv, 1, syncs=1) == reply
+
+
+@pytest.mark.parametrize("at", [LEADER, FOLLOWER])
+def test_each_optimistic_transaction_takes_three_trips_and_a_sync(at: int) -> None:
+    cluster = far_apart()
+    for number in range(3):
+        began_us = cluster.schedule.now_us
+        [stamp] = cluster.done(cluster.ask(at, WRITE, WATCH)).replies
+        cluster.done(cluster.ask(at, READ, "GET k"))
+        write = transaction(0, [[b"SET", b"k", b"%d" % number]], [(0, b"k", abs(stamp))])
+        assert cluster.done(cluster.ask(at, WRITE, write)).replies == [[b"OK"]]
+        assert_takes(cluster, began_us, 3, syncs=1)
+
+
+def test_a_push_wakes_a_worker_at_the_other_follower_after_one_trip_and_a_sync() -> None:
+    cluster, served = far_apart(), []
+    cluster.members[OTHER].on_event = lambda _, event: isinstance(event, ClientServed) and served.append(event.reply)
+    cluster.members[OTHER].wait(1, [b"BLPOP", b"jobs", b"0"])
+    cluster.run_for(10 * TRIP_MS)
+    push = cluster.ask(FOLLOWER, WRITE, "RPUSH jobs job")
+    cluster.run_until(lambda: served, 1000, "the job")
+    assert_takes(cluster, push.invoked_us, 1, syncs=1)
+    assert served == [[b"jobs", b"job"]]
 
 
 def test_a_client_of_the_leader_does_not_delay_that_of_a_follower() -> None:
