@@ -21,6 +21,7 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.group.abandoned import OldWrites
 from raftkv.group.admission import Admission
+from raftkv.group.disk_speed import DiskSpeed
 from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.events import Event
 from raftkv.group.hooks import OtherGroups, OwnerCheck
@@ -74,6 +75,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     ask_turn: Callable[[], None]
     links: Outbound
     moments: MomentClock
+    disk_speed: DiskSpeed
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
     permissions: Permissions = msgspec.field(default_factory=Permissions)
     entry_limit: EntryLimit = msgspec.field(default_factory=EntryLimit)
@@ -121,6 +123,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     def is_outdated(self) -> bool:
         """Whether this member's state may be seconds old."""
         return self.is_catching_up or not self.gets_entries
+
+    @property
+    def lacks_announced(self) -> bool:
+        """Whether this leader has not applied an announced entry, whose writes a follower may have acknowledged."""
+        return self.state.applied < self.node.announcements.highest
 
     def keeps_up(self, member: int) -> bool:
         """Whether this leader can count on a member of its group to get the next entry at once, and to apply it. A
