@@ -19,36 +19,51 @@ from raftkv.group.forwarding.remote_replies import RemoteResponder
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import Request
 from raftkv.group.system.formats import FORMAT_0_16
+from raftkv.machine.meter import DISK_SYNC
 
+SYNCS_PER_MEAN: Final = 4
 SLOWER_US_MAX: Final = 1000
 SLOWER_TRIPS_MAX: Final = 0.25
 """A follower's disk is slow if its syncs take longer than the leader's by more than the sum of these two."""
 
 
 class Announcer:
-    """The leader's policy for announcements."""
+    """The leader's policy for announcements, and the speed of this member's disk."""
 
     def __init__(self, group: ReplicaContext) -> None:
-        self.slow_disks: set[int] = set()
+        self._slow_disks: set[int] = set()
         """The followers whose disks were slow when they last forwarded anything."""
 
         self._group = group
+        self._mean_sync_us = 0
         self._system_index = 0
         """The last system entry that this member has proposed."""
 
+    def on_sync_measured(self, duration_ns: int) -> None:
+        self._mean_sync_us += (duration_ns // 1000 - self._mean_sync_us) // SYNCS_PER_MEAN
+        self._group.state.meter.note_duration(DISK_SYNC, duration_ns)
+
+    @property
+    def sync_us(self) -> int:
+        """How long this member's syncs take, also while one does not end. A disk write waits for up to two of them."""
+        return max(self._mean_sync_us, 1000 * self._group.node.awaited_write_age_ms // 2)
+
     def on_forward(self, member: int, sync_us: int) -> None:
-        group = self._group
-        slack_us = SLOWER_US_MAX + SLOWER_TRIPS_MAX * 1000 * group.pending.writes.pace.trip_ms
-        if sync_us > group.disk_speed.sync_us + slack_us:
-            self.slow_disks.add(member)
+        slack_us = SLOWER_US_MAX + SLOWER_TRIPS_MAX * 1000 * self._group.pending.writes.pace.trip_ms
+        if sync_us > self.sync_us + slack_us:
+            self._slow_disks.add(member)
         else:
-            self.slow_disks.discard(member)
+            self._slow_disks.discard(member)
 
     def on_proposed(self, index: int, requests: list[Request], *, is_system: bool) -> None:
+        node, responders = self._group.node, (request.responder for request in requests)
+        forwarded = [each for each in responders if isinstance(each, RemoteResponder) and not each.is_foreign]
+        for each in forwarded:
+            node.on_asked(each.member)  # a tick or a quiet moment may have ended the first `on_asked`
         if is_system:
             self._system_index = index
-        elif any(map(_is_answered_by_follower, requests)) and self._may_announce:
-            self._group.node.want_announced(index)
+        elif any(not each.needs_replies for each in forwarded) and self._may_announce:
+            node.announcements.wanted = index
 
     @property
     def _may_announce(self) -> bool:
@@ -56,12 +71,7 @@ class Announcer:
         return (
             self._system_index <= group.node.log.commit
             and not group.admission.may_refuse
-            and self.slow_disks.isdisjoint(group.node.awaiting_commit)
+            and self._slow_disks.isdisjoint(group.node.awaiting_commit)
             and not group.lagging
             and group.state.system_machine.format >= FORMAT_0_16
         )
-
-
-def _is_answered_by_follower(request: Request) -> bool:
-    responder = request.responder
-    return isinstance(responder, RemoteResponder) and not (responder.is_foreign or responder.needs_replies)

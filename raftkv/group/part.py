@@ -21,7 +21,6 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Reply
 from raftkv.group.abandoned import OldWrites
 from raftkv.group.admission import Admission
-from raftkv.group.disk_speed import DiskSpeed
 from raftkv.group.entry_limit import EntryLimit
 from raftkv.group.events import Event
 from raftkv.group.hooks import OtherGroups, OwnerCheck
@@ -75,7 +74,6 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     ask_turn: Callable[[], None]
     links: Outbound
     moments: MomentClock
-    disk_speed: DiskSpeed
     pending: PendingRequests = msgspec.field(default_factory=PendingRequests)
     permissions: Permissions = msgspec.field(default_factory=Permissions)
     entry_limit: EntryLimit = msgspec.field(default_factory=EntryLimit)

@@ -76,7 +76,7 @@ class _Round(msgspec.Struct, eq=False):
 
     number: that of `raft/reads.py`. None: the leader holds a lease.
     announced: the highest announced index at its beginning.
-    unchecked_ms: see `LeaderReads._unchecked_ms`.
+    unchecked_ms: the running time then, if announced entries were not applied, so their deadlines were unknown. Or 0.
     replies: the answers, if they were read ahead.
     """
 
@@ -132,7 +132,7 @@ class LeaderReads:
         began_ns = self._state.meter.begin_long()
         has_lease = node.lease_from_ms is not None and node.holds_lease
         number = None if has_lease else node.begin_read_round()
-        announced, unchecked_ms = node.announcements.highest, self._unchecked_ms
+        announced, unchecked_ms = node.announcements.highest, time.now_ms if self._group.lacks_announced else 0
         self.rounds.append(
             _Round(requests, read_index, node.term, number, node.now_ms, began_ns, announced, unchecked_ms)
         )
@@ -141,13 +141,8 @@ class LeaderReads:
     def without_round(self) -> tuple[int, int]:
         """The answer to a read index request that needs no round: the read index, and `ForwardReply.time_ms`."""
         self._proposer.read_ms = self._node.now_ms
-        time_ms = self._state.time.now_ms if self._proposer.has_deadline_passed else self._unchecked_ms
-        return self._node.commit_bound, time_ms
-
-    @property
-    def _unchecked_ms(self) -> int:
-        """The running time, if announced entries are not applied, so that their deadlines are unknown. Otherwise 0."""
-        return self._state.time.now_ms if self._group.lacks_announced else 0
+        may_miss_deadline = self._proposer.has_deadline_passed or self._group.lacks_announced
+        return self._node.commit_bound, self._state.time.now_ms if may_miss_deadline else 0
 
     # ---- in flight
 
@@ -184,14 +179,14 @@ class LeaderReads:
         applied = self._state.applied
         while self.confirmed and self.confirmed[0].read_index <= applied:
             done = self.confirmed.popleft()
-            if done.unchecked_ms and done.replies is None and self._misses_deadline(done):
+            if done.replies is None and self._misses_deadline(done):
                 self._wait_for_time(done)
                 continue
             self._pending.reads.on_answered(done.requests)
             answer(done.requests, self._reader.read_requests(done.requests) if done.replies is None else done.replies)
         for each in self.rounds:
             if each.replies is None and each.read_index <= applied and each.announced <= applied:
-                if each.unchecked_ms and self._misses_deadline(each):
+                if self._misses_deadline(each):
                     continue
                 each.replies = self._reader.read_requests(each.requests)
                 self.awaits_clock = self.awaits_clock or each.number is None
@@ -199,8 +194,7 @@ class LeaderReads:
 
     def _misses_deadline(self, round_: _Round) -> bool:
         """Whether announced entries have brought a deadline that had passed when the round began."""
-        time_ms = round_.unchecked_ms
-        return self._proposer.has_deadline_passed and self._reader.needs_time(round_.requests, time_ms)
+        return self._reader.needs_time(round_.requests, round_.unchecked_ms) and self._proposer.has_deadline_passed
 
     def _wait_for_time(self, round_: _Round) -> None:
         """Let a confirmed round wait for an entry that tells the machine the time."""
@@ -353,7 +347,8 @@ class FollowerReads:
         """Add a read index request for the waiting reads to the batch that goes to the leader."""
         requests, now_ms = self.waiting.take(ROUND_WEIGHT_MAX), self._node.now_ms
         if requests:
-            self.asked.append(ReadIndexRequest(self, requests, now_ms, self._node.term, needs_round=self._needs_round))
+            needs_round = self._needs_round or (self._node.commits_on_sync and self._is_sync_late)
+            self.asked.append(ReadIndexRequest(self, requests, now_ms, needs_round=needs_round))
             self._needs_round = self._needs_round and self.waiting.clients > 0
             to_leader.add(Request(Kind.READ, [], IN_DATABASE_0, 0, self.asked[-1], INTERNAL, since_ms=now_ms))
             self.waiting.on_begun(requests, now_ms)
@@ -379,7 +374,7 @@ class FollowerReads:
         while self.confirmed and self.confirmed[0].read_index <= self._state.applied:
             index_request = self.confirmed.popleft()
             requests = index_request.requests
-            if index_request.time_ms and self._reader.needs_time(requests, index_request.time_ms):
+            if self._reader.needs_time(requests, index_request.time_ms):
                 self._retry_with_round(requests)
                 continue
             self.waiting.on_answered(requests)
@@ -400,9 +395,13 @@ class FollowerReads:
             if index_request.term != node.term:
                 self.confirmed.remove(index_request)
                 self._group.pending.requeue(index_request.requests)
-            elif index_request.time_ms and node.awaited_write_age_ms >= ROUND_PATIENCE_MS:
+            elif index_request.time_ms and self._is_sync_late:
                 self.confirmed.remove(index_request)
                 self._retry_with_round(index_request.requests)
+
+    @property
+    def _is_sync_late(self) -> bool:
+        return self._node.awaited_write_age_ms >= ROUND_PATIENCE_MS
 
     def _retry_with_round(self, requests: list[Request]) -> None:
         self._needs_round = True
@@ -431,12 +430,10 @@ class ReadIndexRequest:
     readonly = True
     read_index = time_ms = 0
 
-    def __init__(
-        self, reads: FollowerReads, requests: list[Request], asked_ms: int, term: int, *, needs_round: bool
-    ) -> None:
+    def __init__(self, reads: FollowerReads, requests: list[Request], asked_ms: int, *, needs_round: bool) -> None:
         self.requests = requests
         self.asked_ms = asked_ms
-        self.term = term
+        self.term = reads._node.term
         self.needs_round = needs_round
         self._reads = reads
 

@@ -14,6 +14,7 @@ The requests have passed all checks for writes by then: owner, locks and admissi
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import filterfalse
 from typing import Final
 
 from raftkv.commands.command import READ
@@ -47,13 +48,15 @@ class SpeculativeReads:
         candidates = [request for request in requests if is_candidate(request.commands)]
         if not candidates or not self._is_state_current():
             return requests
-        self._group.executing = candidates
+        confirmed = list(filter(self._confirms_leader, candidates))
+        unconfirmed = list(filterfalse(self._confirms_leader, candidates))
+        self._group.executing = candidates = confirmed + unconfirmed
         replies = self._read(candidates)
         self._group.executing = ()
         if replies is None:
             self._guards.roll_back(mark)
             return requests
-        self._answer(candidates, replies)
+        self._answer(confirmed, unconfirmed, replies)
         taken = set(candidates)
         return [request for request in requests if request not in taken]
 
@@ -84,46 +87,29 @@ class SpeculativeReads:
         is_forwarded = any(request.responder.remote for request in requests)
         return not (is_forwarded and is_longer(replies, self._group.settings.message_bytes_max // _ENCODED_GROWTH_MAX))
 
-    def _answer(self, requests: list[Request], replies: list[Reply]) -> None:
-        confirmed, unconfirmed = _HeldReplies(self._group), _HeldReplies(self._group)
-        start = 0
-        for request in requests:
-            stop = start + request.admitted
-            (confirmed if self._confirms_leader(request) else unconfirmed).add(request, replies[start:stop])
-            start = stop
-        if confirmed.requests:
-            confirmed.send()
-        if unconfirmed.requests:
-            unconfirmed.send_after_round()
-
     def _confirms_leader(self, request: Request) -> bool:
-        responder = request.responder
-        return isinstance(responder, RemoteResponder) and confirms_leader(
-            self._group.node, responder.member, responder.forward
-        )
+        sender, node = request.responder, self._group.node
+        return isinstance(sender, RemoteResponder) and confirms_leader(node, sender.member, sender.forward)
+
+    def _answer(self, confirmed: list[Request], unconfirmed: list[Request], replies: list[Reply]) -> None:
+        pending = self._group.pending
+        if confirmed:
+            pending.writes.on_answered(confirmed)
+            answer(confirmed, replies)
+        if unconfirmed:
+            held = _HeldReplies(self._group, unconfirmed, replies[sum(request.admitted for request in confirmed) :])
+            since_ms = min(request.since_ms for request in unconfirmed)
+            pending.reads.add(Request(READ, [], IN_DATABASE_0, 0, held, INTERNAL, since_ms=since_ms, has_client=False))
 
 
 class _HeldReplies(OwnResponder):
-    """The replies of speculative reads, which are held until the leader is confirmed in the term that read them."""
+    """The replies of speculative reads, which are held until a read round of the same term has confirmed them."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        self.requests: list[Request] = []
+    def __init__(self, group: ReplicaContext, requests: list[Request], replies: list[Reply]) -> None:
+        self.requests = requests
         self._group = group
-        self._replies: list[Reply] = []
+        self._replies = replies
         self._term = group.node.term
-
-    def add(self, request: Request, replies: list[Reply]) -> None:
-        self.requests.append(request)
-        self._replies += replies
-
-    def send(self) -> None:
-        self._group.pending.writes.on_answered(self.requests)
-        answer(self.requests, self._replies)
-
-    def send_after_round(self) -> None:
-        since_ms = min(request.since_ms for request in self.requests)
-        request = Request(READ, [], IN_DATABASE_0, 0, self, INTERNAL, since_ms=since_ms, has_client=False)
-        self._group.pending.reads.add(request)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self._on_read_index()
@@ -133,7 +119,8 @@ class _HeldReplies(OwnResponder):
 
     def _on_read_index(self) -> None:
         if self._group.node.term == self._term:
-            self.send()
+            self._group.pending.writes.on_answered(self.requests)
+            answer(self.requests, self._replies)
         else:
             self._requeue()
 

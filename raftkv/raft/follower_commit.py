@@ -75,13 +75,10 @@ def reported_commit(state: RaftState, reply: HeartbeatReply) -> int:
 def is_settled(state: RaftState, announced: int, round_number: int) -> bool:
     """Whether `log.commit` covers all that followers had committed when this read round began. `announced`: the highest
     announced index at that time."""
-    commit = state.log.commit
-    if announced <= commit:
-        return True
-    announcements = state.announcements
+    announcements, commit = state.announcements, state.log.commit
     open_peers = [peer for peer, index in announcements.sent.items() if index > commit]
     have_answered = all(state.progress[peer].round >= round_number for peer in open_peers)
-    return have_answered and announcements.on_earlier_link <= commit
+    return announced <= commit or (have_answered and announcements.on_earlier_link <= commit)
 
 
 # ---- the follower's end
@@ -90,10 +87,6 @@ def is_settled(state: RaftState, announced: int, round_number: int) -> bool:
 def has_all_acknowledged(message: Append, match: int) -> bool:
     """Whether a log that agrees with the leader's up to `match` has every write that a client may have seen."""
     return match >= max(message.commit, message.announced)
-
-
-def on_announced(state: RaftState, synced: int) -> None:
-    state.announcements.received = max(state.announcements.received, synced)
 
 
 def committable(state: RaftState) -> int:

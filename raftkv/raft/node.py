@@ -7,7 +7,6 @@
     node.on_liveness(sender, ...)        another member is alive, though perhaps too busy for messages
     node.on_stalled(now_ms)              this member was stopped, or too busy to hear anybody
     node.propose(data)                   leader: append an entry
-    node.want_announced(index)           leader: followers with waiting clients may commit this entry first
     node.propose_membership(target)      leader: change the members
     node.transfer_leadership(target)     leader: hand over
     node.compact(index)                  forget the entries up to `index`: a snapshot has them
@@ -184,13 +183,8 @@ class Node(RaftState):
             raise HandingOver(f"leadership goes to member {self.transferring}")
         return self.append_own(EntryKind.COMMANDS, data)
 
-    def want_announced(self, index: int) -> None:
-        """Announce this entry once it is synced, if `follower_commit.py` allows it."""
-        self.announcements.wanted = index
-
     @property
     def has_announcement_due(self) -> bool:
-        """Whether this leader's next output has an announcement."""
         return any(follower_commit.is_due(self, peer) for peer in self.awaiting_commit & self.progress.keys())
 
     @property

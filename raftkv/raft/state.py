@@ -223,7 +223,7 @@ class SyncAnnouncements(msgspec.Struct):
     """The state of follower commit in one term (`follower_commit.py`). All values are indexes, and only the last field
     is a follower's.
 
-    wanted: the last entry that is worth announcing.
+    wanted: the last entry that is worth announcing. The layer above sets it.
     highest: the highest announced index. Invariant: `highest <= min(wanted, log.synced)`.
     sent: member -> the highest index that was announced to it on its present link.
     on_earlier_link: the highest index that was announced on a link that has been replaced since.

@@ -23,7 +23,7 @@ def leading(*, is_ready: bool = True, **arguments: int) -> Alone:
 def announced(member: Alone, index: int | None = None) -> list[tuple[int, int]]:
     """Want this entry, or a new one, to be announced. Return the announcements, as (member, index)."""
     member.sent()
-    member.node.want_announced(index or member.node.propose(b"write"))
+    member.node.announcements.wanted = index or member.node.propose(b"write")
     member.time_passes(1)
     member.time_passes(1)
     return [(peer, message.synced) for peer, message in member.sent(Append) if message.synced]

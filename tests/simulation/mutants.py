@@ -846,7 +846,7 @@ def believes_its_own_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower does not ask the leader, and uses its own commit index."""
 
     def take(self: FollowerReads, request: Request) -> None:
-        self.confirmed.append(ReadIndexRequest(self, [request], 0, self._node.term, needs_round=False))
+        self.confirmed.append(ReadIndexRequest(self, [request], 0, needs_round=False))
 
     monkeypatch.setattr(FollowerReads, "take", take)
 

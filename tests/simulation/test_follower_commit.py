@@ -253,6 +253,7 @@ def test_reads_go_on_while_the_disks_of_both_followers_stall() -> None:
     story.proposed("SET k new")
     story.run_for(1)
     assert story.took_ms(story.ask(2, READ, "GET k")) < 70
+    assert story.took_ms(story.ask(3, READ, "GET k")) < 70
     for at in (1, 2, 3):
         assert story.took_ms(story.ask(at, READ, "GET k")) < 3 * TRIP_MS
 
@@ -281,6 +282,14 @@ def test_no_announcement_while_a_follower_with_waiting_clients_has_a_slow_disk(s
     assert not story.is_announced()
     story.members[slow].disk.slow_factor = 1
     assert [story.is_announced() for _ in range(60)][-1]
+
+
+def test_no_announcement_while_the_writers_disk_hangs() -> None:
+    story = Story()
+    story.members[2].disk.hangs = True
+    story.done(story.ask(1, WRITE, "SET x 1"))
+    story.run_for(20)
+    assert not story.is_announced()
 
 
 def test_no_announcement_while_a_system_entry_is_uncommitted() -> None:

@@ -8,11 +8,8 @@ import pytest
 
 from raftkv.frontend.handlers import raft as raft_commands
 from raftkv.frontend.handlers.replication import Copies
-from raftkv.group import announcer
 from raftkv.group.announcer import Announcer
-from raftkv.group.disk_speed import DiskSpeed
 from raftkv.group.forwarding import forwarder
-from raftkv.group.forwarding.receiver import ForwardReceiver
 from raftkv.group.parts import members
 from raftkv.group.parts.backups import Backups
 from raftkv.group.parts.blocking.queue import WaitingQueue
@@ -91,11 +88,11 @@ MUTANTS = {
     ),
     "a slow disk": (
         MAY_ANNOUNCE,
-        "self.slow_disks.isdisjoint(group.node.awaiting_commit)",
+        "self._slow_disks.isdisjoint(group.node.awaiting_commit)",
         "True",
         partial(SLOW_DISK, 3),
     ),
-    "a disk stays slow": (Announcer.on_forward, "self.slow_disks.discard(member)", "pass", partial(SLOW_DISK, 2)),
+    "a disk stays slow": (Announcer.on_forward, "self._slow_disks.discard(member)", "pass", partial(SLOW_DISK, 2)),
     "a lagging member": (
         MAY_ANNOUNCE,
         "not group.lagging",
@@ -104,8 +101,8 @@ MUTANTS = {
     ),
     "a held upgrade": (MAY_ANNOUNCE, ">= FORMAT_0_16", ">= 0", directed.test_no_announcement_in_a_held_upgrade),
     "the leader sends the replies": (
-        announcer._is_answered_by_follower,
-        "responder.needs_replies",
+        Announcer.on_proposed,
+        "each.needs_replies",
         "False",
         partial(directed.test_no_announcement_for_such_a_machine, directed.WithEffects),
     ),
@@ -156,7 +153,7 @@ MUTANTS = {
         directed.test_a_follower_that_lost_its_data_elects_no_leader_without_its_acknowledged_write,
     ),
     # ---- reads
-    "a round waits for no follower": (follower_commit.is_settled, "return have_answered and", "return", AT_LEADER),
+    "a round waits for no follower": (follower_commit.is_settled, "have_answered and", "", AT_LEADER),
     "a round keeps its read index": (
         LeaderReads.settle,
         "min(oldest.announced, node.log.commit)",
@@ -175,7 +172,7 @@ MUTANTS = {
         "reply.commit",
         core.test_the_leader_takes_over_only_announced_entries,
     ),
-    "a round asks only the quickest": (reads._quickest, " or has_open_announcement", "", NO_DISK),
+    "a round asks only the quickest": (reads._quickest, " or state.commit_bound > state.log.commit", "", NO_DISK),
     "an answer settles an earlier link": (
         follower_commit.is_settled,
         "announcements.on_earlier_link <= commit",
@@ -203,25 +200,30 @@ MUTANTS = {
         directed.test_a_read_index_that_is_never_committed,
     ),
     "reads wait for a late sync": (FollowerReads.retry_uncommitted, "index_request.time_ms", "False", STALLED),
-    "a slow disk skips the round": (ForwardReceiver._skips_round, "self._announcer.slow_disks", "()", STALLED),
-    "a hung disk counts as fast": (DiskSpeed.sync_us.fget, "1000 *", "0 *", STALLED),
+    "further reads skip the round": (FollowerReads.ask, "self._is_sync_late", "False", STALLED),
+    "a hung disk counts as fast": (
+        Announcer.sync_us.fget,
+        "1000 *",
+        "0 *",
+        directed.test_no_announcement_while_the_writers_disk_hangs,
+    ),
     # ---- deadlines
     "a round ignores announced deadlines": (
         LeaderReads.serve,
-        "if done.unchecked_ms and",
-        "if False and",
+        "self._misses_deadline(done)",
+        "False",
         partial(directed.test_an_announced_key_expires, 1),
     ),
     "reading ahead ignores them": (
         LeaderReads.serve,
-        "if each.unchecked_ms and",
-        "if False and",
+        "self._misses_deadline(each)",
+        "False",
         directed.test_an_announced_key_expires_before_it_is_read_ahead,
     ),
     "a follower's read ignores them": (
         LeaderReads.without_round,
-        "self._unchecked_ms",
-        "0",
+        "self._group.lacks_announced",
+        "False",
         directed.test_an_announced_key_expires_at_a_busy_leader,
     ),
     # ---- other readers of the commit index

@@ -136,7 +136,12 @@ def test_it_takes_a_round_at_an_older_member() -> None:
         (mutants.takes_any_two_for_a_quorum, test_with_five_voters_it_takes_a_round),
         (mutants.believes_a_member_without_its_data, test_it_takes_a_round_at_a_member_that_has_lost_its_data),
         (
-            lambda patch: put_back(patch, SpeculativeReads._answer, "(request) else", "(requests[0]) else"),
+            lambda patch: put_back(
+                patch,
+                SpeculativeReads._confirms_leader,
+                "return isinstance",
+                "return not isinstance(sender, RemoteResponder) or isinstance",
+            ),
             test_a_client_of_the_leader_does_not_delay_that_of_a_follower,
         ),
     ],

@@ -17,7 +17,7 @@ from tests.simulation.text_mutants import put_back
 SCENARIOS = [with_stale_leaders, by_lease, with_transactions, with_failovers]
 
 MUTANTS = {
-    "no read round": (SpeculativeReads._answer, "unconfirmed.send_after_round()", "unconfirmed.send()"),
+    "no read round": (SpeculativeReads._answer, "pending.reads.add(", "held._on_read_index() and ("),
     "a round of another term": (_HeldReplies._on_read_index, "self._group.node.term == self._term", "True"),
     "the attempt writes": (Runner.run, "script.may_write and not is_read", "script.may_write"),
     "a stamp from the future": (KeyspaceWatches.watch_as_read, "version + 1", "version + 2"),

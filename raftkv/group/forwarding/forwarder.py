@@ -16,10 +16,9 @@ replies for its clients when it applies this one, whoever leads by then::
       │            │ <── committed ────────────────── │
       │ <── 8 ─────┤ applies the entry                │ applies the entry
 
-With follower commit, this member does not wait for the last two messages (`raft/follower_commit.py`).
-
-If the leader dies, the next one syncs with this member. Writes that no entry names by then were certainly not executed,
-and are sent again (`leader_sync.py`). So the clients of a member that lives notice nothing but a pause.
+With follower commit, this member does not wait for the last two messages (`raft/follower_commit.py`). If the leader
+dies, the next one syncs with this member. Writes that no entry names by then were certainly not executed, and are sent
+again (`leader_sync.py`). So the clients of a member that lives notice nothing but a pause.
 
 **Replies of the leader.** The leader answers questions for the read index, and commands of operators. It also answers
 other commands if this member is behind, or its disk is full or stalled; and writes if the machine has effects, because
@@ -34,8 +33,7 @@ names a change of the members or of the leader. So if the leader is lost, the ou
 sent again: a refusal of the second attempt would deny the first.
 
 A read without commands asks for the leader's *read index*. Its one reply is an index at or above everything that was
-committed before the request. Only a `ReadIndexRequest` may skip the read round, and so get an index that is not
-committed.
+committed before the request. Only a `ReadIndexRequest` may skip the read round, and get an uncommitted index.
 """
 
 from __future__ import annotations

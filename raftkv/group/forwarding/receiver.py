@@ -66,18 +66,11 @@ class ForwardReceiver(Part):
         else:
             node.on_asked(origin)
             self._announcer.on_forward(origin, message.sync_us)
-            if not message.commands and self._skips_round(origin, message):
+            if not message.commands and confirms_leader(node, origin, message):
                 index, time_ms = self._reads.without_round()
                 links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
             else:
                 self._take(origin, message, message.commands, message.weight)
-
-    def _skips_round(self, origin: int, message: Forward) -> bool:
-        """Without a round, the read index may be an announced entry, for which a slow disk would make reads wait."""
-        node = self.group.node
-        if origin in self._announcer.slow_disks and node.commit_bound > node.log.commit:
-            return False
-        return confirms_leader(node, origin, message)
 
     def _estimate(self, message: Forward) -> tuple[list[list[bytes]], int]:
         """A foreign member lacks the data to tell how long commands take. Return those to execute now, and their

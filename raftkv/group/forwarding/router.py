@@ -14,6 +14,7 @@ from functools import partial
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import REMOVED
+from raftkv.group.announcer import Announcer
 from raftkv.group.forwarding.forwarder import Forwarder
 from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver
 from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
@@ -35,6 +36,7 @@ class Router(Part):
         sync_receiver: LeaderSyncReceiver,
         required_users: RequiredUsers,
         retries: Retries,
+        announcer: Announcer,
         submit: Submit,
     ) -> None:
         super().__init__(group)
@@ -50,6 +52,7 @@ class Router(Part):
         self._follower_reads = follower_reads
         self._sync_receiver = sync_receiver
         self._retries = retries
+        self._announcer = announcer
         self._submit = submit
 
     def messages(self) -> Handlers:
@@ -122,16 +125,8 @@ class Router(Part):
         leader_sync = self._sync_receiver.leader_sync
         wants_replies = is_behind or self._has_effects or not leader_sync.names_forwards
         weight_max, has_data = group.entry_limit.weight or group.settings.entry_bytes_max, not node.is_blank
-        for message in self.forwarder.forward(
-            mine,
-            leader_id,
-            leader_sync,
-            node.now_ms,
-            weight_max,
-            wants_replies=wants_replies,
-            has_data=has_data,
-            sync_us=group.disk_speed.sync_us,
-        ):
+        forward = partial(self.forwarder.forward, mine, leader_id, leader_sync, node.now_ms, weight_max)
+        for message in forward(wants_replies=wants_replies, has_data=has_data, sync_us=self._announcer.sync_us):
             group.links.send(leader_id, message)
 
     def _keep_reads(self) -> None:
