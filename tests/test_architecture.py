@@ -62,7 +62,7 @@ GROUP_MODULES = {
     "frontend": f"{INTERFACE} abandoned",
     "web": "",
     "server": "replica events settings",
-    "runtime": f"{INTERFACE} settings state parts.effects snapshots.file_jobs system.state",
+    "runtime": f"{INTERFACE} settings state parts.effects parts.stalls snapshots.file_jobs system.state",
     "cli": "machine_start snapshots.slices system.machine_record system.commands system.formats",
     "migration": "snapshots.slices",
     "archive": "machine_start log_time moments state snapshots.slices system.commands system.machine system.state"

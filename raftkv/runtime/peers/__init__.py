@@ -8,6 +8,7 @@ connection_policy.py    who may connect, and why a member is refused
 first_group.py          where a member of another group finds group 1
 links.py                the connections that carry messages
 liveness_thread.py      the connections that carry liveness heartbeats
+silence.py              for how long nothing has arrived from a linked member
 rerouting.py            routes a broken link between groups through a third member
 relay.py                the part of that third member
 failures.py             why a link is missing, for RAFT.STATUS

@@ -5,8 +5,9 @@ receives the messages.
 
 A member refuses another one that speaks no common protocol version, is too old for the data of this cluster, belongs
 to another cluster, was removed, skips other entries (`datadir/skipped_entries.py`), or has another history
-(`histories.py`). It also refuses a second process with the id of a connected member. A member with an unknown id is let
-in, because this member may not know the newest membership yet. The Raft core decides whether its votes count.
+(`histories.py`). It also refuses a second process with the id of a connected member, unless the first one has long been
+silent (`silence.py`). A member with an unknown id is let in, because this member may not know the newest membership
+yet. The Raft core decides whether its votes count.
 
 A member of another group is let in if the list of groups has this group. Its data and its log are no concern here.
 
@@ -31,6 +32,8 @@ from raftkv.runtime.peers.first_group import FirstGroup
 from raftkv.runtime.peers.histories import OTHER_HISTORY, Histories
 from raftkv.runtime.peers.identity import MemberIdentity
 from raftkv.runtime.peers.links import Links
+from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.peers.silence import Silences
 from raftkv.settings import FIRST_GROUP, ID_MAX, split_address
 from raftkv.sharding.groups import Groups
 from raftkv.storage.files import HOW_TO_REBUILD, Files
@@ -42,7 +45,7 @@ member that comes back must not stop this one."""
 
 DUPLICATE_S = 60
 """How long the others may say that another process is connected as this member. After a crash of this machine, they
-need a few seconds (`KEEPALIVE_S`) to notice that the former process is gone."""
+need a few seconds (`KEEPALIVE_S`) to notice that the former process is gone, or `ABANDONED_S` behind a proxy."""
 
 CONNECTED_ALREADY: Final = "connected already"
 """Why a connection is refused if two members dial each other at the same moment. The other connection remains."""
@@ -63,13 +66,15 @@ class ConnectionPolicy:
         groups: Groups,
         first_group: FirstGroup,
         links: Links,
+        liveness: LivenessThread,
         skipped: SkippedEntries,
         histories: Histories,
     ) -> None:
         self._identity = identity
         self._node, self._groups = node, groups
         self._first_group = first_group
-        self._links = links
+        self._links, self._liveness = links, liveness
+        self._silences = Silences(links, liveness)
         self._skipped = skipped
         self._histories = histories
         self._data_dir = data_dir
@@ -90,6 +95,7 @@ class ConnectionPolicy:
             if self._is_removed_group(group) and (link := self._links.get(peer_id)) is not None:
                 link.close(f"group {group} was removed")
         self._histories.on_tick()
+        self._silences.on_tick(clock.now_ms())
 
     def on_linked(self, peer_id: int) -> None:
         self._has_duplicate_since_ms.pop(peer_id, None)
@@ -223,11 +229,13 @@ class ConnectionPolicy:
             return f"its address for clients: {error}"
         link = self._links.get(hello.member_id)
         if link is not None and link.instance != hello.instance:
-            # Refuse the second process, however long the first has been silent: two followers may have nothing to say
-            # to each other for hours, and a second process could vote again in the name of the first. When the first
-            # process is really gone, its connection ends soon: at once if the process ended, within KEEPALIVE_S if its
-            # machine did.
-            return _duplicate_of(hello.member_id)
+            # A second process could vote again in the name of the first. As long as the first one runs, it sends
+            # liveness heartbeats, also if it is busy or has nothing else to say.
+            if not self._silences.is_abandoned(link):
+                return _duplicate_of(hello.member_id)
+            self._liveness.forget(hello.member_id)
+            link.close("it is silent, and a new process of this member has connected")
+            link = None
         if hello.purpose == Purpose.LINK and not is_foreign and self._histories.refuses(hello):
             return OTHER_HISTORY
         is_connected = link is not None or is_in_handshake

@@ -122,7 +122,7 @@ class Peers:
         self._failures = failures
         self._first_group = FirstGroup(settings, identity.first_cluster_id, groups, log)
         self._policy = ConnectionPolicy(
-            settings.node.data_dir, identity, node, groups, self._first_group, links, skipped, histories
+            settings.node.data_dir, identity, node, groups, self._first_group, links, liveness, skipped, histories
         )
         self._jitter = jitter
         self._tls = settings.tls.members

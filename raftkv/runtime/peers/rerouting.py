@@ -19,6 +19,7 @@ from raftkv.errors import Fatal
 from raftkv.runtime import clock
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
+from raftkv.runtime.peers.silence import last_heard_ms
 from raftkv.runtime.peers.streams import KEEPALIVE_S
 from raftkv.settings import RaftSection
 from raftkv.wire.peer import RELAY_PROTOCOL
@@ -56,9 +57,7 @@ class Rerouting:
 
     def _left_s(self, link: Link) -> float:
         """Return the time until a link counts as silent. Negative: it has done so for this long."""
-        beats_ms = [each.heard_ms for each in self._liveness.heard if each.peer_id == link.peer_id]
-        heard_ms = max([link.heard_ms, *beats_ms])
-        return (heard_ms + self._silence_ms_max - clock.now_ms()) / 1000
+        return (last_heard_ms(link, self._liveness) + self._silence_ms_max - clock.now_ms()) / 1000
 
     async def watch(self, peer_id: int, address: str) -> None:
         """Run until cancelled. Raises Fatal if a handshake does."""
