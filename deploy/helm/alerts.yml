@@ -180,6 +180,16 @@ groups:
 
       # The members evaluate the following conditions by the same rules as `raftkv status`, from 0.5.0 on.
 
+      - alert: RaftkvMemberUnreachable
+        # After a failed scrape, RaftkvMembersDown names the member.
+        expr: max by (job, group) (raftkv_problem{kind="member_down"}) unless on (job) (up{job="raftkv"} == 0)
+        # With service discovery, a member that restarts has no target, so no scrape fails.
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.group }}Shard {{ . }}{{ else }}The cluster{{ end }} has a member that its peers cannot reach"
+          description: "Run raftkv status with the addresses of all members. Start the missing member, or check the network, its MTU and firewalls between the peer ports."
+
       - alert: RaftkvOutOfMemory
         # Memory usage hovers around the limit.
         expr: max by (job, group) (max_over_time(raftkv_problem{kind="memory_full"}[1m]))

@@ -762,3 +762,67 @@ tests:
               summary: "Shard 2 is running the long script sha: clients wait"
               description: "Do not restart the members, because they would run it again. raftkv status says how to skip an endless one."
       - {eval_time: 4m, alertname: RaftkvScriptRunning}
+
+  - name: a follower is partitioned from its peers, and every scrape succeeds
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "1x60"}
+      - {series: 'up{job="raftkv", instance="b"}', values: "1x60"}
+      - {series: 'up{job="raftkv", instance="c"}', values: "1x60"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "_x6 1x24 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="b", group="1", kind="member_down", severity="warning"}', values: "_x6 1x24 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="c", group="1", kind="no_quorum", severity="critical"}', values: "_x6 1x24 stale"}
+    alert_rule_test:
+      - {eval_time: 2m30s, alertname: RaftkvMemberUnreachable}
+      - eval_time: 3m
+        alertname: RaftkvMemberUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "1"}
+            exp_annotations:
+              summary: "Shard 1 has a member that its peers cannot reach"
+              description: &unreachable "Run raftkv status with the addresses of all members. Start the missing member, or check the network, its MTU and firewalls between the peer ports."
+      - {eval_time: 3m, alertname: RaftkvMembersDown}
+      - {eval_time: 6m, alertname: RaftkvMemberUnreachable}
+
+  - name: the links of a follower in shard 2 are stalled, so its health reports do not arrive, and its own problems vary
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="d"}', values: "1x30"}
+      - {series: 'up{job="raftkv", instance="f"}', values: "1x30"}
+      - {series: 'raftkv_problem{job="raftkv", instance="d", group="2", kind="member_down", severity="warning"}', values: "1x30"}
+      - {series: 'raftkv_problem{job="raftkv", instance="f", group="2", kind="handshake_refused", severity="critical"}', values: "1 stale _x10 1x3 stale"}
+    alert_rule_test:
+      - {eval_time: 2m30s, alertname: RaftkvLinkBroken}
+      - {eval_time: 2m30s, alertname: RaftkvHandshakeRefused}
+      - eval_time: 2m30s
+        alertname: RaftkvMemberUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+            exp_annotations:
+              summary: "Shard 2 has a member that its peers cannot reach"
+              description: *unreachable
+
+  - name: in a rolling restart, each member is down for 50 s, and some member always misses another
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "0x4 1x24"}
+      - {series: 'up{job="raftkv", instance="b"}', values: "1x5 0x4 1x18"}
+      - {series: 'up{job="raftkv", instance="c"}', values: "1x11 0x4 1x12"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "_x6 1x11 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="c", group="1", kind="member_down", severity="warning"}', values: "1x11 stale"}
+    alert_rule_test: &restart_is_quiet
+      - {eval_time: 1m, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 1m30s, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 2m, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 2m30s, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 3m, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 3m30s, alertname: RaftkvMemberUnreachable}
+
+  - name: in a rolling restart with service discovery, each member has no target for 90 s
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "_x9 1x20"}
+      - {series: 'up{job="raftkv", instance="b"}', values: "1x12 stale _x8 1x7"}
+      - {series: 'up{job="raftkv", instance="c"}', values: "1x30"}
+      - {series: 'raftkv_problem{job="raftkv", instance="c", group="1", kind="member_down", severity="warning"}', values: "1x9 stale _x2 1x8 stale"}
+    alert_rule_test: *restart_is_quiet

@@ -197,7 +197,7 @@ def test_the_tests_of_the_alerts_have_real_series(cluster: Cluster) -> None:
 
 def test_the_manual_names_an_alert_of_the_same_severity_for_each_problem() -> None:
     manual = (DEPLOY.parent / "docs" / "operations" / "monitoring.md").read_text()
-    alerts = dict(re.findall(r"^\| `(\w+)` \|.+\| `(Raftkv\w+)` \|$", manual, re.MULTILINE))
+    alerts = dict(re.findall(r"^\| `(\w+)` \|.+\| `(Raftkv\w+)`[^|]*\|$", manual, re.MULTILINE))
     severities = dict(re.findall(r"alert: (\w+).+?severity: (\w+)", ALERTS.read_text(), re.DOTALL))
     for kind in KINDS.keys() - {"unchecked"}:
         assert severities[alerts[kind]] == KINDS[kind][0], kind
@@ -205,6 +205,12 @@ def test_the_manual_names_an_alert_of_the_same_severity_for_each_problem() -> No
         assert kind in expression or "raftkv_problem" not in expression, f"{alerts[kind]} ignores {kind}"
     assert {*re.findall(r'kind="(\w+)"', ALERTS.read_text())} <= KINDS.keys()
     assert [name for name in ALERT_NAMES if f"`{name}`" not in manual] == []
+
+
+@pytest.mark.parametrize("kind", ["member_down", "no_quorum", "link_broken"])
+def test_the_manual_names_an_alert_that_needs_no_failed_scrape_for_a_member_that_is_cut_off(kind: str) -> None:
+    manual = (DEPLOY.parent / "docs" / "operations" / "monitoring.md").read_text()
+    assert re.search(rf"^\| `{kind}` \|.+`RaftkvMemberUnreachable`", manual, re.MULTILINE)
 
 
 def test_each_alert_is_seen_to_fire_and_to_stay_quiet() -> None:
