@@ -175,6 +175,21 @@ async def test_a_member_with_data_is_not_refused_for_its_name(members, number, r
 
 
 @pytest.mark.long
+async def test_a_renamed_member_rebuilds_through_a_member_of_another_shard(members):
+    async with members.founder(1, "production"), members.open(2, "production", [1], cluster_group=2) as second:
+        await wait_voters(second, 1)
+        async with members.open(3, "production", [1], cluster_group=2) as third:
+            await wait_voters(third, 2)
+            async with members.open(4, "production", [1], cluster_group=2) as fourth:
+                await wait_voters(fourth, 3)
+            async with members.open(4, "staging", [1], cluster_group=2, node_id="auto", cluster_rebuild=True) as fourth:
+                await wait_status(
+                    fourth, lambda status: members.warnings(BOTH_NAMES) or status[b"id"] in status[b"voters"]
+                )
+    assert members.warnings("cluster.name") == []
+
+
+@pytest.mark.long
 async def test_a_founder_with_data_may_get_a_name_beside_cluster_join(members):
     async with members.founder(1, "raftkv") as first, members.open(2, "raftkv", [1]):
         await wait_voters(first, 2)

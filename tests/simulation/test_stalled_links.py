@@ -39,6 +39,14 @@ def test_a_follower_behind_such_a_path_is_reported_until_it_works(directions):
     assert problems_during_writes(simulation, 3) == {}
 
 
+def test_liveness_heartbeats_do_not_end_the_silence_of_the_leader():
+    """A follower that is not caught up has no other sign of a stalled link."""
+    simulation = led_by_member_1()
+    simulation.network.delay(1, 3, 9_000_000)
+    problems_during_writes(simulation, 7)
+    assert simulation.members[3].replica.status().leader_silent_ms >= 5000
+
+
 def test_the_simulator_finds_a_false_alarm(monkeypatch):
     put_back(monkeypatch, stalled_links._stalled_ms, "follower.leader_silent_ms", "5000")
     with pytest.raises(RuleBroken, match="but is reported"):
