@@ -445,8 +445,9 @@ class ClusterSettings:
     )
     join: str = _setting(
         "",
-        "Peer or client addresses (host:port,...) of a running cluster for this new member to join. Client addresses"
-        " require the client password. After the first start, it is needed only with node.id = auto.",
+        "Peer or client addresses (host:port,...) of a running cluster for this new member to join. A DNS name stands"
+        " for all its addresses. Client addresses require the client password. After the first start, it is needed only"
+        " with node.id = auto.",
         alias="join",
     )
     group: int = _setting(

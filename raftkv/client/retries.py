@@ -1,4 +1,4 @@
-"""The loop with which tools and joining members find a member that takes their command, and the clock of tools.
+"""The loop with which tools find a member that takes their command, and the clock of tools.
 
     for address in members.attempts(patience_s):        # with trio: async for
         try:
@@ -42,7 +42,6 @@ class MemberRotation:
         self._patience_s = self._deadline_s = math.inf
         self._asked_since_pause: set[str] = set()
         self._preferred = ""
-        self._reasons: dict[str, str] = {}
 
     def attempts(self, patience_s: float = math.inf) -> Self:
         """Begin a series. It has at least one attempt, and ends after `patience_s` without progress."""
@@ -64,13 +63,6 @@ class MemberRotation:
 
     def note_progress(self) -> None:
         self._deadline_s = self._clock.now_s() + self._patience_s
-
-    def is_news(self, error: Exception) -> bool:
-        """Whether the asked member has failed for another reason than last time, which is worth logging."""
-        address, reason = self.addresses[0], str(error)
-        is_new = self._reasons.get(address) != reason
-        self._reasons[address] = reason
-        return is_new
 
     def _advance(self) -> float | None:
         """Put the next member first. Return how long to pause before asking it. None: the time is over."""

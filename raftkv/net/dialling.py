@@ -29,6 +29,7 @@ NEXT_ADDRESS_S: Final = 0.25
 
 _LOOK_UPS: Final = ThreadLimit()
 _limits: ContextVar[tuple[trio.CancelScope, ...]] = ContextVar("limits", default=())
+_pinned: ContextVar[tuple[str, str]] = ContextVar("pinned", default=("", ""))
 
 
 @contextmanager
@@ -44,8 +45,21 @@ def time_limit(limit_s: float, problem: str) -> Iterator[None]:
         raise trio.TooSlowError(f"{problem} within {limit_s:g} s")
 
 
+@contextmanager
+def pinned(name: str, ip: str) -> Iterator[None]:
+    """Let `open_tcp_stream` dial `ip` instead of `name`, in the body and in the tasks that it starts. Its callers still
+    see the name, so they verify a TLS certificate against it."""
+    token = _pinned.set((name, ip))
+    try:
+        yield
+    finally:
+        _pinned.reset(token)
+
+
 async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
     """Connect to the first address of `host` that answers. Raises OSError."""
+    name, ip = _pinned.get()
+    host = ip if host == name else host
     opened: list[trio.socket.SocketType] = []
     connected: list[trio.socket.SocketType] = []
     errors: list[OSError] = []

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import trio
 
-from raftkv.client.retries import MemberRotation
 from raftkv.client.status import MemberStatus
 from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.auto_id import ClusterView, Stored
@@ -20,6 +19,7 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
 from raftkv.raft.node import Node
 from raftkv.runtime.cluster_setup import Joiner, SetupRequest
+from raftkv.runtime.join_addresses import JoinAddress, JoinAttempts, JoinRound
 from raftkv.runtime.joining import (
     JoinRefusal,
     Learned,
@@ -30,6 +30,7 @@ from raftkv.runtime.joining import (
     blamed_on_settings,
     check_machine,
     check_name,
+    check_no_cluster,
     checking_name,
     connected,
     group_begun_at,
@@ -49,7 +50,7 @@ LOOK_S: Final = 2.0
 before this member was added has stepped down by then."""
 
 
-async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str | Learned, MemberStatus]:
+async def find_leader(settings: Settings, address: JoinAddress, log: Any) -> tuple[JoinAddress | Learned, MemberStatus]:
     """Return the address and the RAFT.STATUS of the leader of this member's group, by the member at `address`. Raises
     RaftkvError."""
     member, status = await own_group_at(settings, address, log)
@@ -61,7 +62,7 @@ async def find_leader(settings: Settings, address: str, log: Any) -> tuple[str |
     return member, status
 
 
-def _view_of(address: str | Learned, status: MemberStatus) -> ClusterView:
+def _view_of(address: JoinAddress | Learned, status: MemberStatus) -> ClusterView:
     addresses = {status.id: str(address), **status.peer_addresses}
     return ClusterView(status.cluster_id, status.history, addresses)
 
@@ -81,8 +82,8 @@ class AutoJoiner(Joiner):
 
     async def _look(self) -> None:
         """Return when a leader has accepted this member. Raises Removed, and ConfigError if it does not fit."""
-        members = MemberRotation(addresses_in(self._settings.cluster.join), RETRY_S)
-        async for address in members.attempts():
+        attempts = JoinAttempts(addresses_in(self._settings.cluster.join), RETRY_S)
+        async for address in attempts:
             try:
                 async with checking_name(self._settings, address, self._log, self._known_id):
                     began = await self._ask_for_place(address)
@@ -92,14 +93,14 @@ class AutoJoiner(Joiner):
                 with blamed_on_settings(self._settings):
                     raise
             except Exception as error:  # another server may say anything
-                if members.is_news(error):
+                if attempts.is_news(address, error):
                     say = self._log.warning if isinstance(error, OtherName) else self._log.info
-                    say("joining_delayed", by=address, reason=str(error))
+                    say("joining_delayed", by=str(address), reason=str(error))
             else:
                 await self._decide(None, began)
                 return
 
-    async def _ask_for_place(self, address: str) -> ClusterOrigin:
+    async def _ask_for_place(self, address: JoinAddress) -> ClusterOrigin:
         settings, own_address = self._settings, peer_address(self._settings)
         stored = self._stored
         if stored is None and (begun := await group_begun_at(settings, address, self._log)) is not None:
@@ -124,12 +125,8 @@ class AutoJoiner(Joiner):
         """A command must neither give up data, nor begin a second cluster."""
         if self._stored is not None:
             raise NotDone(f"this member has data of cluster {self._stored.cluster_id}: empty its data directory first")
-        for address in [] if request.addresses else addresses_in(self._settings.cluster.join):
-            other_id = ""
-            with suppress(Exception):
-                other_id = (await status_of(self._settings, address, self._log)).cluster_id
-            if other_id:
-                raise NotDone(f"the member at {address} belongs to cluster {other_id}, so no other one was begun")
+        if not request.addresses:
+            await check_no_cluster(self._settings, addresses_in(self._settings.cluster.join), self._log)
         return await super()._begin(request)
 
     def _store(self, began: ClusterOrigin) -> None:
@@ -160,7 +157,8 @@ async def keep_place(settings: Settings, node: Node, cluster_id: str, histories:
             with suppress(OSError):
                 await in_thread(origin.note_history, Files(), settings.node.data_dir, history().hex())
                 is_noted = True
-        for address in addresses_in(settings.cluster.join) if had_no_leader and node.leader_id is None else ():
+        stays_without_leader = had_no_leader and node.leader_id is None
+        async for address in JoinRound(addresses_in(settings.cluster.join) if stays_without_leader else ()):
             view = None
             with suppress(Exception):  # another server may say anything
                 view = _view_of(*await find_leader(settings, address, log))

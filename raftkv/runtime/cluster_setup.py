@@ -22,6 +22,7 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, NotDone, RaftkvError, Unavailable
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
+from raftkv.runtime.join_addresses import JoinAddress, JoinRound
 from raftkv.runtime.joining import (
     PATIENCE_S,
     addresses_in,
@@ -112,11 +113,14 @@ class ClusterSetup(SetupRequests):
         return OK
 
     async def _cluster_of(self, addresses: list[str]) -> str:
-        """Return the cluster of the first member that answers. Raises what the last one raises."""
-        for address in addresses[:-1]:
-            with suppress(Exception):
+        """Return the cluster of the first member that answers. Raises what the last of `addresses` raises."""
+        failures: dict[JoinAddress, Exception] = {}
+        async for address in JoinRound(addresses):
+            try:
                 return await cluster_id_at(self._settings, address, self._log)
-        return await cluster_id_at(self._settings, addresses[-1], self._log)
+            except Exception as error:
+                failures[address] = error
+        raise failures[addresses[-1]]
 
 
 NOWHERE: Final = ClusterOrigin("", {})

@@ -23,18 +23,19 @@ import trio
 
 from raftkv.client.client import Client, connect
 from raftkv.client.identity import require_same_cluster
-from raftkv.client.retries import MemberRotation
+from raftkv.client.protocol import NotSent
 from raftkv.client.status import ListedGroup, MemberStatus, read_group_list, read_status
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, RaftkvError, Unavailable, YourFault
-from raftkv.net.dialling import time_limit
+from raftkv.net.dialling import pinned, time_limit
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime import clock
 from raftkv.runtime.advertising import advertised_address
 from raftkv.runtime.certificates import context_for_asking
+from raftkv.runtime.join_addresses import JoinAddress, JoinAttempts, JoinRound, Resolved
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
-from raftkv.settings import DEFAULTS, FIRST_GROUP, Settings
+from raftkv.settings import DEFAULTS, FIRST_GROUP, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
@@ -43,6 +44,7 @@ PATIENCE_S = 30
 
 RETRY_S = 0.5
 ANSWER_S_MAX = 5
+CONCURRENT_REQUESTS_MAX = 32
 
 
 class JoinRefusal(CommandError):
@@ -97,26 +99,27 @@ async def ask_to_join(
 ) -> ClusterOrigin:
     """Ask the addresses in turn how their cluster began. Raises JoinRefusal, and NotDone if none gives a good answer in
     `patience_s`. `check_name` explains `known_id`."""
-    members = MemberRotation(addresses, RETRY_S)
+    attempts = JoinAttempts(addresses, RETRY_S)
     last: Exception | None = None
     refusal: YourFault | OtherName | None = None
     """Says more than the silence of another member, which may have come later."""
 
     with suppress(trio.TooSlowError), time_limit(patience_s, "no answer"):
-        async for address in members.attempts():
+        async for address in attempts:
             try:
                 async with checking_name(settings, address, log, known_id):
                     began = await cluster_at(settings, address, log, known_id)
             except JoinRefusal:
                 raise
             except Exception as error:  # another server may say anything: that must not end this member
-                if members.is_news(error):
-                    log.warning("joining_delayed", by=address, reason=str(error))
-                last = error
+                if attempts.is_news(address, error):
+                    log.warning("joining_delayed", by=str(address), reason=str(error))
+                is_unused_ip = isinstance(address, Resolved) and isinstance(error, NotSent)  # such as ::1 of localhost
+                last = last if is_unused_ip else error
                 refusal = error if isinstance(error, YourFault | OtherName) else refusal
             else:
                 if began.began_empty:
-                    log.info("joining", cluster_id=began.cluster_id, by=address)
+                    log.info("joining", cluster_id=began.cluster_id, by=str(address))
                 return began
     reason = refusal or last
     raise NotDone(f"none of these members lets this one join: {reason or _no_answer(addresses)}") from reason
@@ -127,7 +130,7 @@ def _no_answer(addresses: Sequence[str]) -> NotDone:
 
 
 @asynccontextmanager
-async def checking_name(settings: Settings, address: str, log: Any, known_id: str = "") -> AsyncIterator[None]:
+async def checking_name(settings: Settings, address: JoinAddress, log: Any, known_id: str = "") -> AsyncIterator[None]:
     """Surround an attempt to join through the member at `address`. Raises as `status_of` and `check_name`. Warns if the
     attempt succeeds although only this member has a name."""
     own = settings.cluster.name
@@ -140,7 +143,7 @@ async def checking_name(settings: Settings, address: str, log: Any, known_id: st
     if status.cluster_name == DEFAULTS.cluster.name and not status.belongs_to(known_id):
         log.warning(
             "cluster_name_unconfirmed",
-            by=address,
+            by=str(address),
             cluster_id=status.cluster_id,
             reason=f"this member has the cluster.name {own!r}, and joins through a member that has the default name",
             to_do="if it is the wrong cluster, run raftkv member remove there, and empty the data directory",
@@ -159,7 +162,7 @@ def check_name(settings: Settings, status: MemberStatus, known_id: str = "") -> 
         )
 
 
-async def cluster_at(settings: Settings, address: str, log: Any, known_id: str = "") -> ClusterOrigin:
+async def cluster_at(settings: Settings, address: JoinAddress, log: Any, known_id: str = "") -> ClusterOrigin:
     """The cluster of the member at `address`, for this member to join without data. With several groups:
     its group in this cluster.
 
@@ -205,12 +208,16 @@ def _check_nobody_else_is(own_id: int, status: MemberStatus, own_addresses: Sequ
 
 
 @asynccontextmanager
-async def connected(settings: Settings, address: str | Learned, log: Any) -> AsyncIterator[Client | PeerClient]:
+async def connected(settings: Settings, address: JoinAddress | Learned, log: Any) -> AsyncIterator[Client | PeerClient]:
     """Log in to another member, at its peer port or its client port. Raises RaftkvError."""
     if isinstance(address, Learned):
         async with connected(settings, address.address, log) as member:
             require_same_cluster(address.address, address.named_by, await member.call("RAFT.STATUS"))
             yield member
+    elif isinstance(address, Resolved):
+        with pinned(split_address(address.given)[0], address.ip):
+            async with connected(settings, address.given, log) as member:
+                yield member
     elif await is_peer_port(address):
         async with connect_to_peer(settings, address, log) as peer:
             yield peer
@@ -227,7 +234,7 @@ async def connected(settings: Settings, address: str | Learned, log: Any) -> Asy
             ) from error
 
 
-async def status_of(settings: Settings, address: str | Learned, log: Any) -> MemberStatus:
+async def status_of(settings: Settings, address: JoinAddress | Learned, log: Any) -> MemberStatus:
     """RAFT.STATUS of the cluster at `address`. Raises RaftkvError."""
     try:
         with time_limit(ANSWER_S_MAX, "no answer"):
@@ -240,15 +247,35 @@ async def status_of(settings: Settings, address: str | Learned, log: Any) -> Mem
     return status
 
 
-async def cluster_id_at(settings: Settings, address: str, log: Any) -> str:
+async def cluster_id_at(settings: Settings, address: JoinAddress, log: Any) -> str:
     """The id of this member's group in the cluster at `address`. Raises RaftkvError."""
     return _id_of_group(await status_of(settings, address, log), settings.cluster.group)
+
+
+async def check_no_cluster(settings: Settings, addresses: Sequence[str], log: Any) -> None:
+    """Raise NotDone if a member at `addresses` has a cluster. Members that do not answer do not count. They are asked
+    concurrently, because an operator is waiting, and a name may have many dead addresses."""
+    found: list[str] = []
+    limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
+
+    async def ask(address: JoinAddress) -> None:
+        async with limiter:
+            with suppress(Exception):  # another server may say anything
+                status = await status_of(settings, address, log)
+                found.append(f"the member at {address} belongs to cluster {status.cluster_id}")
+                nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        async for address in JoinRound(addresses):
+            nursery.start_soon(ask, address)
+    if found:
+        raise NotDone(f"{found[0]}, so no other one was begun")
 
 
 async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str, log: Any) -> None:
     """Raise CommandError if a member at `addresses` belongs to another cluster than `cluster_id`. Members that do not
     answer do not count: this member may be the first one that starts."""
-    for address in addresses:
+    async for address in JoinRound(addresses):
         other_id = cluster_id
         with suppress(Exception):  # another server may say anything
             other_id = await cluster_id_at(settings, address, log)
@@ -294,20 +321,22 @@ async def _ask(
     the same moment, after it."""
     own_id, own_peer_address = settings.node.id, peer_address(settings)
     own_addresses = [advertised_address(settings, own_peer_address, needs_password=each) for each in (True, False)]
-    members = MemberRotation(addresses, RETRY_S)
-    async for address in members.attempts():
+    attempts = JoinAttempts(addresses, RETRY_S)
+    async for address in attempts:
         try:
             member, status = await own_group_at(settings, address, log)
             async with connected(settings, member, log) as client:
                 check(status)
                 _check_nobody_else_is(own_id, status, own_addresses)
+                if status.leader is None:  # such as this member, where the command would only wait for its timeout
+                    raise NotDone(f"member {status.id} knows no leader")
                 await client.call(*command)
                 _check_nobody_else_is(own_id, read_status(await client.call("RAFT.STATUS")), own_addresses)
         except Exception as error:
             if isinstance(error, CommandError) and error.code == "ERR":
                 raise
-            if members.is_news(error):
-                log.warning("joining_delayed", by=address, reason=str(error))
+            if attempts.is_news(address, error):
+                log.warning("joining_delayed", by=str(address), reason=str(error))
         else:
             return
 
@@ -348,7 +377,9 @@ def _id_of_group(status: MemberStatus, group: int) -> str:
     return status.cluster_id if status.group == group else _listed(status, group).cluster_id
 
 
-async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str | Learned, MemberStatus]:
+async def own_group_at(
+    settings: Settings, address: JoinAddress, log: Any
+) -> tuple[JoinAddress | Learned, MemberStatus]:
     """Return the address and the status of a member of this member's group. That is the one at `address`, or one that
     it lists. Raises RaftkvError, such as NoSuchGroup and JoinRefusal."""
     status, group, own_id = await status_of(settings, address, log), settings.cluster.group, settings.node.id
@@ -373,7 +404,7 @@ async def own_group_at(settings: Settings, address: str, log: Any) -> tuple[str 
 
 async def members_of_first_group(settings: Settings, first_id: str, log: Any) -> dict[int, str]:
     """Return the peer addresses of group 1, from a member in `cluster.join` that knows its leader. Empty: none does."""
-    for address in addresses_in(settings.cluster.join):
+    async for address in JoinRound(addresses_in(settings.cluster.join)):
         with suppress(Exception), time_limit(ANSWER_S_MAX, "no answer"):  # another server may say anything
             async with connected(settings, address, log) as client:
                 first = read_group_list(await client.call("RAFT.GROUP", "LIST"))[0]
@@ -399,7 +430,7 @@ def _check_fits(settings: Settings, groups: Sequence[ListedGroup]) -> None:
         )
 
 
-async def group_begun_at(settings: Settings, address: str, log: Any) -> ClusterOrigin | None:
+async def group_begun_at(settings: Settings, address: JoinAddress, log: Any) -> ClusterOrigin | None:
     """Begin this member's group in the cluster at `address`. None: the group is there, and the member has to join it.
     Raises RaftkvError and OSError."""
     group = settings.cluster.group

@@ -74,6 +74,10 @@ class Member:
         self.is_joining = False
         """Whether this member is asking the cluster to add it (`joining.py`)."""
 
+        self.join_resolves_to_several = False
+        """Whether a name in `cluster.join` stands for several members of this shard. Only a single voter finds that out
+        (`frontend/expected_peers.py`)."""
+
         self.awake: set[object] = set()
         """The parts that want a tick every few milliseconds."""
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from raftkv.net.dialling import look_up
 from raftkv.net.listeners import Listeners
+from raftkv.runtime.join_addresses import count_hosts
 from raftkv.runtime.joining import addresses_in
 from raftkv.settings import WILDCARD_HOSTS, PeerSettings, Settings, host_of, is_on_this_machine, join_address
 
@@ -56,14 +57,16 @@ class LoopbackCheck:
 
 
 async def _is_on_another_machine(host: str, own_host: str) -> bool:
-    """A name that cannot be resolved counts as another machine, which may not have started yet."""
+    """Whether any host behind this name is. A name that cannot be resolved counts as another machine, which may not
+    have started yet."""
     if host == own_host or host in WILDCARD_HOSTS or is_on_this_machine(host):
         return False
     try:
         found = await look_up(host, 0)
     except (OSError, UnicodeError):
         return True
-    return not any(is_on_this_machine(address[0]) or _can_bind(family, address) for family, *_, address in found)
+    own = {address[0] for family, *_, address in found if is_on_this_machine(address[0]) or _can_bind(family, address)}
+    return count_hosts([address[0] for *_, address in found], lambda ip: ip not in own) > 0
 
 
 def _can_bind(family: int, address: tuple[Any, ...]) -> bool:

@@ -27,6 +27,7 @@ from raftkv.errors import Removed, StateDiffers
 from raftkv.frontend.calls import Calls
 from raftkv.frontend.client_port import ClientPort
 from raftkv.frontend.command_table import commands_of
+from raftkv.frontend.expected_peers import watch_join_names
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.health_watch import HealthWatch
 from raftkv.group.events import (
@@ -442,6 +443,8 @@ class Incarnation:
                 nursery.start_soon(self._check_cluster)
             if self._needs_new_address() and not self.frontend.is_joining:
                 nursery.start_soon(self._ask_to_be_added)
+            if plan.settings.cluster.join and not plan.waits:
+                nursery.start_soon(watch_join_names, self.frontend)
             if plan.is_auto and not plan.waits:
                 histories = self.frontend.histories
                 nursery.start_soon(keep_place, plan.settings, node, plan.identity.cluster_id, histories, plan.log)

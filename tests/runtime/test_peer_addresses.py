@@ -6,7 +6,6 @@ import socket
 from contextlib import closing
 
 import pytest
-import trio
 
 import raftkv
 from raftkv import config
@@ -17,11 +16,18 @@ from raftkv.runtime.peer_addresses import LoopbackCheck, listens_elsewhere
 from raftkv.server.embed import local_members
 from raftkv.settings import PeerSettings
 from tests.support.embedding import FAST
+from tests.support.name_server import NameServer
 from tests.support.waiting import let_run_until
 
 EVENT = "peer_port_on_loopback"
-HOSTS = {"kv1": "127.0.0.1", "kv2": "192.0.2.2", "alias": "127.0.1.1"}
 OWN = "192.0.2.1"
+HOSTS = {
+    "kv1": ["127.0.0.1"],
+    "kv2": ["192.0.2.2"],
+    "alias": ["127.0.1.1"],
+    "all": [OWN, "192.0.2.2"],
+    "dual-stack": [OWN, "2001:db8::1"],
+}
 
 
 @pytest.mark.parametrize(
@@ -50,13 +56,6 @@ def test_only_two_ip_addresses_can_differ(peer, listed, differs):
     assert listens_elsewhere(PeerSettings(**peer), listed) == differs
 
 
-class Resolver:
-    async def getaddrinfo(self, host, port, *_, **__):
-        if (address := HOSTS.get(host.decode())) is None:
-            raise socket.gaierror(socket.EAI_NONAME, "unknown")
-        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))]
-
-
 def test_the_system_tells_which_addresses_it_has():
     assert peer_addresses._can_bind(socket.AF_INET, ("127.0.0.1", 0))
     assert not peer_addresses._can_bind(socket.AF_INET6, ("fe80::1", 0))  # a link-local address needs an interface
@@ -70,7 +69,7 @@ def own_address(monkeypatch):
 
 async def warnings_of(caplog, others, **more):
     """Run the check twice, as two incarnations do."""
-    trio.socket.set_custom_hostname_resolver(Resolver())
+    NameServer(HOSTS)
     values = {"client.port": 0, "peer.port": 0} | {name.replace("_", ".", 1): each for name, each in more.items()}
     settings, check = config.with_values(values, "test"), LoopbackCheck()
     with closing(await Listeners.listen(settings)) as ports:
@@ -88,6 +87,7 @@ async def warnings_of(caplog, others, **more):
         (["kv2:8001"], {"peer_host": "kv1"}),
         (["not-started:8001"], {}),
         ([], {"cluster_join": "192.0.2.2:8001"}),
+        ([], {"cluster_join": "all:8001"}),
     ],
 )
 @pytest.mark.usefixtures("own_address")
@@ -105,6 +105,7 @@ async def test_loopback_with_peers_elsewhere_causes_one_warning(caplog, others, 
         (["kv1:8002", "alias:8003"], {}),
         ([], {"cluster_join": "localhost:7001,alias:7002"}),
         ([], {"cluster_join": f"{OWN}:7001"}),
+        ([], {"cluster_join": "dual-stack:7001"}),
         (["192.0.2.2:8001"], {"peer_advertise": "192.0.2.1:8001"}),
         (["192.0.2.2:8001"], {"peer_host": "0.0.0.0"}),
     ],

@@ -7,13 +7,13 @@ from typing import Final
 
 from raftkv.commands.replies import OK, Reply
 from raftkv.frontend.cluster_view import PeerView, leader_address, peers
+from raftkv.frontend.expected_peers import expects_peers
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
 from raftkv.frontend.handlers.members import ask_leader
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
-from raftkv.runtime.joining import addresses_in
 from raftkv.runtime.peer_addresses import listens_elsewhere
 
 command: Final = LocalSpecs("server", in_transaction="refused")
@@ -90,7 +90,7 @@ def status_of(frontend: Frontend) -> Reply:
             for peer, failure in sorted(frontend.link_failures.items())
         ],
         b"caught_up": int(status.has_caught_up and not _awaits_first_group(frontend)),
-        b"expects_peers": int(_expects_peers(frontend)),
+        b"expects_peers": int(expects_peers(frontend)),
         b"address_mismatch": _address_mismatch(frontend, status),
         **fields_of_groups(frontend),
         **fields_of_recovery(frontend),
@@ -100,13 +100,6 @@ def status_of(frontend: Frontend) -> Reply:
 def _awaits_first_group(frontend: Frontend) -> bool:
     groups = frontend.replica.groups
     return groups.are_several and groups.table is None
-
-
-def _expects_peers(frontend: Frontend) -> bool:
-    """A member of a further group joins through the members of other groups, so those do not count."""
-    cluster, foreign = frontend.settings.cluster, frontend.replica.groups.addresses
-    elsewhere = {*foreign.values(), *(frontend.links.client_addresses.get(member) for member in foreign)}
-    return not cluster.allow_single_voter and len({*addresses_in(cluster.join)} - elsewhere) > 1
 
 
 def _address_mismatch(frontend: Frontend, status: GroupStatus) -> Reply:
