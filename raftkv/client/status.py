@@ -18,7 +18,9 @@ T = TypeVar("T")
 
 
 class ListedPeer(msgspec.Struct, frozen=True):
-    """Another member of the same group. address: of its peer port. Only the leader knows `match`, `next` and `lag`."""
+    """Another member of the same group. address: of its peer port. Only the leader knows `match`, `next` and `lag`.
+
+    abandoned: it is connected, but has been silent for so long that a new process may take its place."""
 
     id: int
     address: str = ""
@@ -28,6 +30,7 @@ class ListedPeer(msgspec.Struct, frozen=True):
     next: int | None = None
     lag: int | None = None
     last_heard_ms: int | None = None
+    abandoned: bool = False
 
 
 class ListedMember(msgspec.Struct, frozen=True):

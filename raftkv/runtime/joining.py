@@ -200,7 +200,7 @@ def _check_nobody_else_is(own_id: int, status: MemberStatus, own_addresses: Sequ
     own_addresses: what this member may advertise to clients. Empty: it has not connected to the cluster yet."""
     for peer in status.peers:
         address = peer.client_address or ""
-        if peer.id == own_id and peer.connected and address not in own_addresses:
+        if peer.id == own_id and peer.connected and not peer.abandoned and address not in own_addresses:
             raise CommandError(
                 f"ERR another process runs as member {own_id}, at {address}. Give this member a number that was never"
                 " used in the cluster (node.id), and an empty data directory"

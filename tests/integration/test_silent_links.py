@@ -11,6 +11,16 @@ from tests.integration.cluster import Cluster, Member, free_ports, wait_until
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
+def copy_at_another_address(cluster, member):
+    members = ",".join(f"{each.id}=127.0.0.1:{each.peer_port}" for each in cluster)
+    port, peer_port, http_port = free_ports(3)
+    argv = ["--members", members, "--peer-advertise", f"127.0.0.1:{peer_port}"]
+    copy = Member(member.id, port, peer_port, member.directory.with_name("copy"), argv)
+    copy.env["RAFTKV_HTTP_PORT"] = str(http_port)
+    shutil.copytree(member.data, copy.data)
+    return copy
+
+
 def test_a_silent_link_gives_way_to_a_new_process_at_another_address(tmp_path):
     """The kernel acknowledges all that is sent to a paused process, as a proxy does for a dead machine."""
     with Cluster(tmp_path) as cluster:
@@ -18,12 +28,7 @@ def test_a_silent_link_gives_way_to_a_new_process_at_another_address(tmp_path):
         cluster.wait_linked()
         lost, other = (member for member in cluster if member is not leader)
         lost.pause()
-        members = ",".join(f"{each.id}=127.0.0.1:{each.peer_port}" for each in cluster)
-        port, peer_port, http_port = free_ports(3)
-        argv = ["--members", members, "--peer-advertise", f"127.0.0.1:{peer_port}"]
-        moved = Member(lost.id, port, peer_port, tmp_path / "moved", argv)
-        moved.env["RAFTKV_HTTP_PORT"] = str(http_port)
-        shutil.copytree(lost.data, moved.data)
+        moved = copy_at_another_address(cluster, lost)
         with leader.client() as client:
             client("SET", "k", "v")
         try:
@@ -34,6 +39,27 @@ def test_a_silent_link_gives_way_to_a_new_process_at_another_address(tmp_path):
             for each in (leader, other):
                 wait_until("the old link is closed", lambda each=each: logged(each, "peer_disconnected", "is silent"))
                 assert logged(each, "peer_refused", f"another process is connected as member {lost.id}")
+        finally:
+            moved.kill()
+
+
+@pytest.mark.deep
+def test_a_silent_link_does_not_prevent_a_rebuild(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        leader = cluster.wait_leader()
+        cluster.wait_linked()
+        lost = next(member for member in cluster if member is not leader)
+        lost.pause()
+        moved = copy_at_another_address(cluster, lost)
+
+        def is_abandoned():
+            return any(peer[peer.index(b"abandoned") + 1] for peer in leader.status()["peers"])
+
+        wait_until("the link is abandoned", is_abandoned)
+        try:
+            moved.start("--rebuild", "yes", "--join", f"127.0.0.1:{leader.peer_port}")
+            wait_until("the new process serves, or gives up", lambda: moved.is_ready() or moved.process.poll())
+            assert moved.is_ready()
         finally:
             moved.kill()
 

@@ -15,6 +15,7 @@ class Watched:
 
     def __init__(self):
         self.peer_id, self.heard_ms, self.now_ms = 2, 0, 0
+        self.is_abandoned = False
         self.liveness = SimpleNamespace(heard=())
         self.silences = Silences([self], self.liveness)
         self.tick(0)
@@ -29,10 +30,6 @@ class Watched:
                 self.liveness.heard = (HeardLiveness(beating, 1, 1, False, self.now_ms),)
             self.tick(1)
 
-    @property
-    def is_abandoned(self):
-        return self.silences.is_abandoned(self)
-
 
 @pytest.fixture
 def link():
@@ -45,6 +42,7 @@ def test_a_link_is_abandoned_from_30_s_of_silence_until_something_arrives(link):
     link.pass_seconds(1, beating=3)
     assert link.is_abandoned
     link.heard_ms = link.now_ms
+    link.tick(0)
     assert not link.is_abandoned
 
 

@@ -87,7 +87,9 @@ class FakeLinks:
     def get(self, peer: int) -> Any:
         if peer in self._cluster.cut_off:
             return None
-        return SimpleNamespace(heard_ms=self._cluster.now_ms, protocol=PROTOCOL_VERSION, out_bytes=0)
+        return SimpleNamespace(
+            heard_ms=self._cluster.now_ms, protocol=PROTOCOL_VERSION, out_bytes=0, is_abandoned=False
+        )
 
     def relay_of(self, peer: int) -> int | None:
         return None

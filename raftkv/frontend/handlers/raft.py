@@ -119,8 +119,8 @@ def _peer_status(
 ) -> Reply:
     """lag: how many entries the peer lacks, as far as is known. machine_version: as of the last connection between this
     member and the peer. clock_offset_ms: how far the peer's clock is ahead of the median of all clocks.
-    last_heard_ms: None if this member has not heard the peer since its own start."""
-    silence_ms = peer.silence_ms
+    last_heard_ms: None if this member has not heard the peer since its own start. abandoned: see `Link`."""
+    silence_ms, link = peer.silence_ms, frontend.links.get(peer.id)
     if silence_ms is None and peer.id in frontend.links.lost_heard_ms:
         silence_ms = frontend.now_ms() - frontend.links.lost_heard_ms[peer.id]
     return {
@@ -131,6 +131,7 @@ def _peer_status(
         b"next": peer.next,
         b"lag": None if peer.match is None else last_index - peer.match,
         b"connected": int(peer.is_connected),
+        b"abandoned": int(link is not None and link.is_abandoned),
         b"last_heard_ms": silence_ms,
         b"machine_version": machine_version,
         b"clock_offset_ms": clock_offset_ms,

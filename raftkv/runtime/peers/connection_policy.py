@@ -90,7 +90,7 @@ class ConnectionPolicy:
         """Member -> since when it says that another process is connected as this member."""
 
     def on_tick(self) -> None:
-        """Close the links to a group that was removed, and to members with another history."""
+        """Close the links to a group that was removed, and to members with another history. Mark abandoned links."""
         for peer_id, group in list(self._groups.foreign.items()):
             if self._is_removed_group(group) and (link := self._links.get(peer_id)) is not None:
                 link.close(f"group {group} was removed")
@@ -231,7 +231,7 @@ class ConnectionPolicy:
         if link is not None and link.instance != hello.instance:
             # A second process could vote again in the name of the first. As long as the first one runs, it sends
             # liveness heartbeats, also if it is busy or has nothing else to say.
-            if not self._silences.is_abandoned(link):
+            if not link.is_abandoned:
                 return _duplicate_of(hello.member_id)
             self._liveness.forget(hello.member_id)
             link.close("it is silent, and a new process of this member has connected")

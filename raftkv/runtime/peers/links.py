@@ -58,6 +58,7 @@ class Link(Transport):
         "gone",
         "heard_ms",
         "instance",
+        "is_abandoned",
         "outgoing",
         "peer_id",
         "protocol",
@@ -78,6 +79,9 @@ class Link(Transport):
 
         self._on_message = links.on_foreign_message if foreign_group else links.on_message
         self.heard_ms = now_ms()
+        self.is_abandoned = False
+        """Whether the link has been silent for so long that a new process of its member may connect (`silence.py`)."""
+
         self.gone = trio.Event()
         self._links = links
         self._guard = threading.RLock()

@@ -6,11 +6,13 @@ acknowledges all data until its buffers are full, which can take many minutes. T
 
 from __future__ import annotations
 
+from typing import Final
+
 from raftkv.group.parts.stalls import Stall
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 
-ABANDONED_S = 30
+ABANDONED_S: Final = 30
 """After this much silence, a link gives way to a new process of its member. It is below `DUPLICATE_S`, after which that
 process would stop."""
 
@@ -22,8 +24,8 @@ def last_heard_ms(link: Link, liveness: LivenessThread) -> int:
 
 
 class Silences:
-    """The duration of the silence on each link. The time in which this member was itself paused or busy does not count
-    (`Stall`), because what has arrived meanwhile may still be unread."""
+    """The duration of the silence on each link, from which it sets `Link.is_abandoned`. The time in which this member
+    was itself paused or busy does not count (`Stall`), because what has arrived meanwhile may still be unread."""
 
     def __init__(self, links: Links, liveness: LivenessThread) -> None:
         self._links = links
@@ -32,11 +34,9 @@ class Silences:
 
     def on_tick(self, now_ms: int) -> None:
         self._stalls = {link: self._stall_of(link) for link in self._links}
-        for stall in self._stalls.values():
+        for link, stall in self._stalls.items():
             stall.on_tick(now_ms)
-
-    def is_abandoned(self, link: Link) -> bool:
-        return self._stall_of(link).duration_ms >= 1000 * ABANDONED_S
+            link.is_abandoned = stall.duration_ms >= 1000 * ABANDONED_S
 
     def _stall_of(self, link: Link) -> Stall:
         liveness = self._liveness
