@@ -42,7 +42,7 @@ def test_a_link_is_abandoned_from_30_s_of_silence_until_something_arrives(link):
     link.pass_seconds(1, beating=3)
     assert link.is_abandoned
     link.heard_ms = link.now_ms
-    link.tick(0)
+    link.tick(1)
     assert not link.is_abandoned
 
 

@@ -16,6 +16,9 @@ ABANDONED_S: Final = 30
 """After this much silence, a link gives way to a new process of its member. It is below `DUPLICATE_S`, after which that
 process would stop."""
 
+LOOK_MS: Final = 250
+"""How often to look at the links. A busy member ticks far more often."""
+
 
 def last_heard_ms(link: Link, liveness: LivenessThread) -> int:
     """Return when anything last arrived from the member at the other end of `link`."""
@@ -31,8 +34,12 @@ class Silences:
         self._links = links
         self._liveness = liveness
         self._stalls: dict[Link, Stall] = {}
+        self._due_ms = 0
 
     def on_tick(self, now_ms: int) -> None:
+        if now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + LOOK_MS
         self._stalls = {link: self._stall_of(link) for link in self._links}
         for link, stall in self._stalls.items():
             stall.on_tick(now_ms)
