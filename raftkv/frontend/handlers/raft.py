@@ -7,13 +7,13 @@ from typing import Final
 
 from raftkv.commands.replies import OK, Reply
 from raftkv.frontend.cluster_view import PeerView, leader_address, peers
+from raftkv.frontend.expected_peers import expects_peers
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.handlers.groups import fields_of_groups, fields_of_recovery
 from raftkv.frontend.handlers.members import ask_leader
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.group.status import GroupStatus
-from raftkv.runtime.joining import addresses_in
 from raftkv.runtime.peer_addresses import listens_elsewhere
 
 command: Final = LocalSpecs("server", in_transaction="refused")
@@ -90,7 +90,7 @@ def status_of(frontend: Frontend) -> Reply:
             for peer, failure in sorted(frontend.link_failures.items())
         ],
         b"caught_up": int(status.has_caught_up and not _awaits_first_group(frontend)),
-        b"expects_peers": int(_expects_peers(frontend)),
+        b"expects_peers": int(expects_peers(frontend)),
         b"address_mismatch": _address_mismatch(frontend, status),
         **fields_of_groups(frontend),
         **fields_of_recovery(frontend),
@@ -100,13 +100,6 @@ def status_of(frontend: Frontend) -> Reply:
 def _awaits_first_group(frontend: Frontend) -> bool:
     groups = frontend.replica.groups
     return groups.are_several and groups.table is None
-
-
-def _expects_peers(frontend: Frontend) -> bool:
-    """A member of a further group joins through the members of other groups, so those do not count."""
-    cluster, foreign = frontend.settings.cluster, frontend.replica.groups.addresses
-    elsewhere = {*foreign.values(), *(frontend.links.client_addresses.get(member) for member in foreign)}
-    return not cluster.allow_single_voter and len({*addresses_in(cluster.join)} - elsewhere) > 1
 
 
 def _address_mismatch(frontend: Frontend, status: GroupStatus) -> Reply:
@@ -126,8 +119,8 @@ def _peer_status(
 ) -> Reply:
     """lag: how many entries the peer lacks, as far as is known. machine_version: as of the last connection between this
     member and the peer. clock_offset_ms: how far the peer's clock is ahead of the median of all clocks.
-    last_heard_ms: None if this member has not heard the peer since its own start."""
-    silence_ms = peer.silence_ms
+    last_heard_ms: None if this member has not heard the peer since its own start. abandoned: see `Link`."""
+    silence_ms, link = peer.silence_ms, frontend.links.get(peer.id)
     if silence_ms is None and peer.id in frontend.links.lost_heard_ms:
         silence_ms = frontend.now_ms() - frontend.links.lost_heard_ms[peer.id]
     return {
@@ -138,6 +131,7 @@ def _peer_status(
         b"next": peer.next,
         b"lag": None if peer.match is None else last_index - peer.match,
         b"connected": int(peer.is_connected),
+        b"abandoned": int(link is not None and link.is_abandoned),
         b"last_heard_ms": silence_ms,
         b"machine_version": machine_version,
         b"clock_offset_ms": clock_offset_ms,
