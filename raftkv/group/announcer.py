@@ -62,8 +62,13 @@ class Announcer:
             node.on_asked(each.member)  # a tick or a quiet moment may have ended the first `on_asked`
         if is_system:
             self._system_index = index
-        elif any(not each.needs_replies for each in forwarded) and self._may_announce:
+        elif any(map(self._gains, forwarded)) and self._may_announce:
             node.announcements.wanted = index
+
+    def _gains(self, writes: RemoteResponder) -> bool:
+        """A closed loop of several clients whose entries take less than a millisecond is limited by CPU time."""
+        pace = self._group.pending.writes.pace
+        return not writes.needs_replies and (writes.forward.is_of_one_client or not pace.waits or pace.trip_ms >= 1)
 
     @property
     def _may_announce(self) -> bool:

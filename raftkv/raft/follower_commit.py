@@ -36,8 +36,6 @@ from raftkv.raft.membership import are_enough
 from raftkv.raft.messages import Append, HeartbeatReply
 from raftkv.raft.state import RaftState
 
-# ---- the leader's end
-
 
 def is_due(state: RaftState, peer: int) -> bool:
     """Whether the leader may announce a wanted entry to `peer`, and has not done so yet."""
@@ -79,9 +77,6 @@ def is_settled(state: RaftState, announced: int, round_number: int) -> bool:
     open_peers = [peer for peer, index in announcements.sent.items() if index > commit]
     have_answered = all(state.progress[peer].round >= round_number for peer in open_peers)
     return announced <= commit or (have_answered and announcements.on_earlier_link <= commit)
-
-
-# ---- the follower's end
 
 
 def has_all_acknowledged(message: Append, match: int) -> bool:

@@ -121,6 +121,16 @@ def test_the_archive_is_not_taken_for_complete_or_for_another_history():
         assert leader.backups.plan.commit == cluster.replicas[2].applied
 
 
+def test_a_quick_closed_loop_of_several_clients_gets_no_announcement():
+    with closing(Holding()) as cluster:
+        clients = [cluster.connect(at=2) for _ in range(2)]
+        for client in clients:
+            client.post([b"INCR", b"n"])
+        cluster.run()
+        assert [client.receive() for client in clients] == [1, 2]
+        assert not cluster.replicas[1].node.announcements.highest
+
+
 def test_a_dump_of_the_leader_has_the_write():
     with committed_by_follower() as cluster:
         cluster.does_jobs = True

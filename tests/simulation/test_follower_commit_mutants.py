@@ -101,10 +101,16 @@ MUTANTS = {
     ),
     "a held upgrade": (MAY_ANNOUNCE, ">= FORMAT_0_16", ">= 0", directed.test_no_announcement_in_a_held_upgrade),
     "the leader sends the replies": (
-        Announcer.on_proposed,
-        "each.needs_replies",
+        Announcer._gains,
+        "writes.needs_replies",
         "False",
         partial(directed.test_no_announcement_for_such_a_machine, directed.WithEffects),
+    ),
+    "a quick closed loop": (
+        Announcer._gains,
+        "pace.trip_ms >= 1",
+        "True",
+        commands.test_a_quick_closed_loop_of_several_clients_gets_no_announcement,
     ),
     "the leader's sync causes no turn": (Replica._on_acknowledged, "node.has_announcement_due", "False", ONE_TRIP),
     "the other follower gets none": (
