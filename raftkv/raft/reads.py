@@ -108,7 +108,8 @@ def _quickest(state: RaftState) -> tuple[int, ...]:
     Asking more would wake them for nothing. If one of these does not answer, the next tick asks everybody
     (`ask_again`). So does the next round, if it comes first: a lost packet then delays no read. While an announcement
     is open, any follower's answer may be needed."""
-    if len(state.voter_sets) > 1 or state.confirmed_round < state.round - 1 or state.commit_bound > state.log.commit:
+    has_open_announcement = state.announcements.highest > state.log.commit
+    if len(state.voter_sets) > 1 or state.confirmed_round < state.round - 1 or has_open_announcement:
         return state.voter_peers
     progress, voter_set = state.progress, state.voter_sets[0]
     wanted = voter_set.needed - voter_set.has_self

@@ -159,7 +159,7 @@ def test_a_reply_that_cannot_be_encoded_costs_one_client(
         assert client.ask("set a 1") == Simple("OK")
     cluster.run()
     monkeypatch.setattr(cluster.frontend.replica.keys, "read_dirty", lambda *_: [object()])
-    monkeypatch.setattr(cluster.frontend.replica.machine, "handle_read", lambda *_: [object()] * len(lines))
+    monkeypatch.setattr(cluster.frontend.replica.machine, "handle_read", lambda _, reads: [object()] * len(reads))
     clients[0].post(*(line.encode().split() for line in lines))
     cluster.run()
     monkeypatch.undo()

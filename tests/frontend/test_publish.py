@@ -145,12 +145,12 @@ def test_a_message_arrives_after_earlier_writes(three: Cluster) -> None:
     """This also holds within one pipeline. A subscriber that hears "k has changed" must find the new value."""
     subscriber, publisher = three.connect(at=3), three.connect(at=2)
     subscriber.ask("SUBSCRIBE news")
-    leader = three.replicas[1]
-    before = leader.applied
+    before = three.replicas[2].applied
     publisher.post(b"SET k v".split(), b"PUBLISH news k".split())
     while subscriber.is_silent:
         three.step()
-    assert leader.applied > before
+    assert three.replicas[2].applied > before
+    assert three.connect(at=3).ask("GET k") == b"v"
 
 
 def test_publish_in_a_transaction_has_its_place_among_the_replies(three: Cluster) -> None:

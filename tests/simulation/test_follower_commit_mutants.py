@@ -178,7 +178,7 @@ MUTANTS = {
         "reply.commit",
         core.test_the_leader_takes_over_only_announced_entries,
     ),
-    "a round asks only the quickest": (reads._quickest, " or state.commit_bound > state.log.commit", "", NO_DISK),
+    "a round asks only the quickest": (reads._quickest, " or has_open_announcement", "", NO_DISK),
     "an answer settles an earlier link": (
         follower_commit.is_settled,
         "announcements.on_earlier_link <= commit",
