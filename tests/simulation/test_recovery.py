@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from raftkv.commands.command import Kind
 from raftkv.group.settings import SnapshotSettings
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.scenario import draw_scenario
 from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of
 
@@ -86,7 +85,12 @@ def test_the_time_for_the_recovery_begins_after_the_last_slow_sync() -> None:
 
 @pytest.mark.long
 def test_the_progress_of_a_member_that_starts_after_the_last_fault_counts() -> None:
-    """With this seed, its snapshot takes longer than the time that may pass without progress."""
-    simulation = Simulation(draw_scenario(2026123101216))
-    simulation.run()
-    assert simulation.schedule.now_us > 3 * simulation.scenario.converge_ms_max * 1000
+    """Its snapshot takes longer than the time that may pass without progress."""
+    simulation, _ = with_slow_transfer(restarts_max=0)
+    leader, everybody = leader_of(simulation), simulation.members
+    late = min(everybody.values(), key=lambda member: member.replica.applied)
+    simulation.members = {number: member for number, member in everybody.items() if member is not late}
+    simulation.schedule.after(1000, simulation.members.update, everybody)
+    began_us = simulation.schedule.now_us
+    simulation._run_while_recovering(lambda: late.replica.applied == leader.replica.applied, "the transfer")
+    assert simulation.schedule.now_us - began_us > 1000 * (PATIENCE_MS + simulation._snapshot_transfer_ms())
