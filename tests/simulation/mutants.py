@@ -939,7 +939,7 @@ def believes_a_member_without_its_data(patch: pytest.MonkeyPatch) -> None:
 
 def answers_questions_before_its_first_commit(patch: pytest.MonkeyPatch) -> None:
     """A new leader answers with its commit index before it has committed an entry. Members ask only after its leader
-    sync, which follows this commit. So this second guard is left out, too."""
+    sync, which follows this commit. And `commit_bound` covers the earlier terms. So these guards are left out, too."""
     route = Router.route
 
     def hasty(self: Router) -> None:
@@ -954,6 +954,7 @@ def answers_questions_before_its_first_commit(patch: pytest.MonkeyPatch) -> None
                 group.links.send(node.leader_id, message)
 
     patch.setattr(Router, "route", hasty)
+    patch.setattr(Node, "commit_bound", property(lambda self: self.log.commit))
     patch.setattr(
         reads, "is_confirmed_by", lambda node, peer, term: term == node.term and are_enough(node.voter_sets, [peer])
     )
