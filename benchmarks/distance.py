@@ -4,8 +4,7 @@ The round trip between the three members of each system takes 1, 2 or 20 ms, and
 are beside their member: the leader, one follower, or a random one of all members. Their commands arrive at random
 moments, whatever the server does: a closed loop falls into step with the server's rounds, and hides their waits.
 
-The least possible time is a round trip for a GET. A SET takes a round trip and a sync at the leader, and one more round
-trip at a follower, which is also the median of all members.
+The least possible time is a round trip for a GET. A SET takes a round trip and a sync, at any member.
 
 The systems take turns in each round, which lasts about three minutes. ``--losses 0,1`` adds packet loss.
 ``--seconds 1 --rounds 1 --only raftkv`` takes half a minute. RedisRaft is optional (`peers/redisraft.py`).
@@ -76,9 +75,7 @@ class Case(NamedTuple):
 
     @property
     def least_ms(self) -> float:
-        if self.kind == "get":
-            return self.trip_ms
-        return SYNC_MS + self.trip_ms * (1 if self.at == LEADER else 2)
+        return self.trip_ms + (SYNC_MS if self.kind == "set" else 0)
 
     def is_possible_for(self, peer: Peer) -> bool:
         if isinstance(peer, RedisWait):  # its replicas take no writes, and its reads are not linearizable
