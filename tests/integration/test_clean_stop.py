@@ -65,7 +65,7 @@ def test_a_large_reply_arrives_although_the_client_keeps_sending(tmp_path, is_en
 @pytest.mark.long
 @pytest.mark.timed
 def test_a_long_script_runs_after_the_client_port_has_closed(tmp_path):
-    script = "for i = 1, 500000 do local name = 'job:' .. i end return redis.call('INCR', 'runs')"
+    script = "for i = 1, 2000000 do local name = 'job:' .. i end return redis.call('INCR', 'runs')"
     with Cluster(tmp_path, 1, "--raft-stall-ms-max", "100") as cluster:
         member = cluster.wait_leader()
         with member.client() as worker, member.client() as client:
