@@ -7,7 +7,7 @@ that when it proposes an entry, and makes none while it would do harm:
   system entry is uncommitted, such as a new session or a change of users, and while `Admission` may refuse writes.
 - A follower's reads wait until it has committed the announced entry. So the disks of all followers with waiting
   clients must be about as fast as the leader's.
-- While a member lags, an announcement to another one that then fails would hold up all reads.
+- While one follower lags, all reads would wait if the other one failed with an open announcement.
 - Until the upgrade is finalized, a follower may ignore announcements, and its reads would wait for the leader's commit.
 """
 
@@ -24,7 +24,7 @@ from raftkv.machine.meter import DISK_SYNC
 SYNCS_PER_MEAN: Final = 4
 SLOWER_US_MAX: Final = 1000
 SLOWER_TRIPS_MAX: Final = 0.25
-"""A follower's disk is slow if its syncs take longer than the leader's by more than the sum of these two."""
+"""A follower's disk is slow if its syncs exceed the leader's by this time plus this share of a round trip."""
 
 
 class Announcer:
@@ -66,7 +66,7 @@ class Announcer:
             node.announcements.wanted = index
 
     def _gains(self, writes: RemoteResponder) -> bool:
-        """A closed loop of several clients whose entries take less than a millisecond is limited by CPU time."""
+        """Whether an announcement speeds up these writes. It slows a CPU-bound closed loop of several clients."""
         pace = self._group.pending.writes.pace
         return not writes.needs_replies and (writes.forward.is_of_one_client or not pace.waits or pace.trip_ms >= 1)
 

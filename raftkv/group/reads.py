@@ -76,7 +76,7 @@ class _Round(msgspec.Struct, eq=False):
 
     number: that of `raft/reads.py`. None: the leader holds a lease.
     announced: the highest announced index at its beginning.
-    unchecked_ms: the running time then, if announced entries were not applied, so their deadlines were unknown. Or 0.
+    unchecked_ms: the running time up to which deadlines must be checked after applying those entries. 0: no check.
     replies: the answers, if they were read ahead.
     """
 
@@ -388,8 +388,8 @@ class FollowerReads:
 
     def retry_uncommitted(self) -> None:
         """Retry the reads whose read index is an announced entry that this member cannot commit soon. After a change of
-        the term, the log may never get that long. If its own sync is late, they take a round, which needs no disk. The
-        leader sends its time with every such index."""
+        the term, the log may never get that long. If its own sync is late, they take a round, which needs no disk.
+        Only an answer with `time_ms` can name an announced entry."""
         node = self._node
         for index_request in [each for each in self.confirmed if each.read_index > node.log.commit]:
             if index_request.term != node.term:
