@@ -1,5 +1,7 @@
 """What `raftkv status` and `raftkv recover` say about members that do not get into their cluster."""
 
+import re
+
 import pytest
 
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
@@ -8,12 +10,14 @@ from tests.support.forked import run_raftkv
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-def status_with(text, *members):
+def status_with(pattern, *members):
+    """Wait for an output that matches. Each member finds a failure at its own time, so the first may lack a part."""
+
     def output():
         _, lines = run_raftkv("status", *(f":{each.port}" for each in members))
-        return text in (line := " ".join(lines.split())) and line
+        return re.search(pattern, line := " ".join(lines.split())) and line
 
-    return wait_until(f"status says {text!r}", output)
+    return wait_until(f"status says {pattern!r}", output)
 
 
 def new_secret(path):
@@ -27,12 +31,12 @@ def test_a_member_with_another_secret(tmp_path):
         cluster.wait_leader()
         cut_off.kill()
         cut_off.start("--peer-secret-file", new_secret(tmp_path / "other"))
-        reason = "did not accept this member's secret (peer.secret_file)"
+        reason = re.escape("did not accept this member's secret (peer.secret_file)")
         reasons = f"Member 1 cannot reach member 2: {reason}. Member 1 cannot reach member 3: {reason}"
         output = status_with(reasons, cut_off)
         assert "recover" not in output
         assert "no quorum" not in output
-        assert f"cannot reach member 1: {reason}" in status_with("degraded: 1 problem", *cluster)
+        status_with(f"degraded: 1 problem .*cannot reach member 1: {reason}", *cluster)
 
         code, output = run_raftkv("recover", cut_off.data, "--members", f"1=127.0.0.1:{cut_off.peer_port}")
         assert code != 0
@@ -57,7 +61,7 @@ def test_a_member_that_the_others_cannot_join(tmp_path):
         wait_until("both have begun", lambda: first.status() and second.status())
         with first.client() as client:
             client("RAFT.CLUSTER", "INIT")
-        assert "degraded: 1 problem" in status_with("although cluster.join names several", first, second)
+        status_with("degraded: 1 problem .*although cluster.join names several", first, second)
 
         second.kill()
         second.start()

@@ -98,6 +98,12 @@ def has_ended(member: Member) -> bool:
     return member.process is not None and member.process.poll() is not None
 
 
+def keeps_up(member: Member, other: Member) -> bool:
+    """Whether `member` has the newest entry of `other`."""
+    own, others = member.status(), other.status()
+    return own is not None and others is not None and own["last"] >= others["last"]
+
+
 def left_over(member: Member) -> list[str]:
     """Return the files that should not be there when the member has nothing to do."""
     names = sorted(path.name for path in member.data.rglob("*") if path.is_file())
@@ -131,8 +137,9 @@ def test_killed_while_it_takes_a_snapshot_and_cuts_its_log(members: tuple[Cluste
     other = cluster.members[1]
     victim.kill()
     start_to_be_killed(victim, at)
-    wait_until("it is there", lambda: has_ended(victim) or victim.status())
     for _ in range(4 * ENTRIES):
+        # A member that falls behind gets the leader's snapshot, and takes none of its own.
+        wait_until("it keeps up", lambda: has_ended(victim) or keeps_up(victim, other))
         if has_ended(victim):
             break
         acknowledged.write(other)
