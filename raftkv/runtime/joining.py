@@ -33,7 +33,7 @@ from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime import clock
 from raftkv.runtime.advertising import advertised_address
 from raftkv.runtime.certificates import context_for_asking
-from raftkv.runtime.join_addresses import JoinAddress, JoinAttempts, JoinRound, Resolved
+from raftkv.runtime.join_addresses import JoinAddress, JoinAttempts, JoinRound, Resolved, resolve
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
 from raftkv.settings import DEFAULTS, FIRST_GROUP, Settings, split_address
 from raftkv.storage.files import Files
@@ -45,6 +45,8 @@ PATIENCE_S = 30
 RETRY_S = 0.5
 ANSWER_S_MAX = 5
 CONCURRENT_REQUESTS_MAX = 32
+GRACE_S = 0.25
+"""How long concurrent requests may go on after the first answer. A member logs a handshake that is broken off."""
 
 
 class JoinRefusal(CommandError):
@@ -107,8 +109,9 @@ async def ask_to_join(
     with suppress(trio.TooSlowError), time_limit(patience_s, "no answer"):
         async for address in attempts:
             try:
-                async with checking_name(settings, address, log, known_id):
-                    began = await cluster_at(settings, address, log, known_id)
+                asked = await _responsive(settings, address, log)
+                async with checking_name(settings, asked, log, known_id):
+                    began = await cluster_at(settings, asked, log, known_id)
             except JoinRefusal:
                 raise
             except Exception as error:  # another server may say anything: that must not end this member
@@ -252,24 +255,51 @@ async def cluster_id_at(settings: Settings, address: JoinAddress, log: Any) -> s
     return _id_of_group(await status_of(settings, address, log), settings.cluster.group)
 
 
-async def check_no_cluster(settings: Settings, addresses: Sequence[str], log: Any) -> None:
-    """Raise NotDone if a member at `addresses` has a cluster. Members that do not answer do not count. They are asked
-    concurrently, because an operator is waiting, and a name may have many dead addresses."""
-    found: list[str] = []
+async def _first_with_cluster(
+    settings: Settings, addresses: Sequence[JoinAddress], log: Any
+) -> tuple[JoinAddress, MemberStatus]:
+    """Return the address and the status of the first member at `addresses` that answers and has a cluster. If there is
+    none, raises what `status_of` raises for the first address.
+
+    All are asked concurrently, because a name may have many silent addresses: dead ones, and those of members that
+    already listen but still look for their cluster, such as this one."""
+    found: list[tuple[JoinAddress, MemberStatus]] = []
+    failures: dict[JoinAddress, Exception] = {}
     limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
     async def ask(address: JoinAddress) -> None:
         async with limiter:
-            with suppress(Exception):  # another server may say anything
-                status = await status_of(settings, address, log)
-                found.append(f"the member at {address} belongs to cluster {status.cluster_id}")
-                nursery.cancel_scope.cancel()
+            try:
+                found.append((address, await status_of(settings, address, log)))
+            except Exception as error:  # another server may say anything
+                failures[address] = error
+            else:
+                nursery.cancel_scope.relative_deadline = min(nursery.cancel_scope.relative_deadline, GRACE_S)
 
     async with trio.open_nursery() as nursery:
-        async for address in JoinRound(addresses):
+        for address in addresses:
             nursery.start_soon(ask, address)
-    if found:
-        raise NotDone(f"{found[0]}, so no other one was begun")
+    if not found:
+        raise failures[addresses[0]]
+    return found[0]
+
+
+async def _responsive(settings: Settings, address: JoinAddress, log: Any) -> JoinAddress:
+    """Return `address`, or for a name with several IP addresses, the one to ask. Raises as `status_of`."""
+    ips = [] if isinstance(address, Resolved) else await resolve(address)
+    if len(ips) < 2:
+        return address
+    first, _ = await _first_with_cluster(settings, [address, *ips], log)
+    return first
+
+
+async def check_no_cluster(settings: Settings, addresses: Sequence[str], log: Any) -> None:
+    """Raise NotDone if a member at `addresses` has a cluster. Members that do not answer do not count."""
+    try:
+        address, status = await _first_with_cluster(settings, [each async for each in JoinRound(addresses)], log)
+    except Exception:
+        return
+    raise NotDone(f"the member at {address} belongs to cluster {status.cluster_id}, so no other one was begun")
 
 
 async def check_same_cluster(settings: Settings, addresses: Sequence[str], cluster_id: str, log: Any) -> None:
@@ -324,7 +354,7 @@ async def _ask(
     attempts = JoinAttempts(addresses, RETRY_S)
     async for address in attempts:
         try:
-            member, status = await own_group_at(settings, address, log)
+            member, status = await own_group_at(settings, await _responsive(settings, address, log), log)
             async with connected(settings, member, log) as client:
                 check(status)
                 _check_nobody_else_is(own_id, status, own_addresses)

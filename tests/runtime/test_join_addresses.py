@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import asynccontextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -172,6 +173,19 @@ async def test_a_fixed_id_joins_past_a_member_without_a_cluster(members, group):
         await members.wait_status(2, b"machine_version_effective", lambda version: version >= GROUPS_SINCE)
         async with members.open(3, node_id=3, cluster_group=group):
             await members.wait_status(3, b"voters", lambda voters: 3 in voters)
+
+
+@pytest.mark.long
+async def test_a_fixed_id_does_not_wait_for_silent_ports(members, caplog):
+    """Such a member listens while it looks for its cluster, but does not answer. So do others that join with it."""
+    async with members.founder(2):
+        for rebuild in (False, True):
+            with socket.create_server((IPS[1], members.peer_port)) as silent:
+                async with members.open(3, node_id=3, cluster_rebuild=rebuild, cluster_learner=True):
+                    silent.close()
+                    await members.wait_status(3, b"learners", lambda learners: 3 in learners)
+    assert "did not let us in" not in caplog.text
+    assert "no answer" not in caplog.text
 
 
 @pytest.mark.long
