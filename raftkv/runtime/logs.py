@@ -23,6 +23,7 @@ from raftkv.runtime.clock import iso_date
 from raftkv.runtime.internal_errors import InternalErrors
 from raftkv.runtime.recent_events import RecentEvents
 from raftkv.settings import LogSettings
+from raftkv.storage.files import NO_SPACE
 from raftkv.wording import counted
 
 LIBRARY_LOGGER: Final = "raftkv"
@@ -75,9 +76,13 @@ class MemberLogger(logging.LoggerAdapter[logging.Logger]):
         super().log(level, msg, *args, **fields)
 
     def machine_raised(self, machine: str, work: str, error: BaseException) -> None:
-        """Count and log an exception that the state machine or the group has contained."""
+        """Count and log an exception that the state machine or the group has contained. A full disk is no bug, so
+        it gets no traceback."""
         if count := self.internal_errors.add(work):
-            self.error("machine_raised", asked=work, machine=machine, left_out=count - 1, exc_info=error)
+            details: dict[str, Any] = {"exc_info": error}
+            if isinstance(error, OSError) and error.errno in NO_SPACE:
+                details = {"reason": str(error), "to_do": "free space on the disk, or raise its quota"}
+            self.error("machine_raised", asked=work, machine=machine, left_out=count - 1, **details)
 
     def process(self, event: str, fields: MutableMapping[str, Any]) -> tuple[Event, dict[str, Any]]:
         exc_info = fields.pop("exc_info", None)

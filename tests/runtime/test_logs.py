@@ -74,3 +74,14 @@ def test_a_member_in_another_program_uses_the_logger_raftkv(caplog: pytest.LogCa
     [record] = caplog.records
     assert (record.name, record.getMessage()) == ("raftkv", "event='serving' member=7 progress='50 %s'")
     assert record.filename == "test_logs.py"
+
+
+@pytest.mark.internal_errors("Input/output error")
+@pytest.mark.parametrize(("number", "is_full"), [(errno.ENOSPC, True), (errno.EDQUOT, True), (errno.EIO, False)])
+def test_a_full_disk_gets_advice_instead_of_a_traceback(caplog, number, is_full):
+    log = library_log(1)
+    log.machine_raised("RedisMachine", "snapshot", OSError(number, os.strerror(number)))
+    [record] = caplog.records
+    assert os.strerror(number) in caplog.text
+    assert ("to_do" in record.msg.fields, record.exc_info is None) == (is_full, is_full)
+    assert log.internal_errors.count == 1
