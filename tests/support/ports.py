@@ -6,6 +6,7 @@ server begins, or while a member is down that the test has killed. So each run h
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import itertools
 import socket
@@ -37,6 +38,7 @@ def _own_ports() -> tuple[socket.socket, Iterator[int]]:
         except OSError:
             claim.close()
         else:
+            atexit.register(claim.close)
             return claim, itertools.cycle(range(first, first + _COUNT))
     raise AssertionError("too many runs of the tests at once")
 
