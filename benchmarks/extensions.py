@@ -45,12 +45,12 @@ class Server:
         self.client = RespClient(port, timeout_s=60)
 
 
-def start(stack: ExitStack, extensions: str) -> Server:
+def start(stack: ExitStack, extensions: str, *more: str) -> Server:
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     port, peer_port = free_ports(2)
     serve = ["env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "raftkv", "serve"]
     flags = ["--port", str(port), "--peer-port", str(peer_port), "--storage-fsync", "off", "--extension", extensions]
-    server = Server([*serve, *flags], port, directory / "raftkv")
+    server = Server([*serve, *flags, *more], port, directory / "raftkv")
     stack.callback(server.process.stop)
     return server
 

@@ -39,6 +39,8 @@ PEER_DOCUMENTS_MAX: Final = 200_000
 PIPELINE: Final = 100
 PING_INTERVAL_S: Final = 0.01
 PATIENT: Final = ("TIMEOUT", 600_000)
+NO_SNAPSHOTS: Final = (f"--snapshot-log-bytes-max={2**40}", f"--snapshot-log-entries-max={2**40}")
+"""The CPU time of a snapshot would count for the operation that happens to run beside it."""
 
 Command = tuple[str | bytes | int, ...]
 
@@ -52,7 +54,7 @@ def own_us(work: Callable[[], object], operations: int = 1) -> float:
 class Member:
     def __init__(self, stack: ExitStack) -> None:
         self.figures: dict[str, float] = {}
-        self._process = start(stack, "").process
+        self._process = start(stack, "", *NO_SNAPSHOTS).process
         port = int(self._process.argv[self._process.argv.index("--port") + 1])
         self._client = stack.enter_context(RespClient(port, timeout_s=600))
         self._pinger = stack.enter_context(RespClient(port, timeout_s=600))
