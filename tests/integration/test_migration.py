@@ -41,7 +41,8 @@ def test_there_and_back(tmp_path: Path) -> None:
         member = next(each for each in cluster if each is not leader)
         with member.client() as client:
             first = begin("import", file, "--at", f":{member.port}")
-            wait_until("keys arrive", lambda: client("DBSIZE") > 1)
+            # STATE_KEY counts, too. So does a part of a large key, which the next import deletes.
+            wait_until("a whole key has arrived", lambda: client("DBSIZE") > 2)
             first.kill()
             first.communicate()
             assert client("EXISTS", STATE_KEY) == 1
