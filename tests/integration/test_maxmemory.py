@@ -95,9 +95,10 @@ def test_alternating_sizes_with_eviction(member, policy) -> None:
             assert client("DBSIZE") * size > (FRAGMENTED_BYTES_MIN if size == LARGE else 20 * MB)
 
 
-def test_used_memory_falls_by_the_size_of_deleted_values(member) -> None:
-    with member.client() as client:
-        client("CONFIG", "SET", "maxmemory", 0)
+def test_used_memory_falls_by_the_size_of_deleted_values(tmp_path) -> None:
+    """A running snapshot keeps deleted values until it has written them, so none may become due."""
+    flags = "--redis-memory-bytes-max", "0", "--snapshot-log-bytes-max", str(1024 * MB)
+    with Cluster(tmp_path, 1, *flags) as cluster, cluster.wait_leader().client() as client:
         write(client, 0, 10, 200_000)
         keys = write(client, 1, 3000, 30_000)
         before = used_bytes(client)
