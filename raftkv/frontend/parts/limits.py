@@ -123,7 +123,7 @@ class Limits(FrontendPart[LimitedClient]):
                 idle = (each for each in quiet if not each.busy and not each.gets_messages)  # those wait for something
                 for client in list(islice(idle, CLOSED_AT_ONCE)):
                     client.close("idle")
-        return self.clients_bytes > 0
+        return False  # `on_weighed` asks for a tick whenever a client takes more memory
 
     def _close_largest(self) -> None:
         """Close the clients that take up most memory, until the others fit into `client.memory_max`."""
