@@ -102,6 +102,7 @@ class Limits(FrontendPart[LimitedClient]):
         is_late = False
         if 0 < soft_bytes < unread_bytes and not client.closed:
             is_late = now_ms - self._slow_readers.setdefault(client, now_ms) >= soft_s * 1000
+            self.wake()
         else:
             self._slow_readers.pop(client, None)
         if (is_late or 0 < hard_bytes < unread_bytes) and not client.closed:
@@ -123,7 +124,7 @@ class Limits(FrontendPart[LimitedClient]):
                 idle = (each for each in quiet if not each.busy and not each.gets_messages)  # those wait for something
                 for client in list(islice(idle, CLOSED_AT_ONCE)):
                     client.close("idle")
-        return False  # `on_weighed` asks for a tick whenever a client takes more memory
+        return False  # `on_weighed` and `on_unread` ask for the ticks that they need
 
     def _close_largest(self) -> None:
         """Close the clients that take up most memory, until the others fit into `client.memory_max`."""
