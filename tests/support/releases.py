@@ -35,6 +35,7 @@ RELEASES = {
     "0.13.0": Release("2799788a", 18, 8, 11),
     "0.14.0": Release("f7e3f5bf", 18, 9, 11),
     "0.15.0": Release("b93c4fe5", 18, 10, 11),
+    "0.16.0": Release("896bb3c3", 18, 11, 11),
 }
 """By version, oldest first. docs/reference/releases.md shows this table."""
 
