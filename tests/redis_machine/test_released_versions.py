@@ -88,6 +88,7 @@ COMMANDS_OF_VERSION: Final = {
     16: {},
     17: {},
     18: {},
+    19: {},
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
