@@ -6,7 +6,7 @@ from typing import Final
 
 from raftkv.archive.descriptions import extent_of
 from raftkv.archive.replay import NEVER, Moment
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive, archives_of_other_groups
 
@@ -39,24 +39,27 @@ class ClusterArchives:
         return {group: archive for group, archive in found.items() if archive is not None}
 
     def with_entry(self, moment: Moment) -> Archive:
-        """Return the archive that an entry's number is meant for. Raises YourFault."""
+        """Return the archive that an entry's number is meant for. Raises InvalidRequest."""
         group, index = moment.group, moment.index
         if not group and self.others:
-            raise YourFault(f"each shard numbers its own entries. Write g1:{index} for entry {index} of shard 1")
+            raise InvalidRequest(f"each shard numbers its own entries. Write g1:{index} for entry {index} of shard 1")
         if group <= FIRST_GROUP:
             return self.first
         if group not in self.others:
-            raise YourFault(f"there is no archive of shard {group} beside {self.first.directory}")
+            raise InvalidRequest(f"there is no archive of shard {group} beside {self.first.directory}")
         having = [each for each in self.others[group] if each.backups[0].last <= index <= each.newest.last]
         if len(having) > 1:
-            raise YourFault(f"several archives of shard {group} have an entry {index}. Name the moment by its date")
+            raise InvalidRequest(
+                f"several archives of shard {group} have an entry {index}. Name the moment by its date"
+            )
         return having[0] if having else self.others[group][-1]
 
 
 def check_has_entry(archive: Archive, index: int, *, is_limit: bool = False) -> None:
-    """Raises YourFault if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix time."""
+    """Raises InvalidRequest if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix
+    time."""
     digits = str(index)
     times = {10: f"@{digits}", 13: f"@{digits[:10]}.{digits[10:]}"}
     if archive.newest.last < index < NEVER and (len(digits) in times or not is_limit):
         hint = f". For a Unix time, write {times[len(digits)]}" if len(digits) in times else ""
-        raise YourFault(f"the archive has no entry {index}. It reaches {extent_of(archive)}{hint}")
+        raise InvalidRequest(f"the archive has no entry {index}. It reaches {extent_of(archive)}{hint}")

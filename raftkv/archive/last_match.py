@@ -9,7 +9,7 @@ from raftkv.archive.reader import ArchiveReader
 from raftkv.archive.replay import Gap
 from raftkv.archive.search import Sent, command_matcher, last_command
 from raftkv.archive.transactions import committed_between
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 
 
 class CommandSearch:
@@ -24,14 +24,14 @@ class CommandSearch:
         self._gaps: list[tuple[GroupCut, Gap]] = []
 
     def last_match(self) -> FoundCommand:
-        """Raises YourFault if there is none, and StorageCorrupt if a gap may hide a later one."""
+        """Raises InvalidRequest if there is none, and StorageCorrupt if a gap may hide a later one."""
         in_group = self._last_in_groups()
         in_transaction = self._last_in_transactions(in_group.sent.moment_us if in_group else 0)
         matches = [found for found in (in_group, in_transaction) if found is not None]
         if not matches:
             for _, gap in self._gaps:
                 self._reporter.warn(f"{gap}. Not all entries were searched")
-            raise YourFault(
+            raise InvalidRequest(
                 f"no client has sent {self._text!r} {extent_of(self._cuts[0].archive)}. If it was a moment ago, try"
                 " again: members add writes every few seconds. If a script has called it, `raftkv history` finds the"
                 " moment"

@@ -15,7 +15,7 @@ from raftkv.archive.merging import check_whole
 from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.reader import ArchiveReader, files_to
 from raftkv.archive.replay import NEVER, ArchivedEntry, Gap, Moment, Replay, entries_to
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable
@@ -42,7 +42,7 @@ class ChangeListing:
         self._noted: GroupTable | None = None
 
     def run(self, directory: str, first: Moment, last: Moment) -> None:
-        """Raises YourFault."""
+        """Raises InvalidRequest."""
         archives = self._reader.find_archives(directory, first.date_ms if first.date_ms < NEVER else 0, last.date_ms)
         if archives.others or first.group or last.group:
             first, last = (_dated(archives, each, self._reader) for each in (first, last))
@@ -133,15 +133,16 @@ def _dated(archives: ClusterArchives, moment: Moment, reader: ArchiveReader) -> 
 
 
 def _check_range(archive: Archive, first: Moment, last: Moment) -> None:
-    """Refuse a time of which the archive knows nothing. "Nothing has changed" would be a guess. Raises YourFault."""
+    """Refuse a time of which the archive knows nothing. "Nothing has changed" would be a guess.
+    Raises InvalidRequest."""
     check_has_entry(archive, first.index)
     check_has_entry(archive, last.index, is_limit=True)
     if archive.newest.date_ms < first.date_ms < NEVER and not archive.group:
-        raise YourFault(f"the archive has no write since this moment, or not yet. It reaches {extent_of(archive)}")
+        raise InvalidRequest(f"the archive has no write since this moment, or not yet. It reaches {extent_of(archive)}")
     if not last.includes(archive.backups[0]):
-        raise YourFault(f"--until is older than the archive, which reaches {extent_of(archive)}")
+        raise InvalidRequest(f"--until is older than the archive, which reaches {extent_of(archive)}")
     if last.index < first.index < NEVER or last.date_ms < first.date_ms < NEVER:
-        raise YourFault("--since is later than --until")
+        raise InvalidRequest("--since is later than --until")
 
 
 def _changes(

@@ -20,7 +20,7 @@ from raftkv.archive.restore import replayed, state_of_archive, state_of_backup
 from raftkv.archive.search import Sent
 from raftkv.archive.transactions import ABORT_LATER_MS_MAX, committed_between
 from raftkv.commands.shares import FULL_SHARE, Share
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.group.moments import US_PER_MS
 from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.locks import KeySet
@@ -64,7 +64,7 @@ class LostKeys(NamedTuple):
 
 
 def from_backup(reader: ArchiveReader, path: str, lost: LostGroup) -> LostKeys:
-    """The file may also be a snapshot of the lost group. Raises YourFault and StorageCorrupt."""
+    """The file may also be a snapshot of the lost group. Raises InvalidRequest and StorageCorrupt."""
     table = snapshot_at(reader.files, path).table
     is_own = table is not None and table.number == lost.number
     replay = state_of_backup(reader, path, lost.number if is_own else 0, lost.trim)
@@ -73,13 +73,13 @@ def from_backup(reader: ArchiveReader, path: str, lost: LostGroup) -> LostKeys:
 
 
 def from_archive(reader: ArchiveReader, directory: str, lost: LostGroup, until: Moment | None, now_ms: int) -> LostKeys:
-    """`until`: None for the end of the group's archive. Raises YourFault and StorageCorrupt."""
+    """`until`: None for the end of the group's archive. Raises InvalidRequest and StorageCorrupt."""
     decisions: Decisions = {}
     if until is None:
         archives = reader.find_archives(directory, NEVER, NEVER)
         archive = archives.at(lost.number, NEVER, lost.cluster_id)
         if archive is None or archive.cluster_id != lost.cluster_id:
-            raise YourFault(
+            raise InvalidRequest(
                 f"{directory} has no archive of shard {lost.number}, whose id is {lost.cluster_id}. Nothing was"
                 " changed. Name the backup.directory of this cluster, or a backup"
             )

@@ -25,7 +25,7 @@ from raftkv.archive.settling import settled
 from raftkv.commands.shares import EMPTY_SHARE, Share
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.datadir.backup import TAKE_ANOTHER
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.group.system.state import SystemState
 from raftkv.redis.engine.catalog import CATALOG_KEY
@@ -58,7 +58,7 @@ _NOT_SHARED: Final = (ShortStrings, ValuePieces, StoredCatalog, WatchedKeys, Sna
 _HIDDEN: Final = -1
 
 
-class DoNotFit(YourFault):
+class DoNotFit(InvalidRequest):
     """No group has some slots. Its text does not say what to do."""
 
 
@@ -111,9 +111,9 @@ def is_whole(table: GroupTable | None) -> bool:
 
 
 def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
-    """Raise YourFault if the data at `path` are only a part of their cluster."""
+    """Raise InvalidRequest if the data at `path` are only a part of their cluster."""
     if table is not None and not is_whole(table):
-        raise YourFault(f"{path} has only shard {table.number} of a cluster with several shards. {to_do}")
+        raise InvalidRequest(f"{path} has only shard {table.number} of a cluster with several shards. {to_do}")
 
 
 def in_transactions(table: GroupTable) -> set[int]:

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import TYPE_CHECKING, Final
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from raftkv.archive.replay import Moment
@@ -86,7 +86,7 @@ _Parts = Mapping[str, str]
 """The groups that a pattern of `_DATES` has found."""
 
 
-class BadMoment(YourFault):
+class BadMoment(InvalidRequest):
     """A text is no moment, or has several meanings."""
 
 

@@ -13,7 +13,7 @@ from raftkv.archive.replay import ArchivedEntry, MachineFor, Moment, Replay, ent
 from raftkv.archive.reporter import Reporter
 from raftkv.archive.search import Sent, first_part, what_is_at
 from raftkv.archive.transactions import has_changes_after, oldest_executed_at
-from raftkv.errors import ReplayDiffers, StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, ReplayDiffers, StorageCorrupt
 from raftkv.machine.interface import StateMachine
 from raftkv.storage.archive import Archive, archives_in, unreadable
 from raftkv.storage.fetcher import Fetcher
@@ -36,13 +36,13 @@ class ArchiveReader:
 
     def find_archives(self, directory: str, first_ms: int, last_ms: int) -> ClusterArchives:
         """Return those of the one cluster in `directory`, or of the only one that has something between two dates.
-        Raises YourFault."""
+        Raises InvalidRequest."""
         return ClusterArchives(self._first_archive(directory, first_ms, last_ms))
 
     def _first_archive(self, directory: str, first_ms: int, last_ms: int) -> Archive:
         archives = archives_in(self.files.store(directory), directory)
         if not archives:
-            raise YourFault(
+            raise InvalidRequest(
                 f"{directory} has no archive. Name the directory that members have in backup.directory. INFO"
                 " persistence tells whether they have written there"
             )
@@ -56,7 +56,7 @@ class ArchiveReader:
             )
             return having[0]
         lines = "".join(f"\n  {each.directory}: {extent_of(each)}" for each in archives)
-        raise YourFault(f"{directory} has the archives of several clusters. Name one of them:{lines}")
+        raise InvalidRequest(f"{directory} has the archives of several clusters. Name one of them:{lines}")
 
     def machine_of(self, archive: Archive) -> StateMachine:
         """Return a machine that knows the commands of an archive."""
@@ -66,10 +66,10 @@ class ArchiveReader:
         return self._machine_for(self.files, archive.backups[0].path)
 
     def begun_before(self, archive: Archive, moment: Moment) -> Replay:
-        """Load the newest sound backup that is not later than `moment`. Raises YourFault and StorageCorrupt."""
+        """Load the newest sound backup that is not later than `moment`. Raises InvalidRequest and StorageCorrupt."""
         backups = [each for each in archive.backups if moment.includes(each)]
         if not backups:
-            raise YourFault(f"this moment is older than the archive, which reaches {extent_of(archive)}")
+            raise InvalidRequest(f"this moment is older than the archive, which reaches {extent_of(archive)}")
         for backup in reversed(backups):
             try:
                 later = entries_to(self.files, archive, backup.last, Moment(), lambda: None)

@@ -12,7 +12,7 @@ from raftkv.archive.archives import ClusterArchives
 from raftkv.archive.replay import NEVER, ArchivedEntry, Moment, entries_to
 from raftkv.datadir import origin
 from raftkv.datadir.skipped_entries import SkippedEntries
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.group.state import commands_of
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
@@ -44,17 +44,19 @@ class Recording(NamedTuple):
 
 
 def recordings_at(files: Fetcher, path: str, *, is_folder: bool) -> list[Recording]:
-    """Raises YourFault, StorageCorrupt and OSError."""
+    """Raises InvalidRequest, StorageCorrupt and OSError."""
     if not is_folder:
         return [Recording(path, [path], lambda _after: iter(()))]
     if not is_url(path) and IDENTITY in Files().list(path):
         return [_of_member(Files(), path)]
     clusters = archives_in(files.store(path), path)
     if not clusters:
-        raise YourFault(f"{path} is neither an archive nor one member's data directory, which has the file {IDENTITY}")
+        raise InvalidRequest(
+            f"{path} is neither an archive nor one member's data directory, which has the file {IDENTITY}"
+        )
     if len(clusters) > 1:
         names = ", ".join(each.directory for each in clusters)
-        raise YourFault(f"{path} has the archives of several clusters. Name one of them: {names}")
+        raise InvalidRequest(f"{path} has the archives of several clusters. Name one of them: {names}")
     return [
         Recording(
             archive.directory,

@@ -12,7 +12,7 @@ from raftkv.archive.replay import ArchivedEntry, Gap, Moment, entries_in, entrie
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.group.moments import US_PER_MS
 from raftkv.machine.envelope import inside_once
 from raftkv.machine.interface import StateMachine
@@ -80,10 +80,10 @@ def writes_of(
 
 def command_matcher(args: list[bytes], machine: StateMachine) -> Matcher:
     """Return the test for a command with the name `args[0]`. The other arguments are patterns, and each must match one
-    of its arguments. Raises YourFault if it is no write."""
+    of its arguments. Raises InvalidRequest if it is no write."""
     spec = machine.commands.get(args[0].lower())
     if spec is None or spec.kind is not Kind.WRITE:
-        raise YourFault(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
+        raise InvalidRequest(f"{printable(args[0])} is no command that changes data. Name one such as FLUSHALL or DEL")
     names = spec.meant(args).name.encode().split(b"|")  # with its subcommand
     patterns = [glob_matcher(arg) for arg in args[len(names) :]]
 
@@ -130,7 +130,7 @@ def last_command(
 
 def what_is_at(files: Files, archive: Archive, index: int, machine: StateMachine) -> tuple[Moment, list[Sent]]:
     """Return the moment of an entry as all groups understand it, and its writes. An entry without commands has the
-    moment of the one before. Raises StorageCorrupt, and YourFault if the archive does not tell."""
+    moment of the one before. Raises StorageCorrupt, and InvalidRequest if the archive does not tell."""
     earlier = [file for file in (*archive.backups, *archive.logs) if file.last < index]
     if start := max(earlier, key=lambda file: file.last, default=None):
         moment, writes = Moment(date_ms=start.date_ms), []
@@ -145,7 +145,7 @@ def what_is_at(files: Files, archive: Archive, index: int, machine: StateMachine
             return moment, writes
     for backup in (each for each in archive.backups if each.last == index):
         return Moment(date_ms=backup.date_ms), []
-    raise YourFault(f"entry {index} is older than {archive.directory}")
+    raise InvalidRequest(f"entry {index} is older than {archive.directory}")
 
 
 def flushed_by(sent: Sent) -> tuple[bytes, int] | None:

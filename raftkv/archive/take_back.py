@@ -19,7 +19,7 @@ from raftkv.archive.descriptions import reached, shown_args
 from raftkv.archive.replay import Replay
 from raftkv.archive.reporter import Reporter
 from raftkv.client.connection import background_tasks
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in
 from raftkv.migration.exporting import export
 from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
@@ -65,9 +65,9 @@ class Wanted:
 def select_keys(
     replay: Replay, wanted: Wanted, address: str, password: str, reporter: Reporter, *, replace: bool
 ) -> Keyspace:
-    """Reduce the state to the keys that are to be written. Raises YourFault and NotDone."""
+    """Reduce the state to the keys that are to be written. Raises InvalidRequest and NotDone."""
     if not isinstance(replay.machine, RedisMachine):
-        raise YourFault(
+        raise InvalidRequest(
             f"the state machine {replay.machine.name!r} has no keys of Redis. Restore a new cluster with --data, and"
             " read there what you need"
         )
@@ -79,7 +79,7 @@ def select_keys(
     has_spared = trio.run(_spare_own_keys, keyspace, wanted, address, password, replace, reporter)
     count = sum(len(db.values) for db in keyspace.databases)
     if not count:
-        raise YourFault(
+        raise InvalidRequest(
             f"no {'other ' * has_spared}key matches at {reached(replay)}. Nothing was changed. `raftkv history` finds"
             " the moment"
         )

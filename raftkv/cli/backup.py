@@ -19,7 +19,7 @@ from raftkv.cli.source import Source, exists, is_folder, retrying_store
 from raftkv.cli.tables import print_facts, warn
 from raftkv.client.admin import AdminClient
 from raftkv.datadir.backup import Backup
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.raft.membership import decode_membership
 from raftkv.redis.machine import RedisMachine
 from raftkv.storage.encryption import public_keys
@@ -36,7 +36,7 @@ def make_backup(
     partial: MergeSurvivors | None = None,
     machine_for: MachineFor | None = None,
 ) -> None:
-    """Copy all data of the member at `address` into `file`. Raises YourFault if `file` exists, unless `force`, and
+    """Copy all data of the member at `address` into `file`. Raises InvalidRequest if `file` exists, unless `force`, and
     NotDone if anything fails."""
     keys, store = public_keys(encrypt_to), retrying_store(file)
     if file.endswith("/") or is_folder(file) or (is_url(file) and file.count("/") == 2):
@@ -62,9 +62,9 @@ def fetch_backup(
 
 
 def check_new(file: Path | str, force: bool) -> None:
-    """Raise YourFault if `file` exists, unless `force`."""
+    """Raise InvalidRequest if `file` exists, unless `force`."""
     if not force and exists(str(file)):
-        raise YourFault(f"{file} exists already. Name another file, or replace this one with --force")
+        raise InvalidRequest(f"{file} exists already. Name another file, or replace this one with --force")
 
 
 def check_backup(source: Source) -> bool:
@@ -87,7 +87,7 @@ def list_keys(source: Source) -> None:
         raise typer.BadParameter(f"{source.path!r} is a directory. Name one backup")
     snapshot = snapshot_at(source.files, source.path)
     if snapshot.meta.machine != RedisMachine.name:
-        raise YourFault(f"the state machine {snapshot.meta.machine!r} has no keys of Redis")
+        raise InvalidRequest(f"the state machine {snapshot.meta.machine!r} has no keys of Redis")
     warn_if_partial(snapshot.meta, TERMINAL)
     for database, name in keys_in(snapshot):
         text = name.replace(b"\\", b"\\\\").replace(b"\n", b"\\n").decode(errors="backslashreplace")

@@ -25,7 +25,7 @@ from raftkv.cli.tables import escape
 from raftkv.config import with_home
 from raftkv.datadir import origin
 from raftkv.datadir.data_directory import REMOVED
-from raftkv.errors import ConfigError, YourFault
+from raftkv.errors import ConfigError, InvalidRequest
 from raftkv.portable import require_supported_system
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
@@ -62,7 +62,7 @@ def run_cluster(
     each group has. `reloaded`: the machine and the extensions, if the members restart when their files change."""
     require_supported_system()
     if groups > 1 and machine != "redis":
-        raise YourFault(
+        raise InvalidRequest(
             "--shards needs the machine redis: raftkv does not know the keys of other state machines. To add commands"
             " to a sharded cluster, use --extension"
         )
@@ -94,13 +94,17 @@ def _source_watcher(names: Sequence[str], console: Console) -> SourceWatcher:
 
 
 def plan(nodes: int, data: Path, base_ports: BasePorts, serve_flags: list[str], groups: int = 1) -> list[LocalMember]:
-    """The members with their ports and flags. Raises YourFault if the ports overlap or are too high."""
+    """The members with their ports and flags. Raises InvalidRequest if the ports overlap or are too high."""
     count = nodes * groups
     if max(base_ports) + count - 1 > 65535:
-        raise YourFault(f"{count} members from port {max(base_ports)} on need ports above 65535. Choose lower ones")
+        raise InvalidRequest(
+            f"{count} members from port {max(base_ports)} on need ports above 65535. Choose lower ones"
+        )
     ports, peer_ports, http_ports = (range(first, first + count) for first in base_ports)
     if len({*ports, *peer_ports, *http_ports}) < 3 * count:
-        raise YourFault("the members' ports overlap. Choose another --base-port, --peer-base-port or --http-base-port")
+        raise InvalidRequest(
+            "the members' ports overlap. Choose another --base-port, --peer-base-port or --http-base-port"
+        )
     table = ",".join(f"{number}={HOST}:{port}" for number, port in enumerate(peer_ports[:nodes], 1))
     join = ",".join(f"{HOST}:{port}" for port in peer_ports[:nodes])
     return [
@@ -127,7 +131,7 @@ def _group_of(number: int, nodes: int) -> int:
 
 
 def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
-    """Raise YourFault if `data` belongs to a cluster with another number of members. Only groups can be added.
+    """Raise InvalidRequest if `data` belongs to a cluster with another number of members. Only groups can be added.
 
     Suppose that three members became five because two empty ones are started. Then the two empty members and one old
     member that is behind are a majority. They could elect a leader that lacks acknowledged writes.
@@ -136,7 +140,9 @@ def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
         data.mkdir(parents=True, exist_ok=True)
         found = {int(m[1]) for path in data.iterdir() if (m := re.fullmatch(r"node(\d+)", path.name))}
     except OSError as error:
-        raise YourFault(f"{data} cannot be used: {error.strerror}. Choose another directory with --data") from error
+        raise InvalidRequest(
+            f"{data} cannot be used: {error.strerror}. Choose another directory with --data"
+        ) from error
     origins = {number: origin.load(Files(), str(data / f"node{number}")) for number in found}
     stored = {number: began.group for number, began in origins.items() if began is not None}
     found -= {number for number, group in stored.items() if group > 1 and (data / f"node{number}" / REMOVED).exists()}
@@ -146,7 +152,7 @@ def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
         flags = (
             f"--members {max(found)}" if last == 1 else f"--members {list(stored.values()).count(1)} --shards {last}"
         )
-        raise YourFault(
+        raise InvalidRequest(
             f"{data} has the data of other members ({', '.join(f'node{n}' for n in sorted(found))}), and this command"
             f" cannot change the number of members. Use {flags}, or another directory (--data). To add a"
             " member to a running cluster, use raftkv serve --join"
@@ -154,13 +160,13 @@ def check_directories(data: Path, nodes: int, groups: int = 1) -> None:
 
 
 def check_owner(data: Path, members: list[LocalMember], machine: str) -> None:
-    """Raise YourFault if `data` belongs to a cluster with other ports or another state machine, or if `machine` cannot
-    be loaded."""
+    """Raise InvalidRequest if `data` belongs to a cluster with other ports or another state machine, or if `machine`
+    cannot be loaded."""
     files, directory = Files(), str(data / "node1")
     began, identity = origin.load(files, directory), load_identity(files, directory)
     port = members[0].peer_port
     if began is not None and (first := began.members.get(1)) not in (None, f"{HOST}:{port}"):
-        raise YourFault(
+        raise InvalidRequest(
             f"{data} belongs to a cluster with peer ports from {str(first).rpartition(':')[2]} on, not from {port}."
             " Use the ports that it had at its first start, or another directory (--data)"
         )
@@ -170,19 +176,21 @@ def check_owner(data: Path, members: list[LocalMember], machine: str) -> None:
 
     name = getattr(load_class(machine), "name", identity.machine)  # the members complain if it has none
     if identity.machine != name:
-        raise YourFault(
+        raise InvalidRequest(
             f"{data} has the data of the state machine {identity.machine!r}, not of {name!r}."
             " Choose another directory with --data"
         )
 
 
 def check_ports(members: list[LocalMember]) -> None:
-    """Raise YourFault if another process listens on a port of a member. The message names all such ports."""
+    """Raise InvalidRequest if another process listens on a port of a member. The message names all such ports."""
     wanted = (port for member in members for port in (member.port, member.peer_port, member.http_port))
     taken = [str(port) for port in wanted if not _is_free(port)]
     if taken:
         ports = f"port {taken[0]} is" if len(taken) == 1 else f"ports {', '.join(taken)} are"
-        raise YourFault(f"{ports} taken, perhaps by another cluster. Choose others with --base-port, for example 7101")
+        raise InvalidRequest(
+            f"{ports} taken, perhaps by another cluster. Choose others with --base-port, for example 7101"
+        )
 
 
 def _is_free(port: int) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 import watchfiles
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 WAIT_MS = 200
 """How long the watcher's thread may delay a cancellation."""
@@ -31,7 +31,7 @@ def source_directories(names: Iterable[str]) -> list[Path]:
 
 
 async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], None]) -> None:
-    """Call `on_saved` with the name of a Python file whenever some have changed. Raises YourFault."""
+    """Call `on_saved` with the name of a Python file whenever some have changed. Raises InvalidRequest."""
     # `watchfiles.awatch` uses anyio, which does not work with all versions of trio that raftkv supports.
     python_files = watchfiles.PythonFilter()  # as `watch_filter`, it would keep the thread while other files change
     saves = _changes_in(directories)
@@ -44,7 +44,7 @@ async def watch_sources(directories: Sequence[Path], on_saved: Callable[[str], N
             if paths:
                 on_saved(Path(paths[0]).name)
     except OSError as error:
-        raise YourFault(f"--reload cannot watch the files: {error}. Start it in a smaller directory") from error
+        raise InvalidRequest(f"--reload cannot watch the files: {error}. Start it in a smaller directory") from error
 
 
 def _changes_in(directories: Sequence[Path]) -> Iterator[set[tuple[watchfiles.Change, str]]]:

@@ -16,7 +16,7 @@ from raftkv.cli.tables import print_above_bar, print_line
 
 
 def show_history(source: Source, keys: Sequence[str], since: str, until: str, machine_for: MachineFor) -> bool:
-    """Print one line for each change. Return whether the archive had all entries. Raises YourFault."""
+    """Print one line for each change. Return whether the archive had all entries. Raises InvalidRequest."""
     if not source.is_folder:
         raise typer.BadParameter(f"{source.path} is one file. Name the backup.directory")
     first = read_moment("--since", since) if since else Moment(0)

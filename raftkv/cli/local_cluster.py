@@ -30,7 +30,7 @@ from rich.text import Text
 from raftkv.cli.dev_news import ClusterNews, is_busy, is_common, plain_line, summary_of_groups
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import Answers, MemberStatus, leader_of
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.portable.children import ChildProcess
 from raftkv.portable.interpreter import module_command
 from raftkv.wire.visible import visible
@@ -134,7 +134,7 @@ class LocalCluster:
 
         try:
             await watch_sources(on_saved)
-        except YourFault as error:
+        except InvalidRequest as error:
             self._say(str(error))
 
     async def _wait_for_reload(self) -> bool:

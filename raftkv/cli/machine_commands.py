@@ -18,7 +18,7 @@ from rich.text import Text
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.documentation import usage
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.extensions import DEFAULTS
 from raftkv.frontend.command_table import LOCAL_COMMANDS
 from raftkv.group.system.commands import SYSTEM_COMMANDS
@@ -30,7 +30,7 @@ KINDS = {Kind.WRITE: "write", Kind.READ: "read", Kind.DIRTY: "dirty read", Kind.
 
 def show_commands(args: list[str], machine: str, extensions: Sequence[str] = ()) -> None:
     """Print the usage of a command such as GET or CLIENT LIST. For CLIENT, or without arguments, print a list. Raises
-    YourFault for an unknown command."""
+    InvalidRequest for an unknown command."""
     specs = _extension_specs(extensions) if extensions else _specs(machine)
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
     name = " ".join(args).lower()
@@ -39,7 +39,7 @@ def show_commands(args: list[str], machine: str, extensions: Sequence[str] = ())
         return
     found = [spec for each, spec in specs.items() if not name or each.startswith(f"{name} ")]
     if not found:
-        raise YourFault(f"there is no command {name!r}. `raftkv help` lists all commands")
+        raise InvalidRequest(f"there is no command {name!r}. `raftkv help` lists all commands")
     _list(console, found)
 
 

@@ -23,7 +23,7 @@ from raftkv.client.identity import require_shard
 from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus
 from raftkv.commands.failures import Reason
-from raftkv.errors import CommandError, NotDone, OutcomeUnknown, YourFault
+from raftkv.errors import CommandError, InvalidRequest, NotDone, OutcomeUnknown
 from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
 
@@ -43,9 +43,9 @@ def add(member_id: int, address: str, learner: bool, at: str, password: str, gro
     if not group and (listed := _group_with(groups, member_id)):
         group = listed.number
     if groups and group is None:
-        raise YourFault(f"the cluster has several shards. Say with --shard which one member {member_id} is for")
+        raise InvalidRequest(f"the cluster has several shards. Say with --shard which one member {member_id} is for")
     if group not in (groups or (None, FIRST_GROUP)):
-        raise YourFault(f"there is no shard {group}")
+        raise InvalidRequest(f"there is no shard {group}")
     _change(command, member_id, admin.for_group(groups.get(group or FIRST_GROUP)))
     typer.echo(f"member {member_id} is a {'learner' if learner else 'voter'} at {full_address(address)}")
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import typer
 
 from raftkv.datadir.data_directory import has_data
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.runtime.passwords import hashed
 from raftkv.runtime.shared_settings import NEW_PASSWORD_FILE, NO_PASSWORD
 from raftkv.storage.files import Files
@@ -28,7 +28,7 @@ def change_password(directory: Path, remove: bool) -> bool:
     Returns False if the member has not taken the new password within `WAIT_S`.
     """
     if not has_data(Files(), str(directory)):
-        raise YourFault(f"{directory} is not the data directory of a member. Nothing was changed")
+        raise InvalidRequest(f"{directory} is not the data directory of a member. Nothing was changed")
     file = directory / NEW_PASSWORD_FILE
     text = NO_PASSWORD if remove else hashed(_ask().encode("utf-8", "surrogateescape"))
     Files().replace_whole(str(directory), file.name, text.encode() + b"\n")
@@ -49,7 +49,7 @@ def _ask() -> str:
     else:
         text = sys.stdin.readline().rstrip("\r\n")
     if not text:
-        raise YourFault("the new password is empty. Nothing was changed. To remove the password, use --remove")
+        raise InvalidRequest("the new password is empty. Nothing was changed. To remove the password, use --remove")
     return text
 
 

@@ -27,7 +27,7 @@ from raftkv.datadir.hold import held
 from raftkv.datadir.recovery import FirstMembers, Recovery, RecoveryPlan
 from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import FILE
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.raft.membership import Membership
 from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
@@ -121,7 +121,9 @@ def ask(yes: bool) -> None:
     if yes:
         return
     if not _is_terminal():
-        raise YourFault("there is no terminal to ask on, so nothing was changed. With --yes the command does not ask")
+        raise InvalidRequest(
+            "there is no terminal to ask on, so nothing was changed. With --yes the command does not ask"
+        )
     if not typer.confirm("Go on?"):
         typer.echo("Nothing was changed.")
         raise typer.Exit(1)

@@ -23,7 +23,7 @@ from raftkv.cli.tables import spinner
 from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.group.machine_start import check_schema
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
@@ -42,7 +42,7 @@ class NewMember(NamedTuple):
 
 
 def new_member(data: Path, member_id: int, members: str, peer_port: int, given_id: str) -> NewMember:
-    """Check the options before any long work. Raises BadParameter and YourFault."""
+    """Check the options before any long work. Raises BadParameter and InvalidRequest."""
     if given_id and not re.fullmatch(NAME_PATTERN, given_id):
         raise typer.BadParameter("--cluster-id must be 1 to 64 of the characters a-z A-Z 0-9 _ . -")
     table = members_table(members) if members else {member_id: f"127.0.0.1:{peer_port}"}
@@ -79,7 +79,7 @@ def restore_file(
 
 def _check_schema(source: Source, machine_for: MachineFor) -> None:
     """Raises SchemaChanged. A single backup is only copied, so its machine need not be installed here."""
-    with suppress(YourFault, StorageCorrupt):
+    with suppress(InvalidRequest, StorageCorrupt):
         check_schema(machine_for(source.files, source.path), record_at(source.files, source.path))
 
 

@@ -62,7 +62,7 @@ def exists(path: str) -> bool:
 
 @contextmanager
 def opened(address: str, key_file: Path | None) -> Iterator[Source]:
-    """Raises BadParameter, YourFault and OSError."""
+    """Raises BadParameter, InvalidRequest and OSError."""
     path = with_home(without_end_slash(address))
     keys = secret_keys(str(key_file)) if key_file else ()
     closed = threading.Event()

@@ -12,7 +12,7 @@ import hiredis
 
 from raftkv.client.protocol import ClientProtocol, Lost, NotSent, Unreachable, hello, reply_error, user_of_variables
 from raftkv.client.tls import context_from_variables, why_refused
-from raftkv.errors import RaftkvError, YourFault
+from raftkv.errors import InvalidRequest, RaftkvError
 from raftkv.portable.sockets import set_keepalive, set_user_timeout
 from raftkv.settings import split_address
 
@@ -29,7 +29,7 @@ class BlockingConnection:
     """One connection to one member. One call at a time."""
 
     def __init__(self, address: str, timeout_s: float, password: str = "", *, as_text: bool = True) -> None:
-        """Connect and log in. Raises as `call`, and YourFault for a wrong address.
+        """Connect and log in. Raises as `call`, and InvalidRequest for a wrong address.
 
         timeout_s: a member that owes a reply and sends nothing for this long counts as gone.
         as_text: strings in replies are `str`, not `bytes`.
@@ -45,7 +45,7 @@ class BlockingConnection:
         except ssl.SSLError as error:
             raise NotSent(address, f"no TLS: {why_refused(error)}") from error
         except ValueError as error:
-            raise YourFault(str(error)) from error
+            raise InvalidRequest(str(error)) from error
         except TimeoutError as error:
             raise NotSent(address, TIMED_OUT) from error
         except OSError as error:

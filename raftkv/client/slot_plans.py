@@ -9,7 +9,7 @@ from itertools import islice
 
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import PREFIXES_MAX, DatabaseOwner, SlotRanges, prefix_fault, ranges_of, slots_in
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 Owners = Sequence[int]
 """Slot -> the group that has it, in one prefix of a database."""
@@ -19,30 +19,30 @@ Plan = dict[int, SlotRanges]
 
 
 def read_slots(text: str) -> SlotRanges:
-    """Read "0-99,200". Raises YourFault."""
+    """Read "0-99,200". Raises InvalidRequest."""
     slots: set[int] = set()
     for part in map(str.strip, text.split(",")):
         if (found := re.fullmatch(r"([0-9]{1,20})(?: *- *([0-9]{1,20}))?", part)) is None:
-            raise YourFault(f"--slots takes numbers and ranges, such as 0-99,200. {part!r} is neither")
+            raise InvalidRequest(f"--slots takes numbers and ranges, such as 0-99,200. {part!r} is neither")
         first, last = int(found[1]), int(found[2] or found[1])
         if max(first, last) >= SLOTS:
-            raise YourFault(f"--slots: there is no slot {max(first, last)}. They go from 0 to {SLOTS - 1}")
+            raise InvalidRequest(f"--slots: there is no slot {max(first, last)}. They go from 0 to {SLOTS - 1}")
         if first > last:
-            raise YourFault(f"--slots: the range {first}-{last} is reversed. Write {last}-{first}")
+            raise InvalidRequest(f"--slots: the range {first}-{last} is reversed. Write {last}-{first}")
         if twice := slots.intersection(range(first, last + 1)):
-            raise YourFault(f"--slots names slot {min(twice)} twice")
+            raise InvalidRequest(f"--slots names slot {min(twice)} twice")
         slots.update(range(first, last + 1))
     return ranges_of(slots)
 
 
 def read_groups(text: str) -> list[int]:
-    """Read "2,3". Raises YourFault."""
+    """Read "2,3". Raises InvalidRequest."""
     if not re.fullmatch(r" *[0-9]{1,20} *(, *[0-9]{1,20} *)*", text):
-        raise YourFault(f"--shards takes the numbers of shards, such as 2,3, and not {text!r}")
+        raise InvalidRequest(f"--shards takes the numbers of shards, such as 2,3, and not {text!r}")
     named = Counter(map(int, text.split(",")))
     [(group, count)] = named.most_common(1)
     if count > 1:
-        raise YourFault(f"--shards names shard {group} twice")
+        raise InvalidRequest(f"--shards names shard {group} twice")
     return sorted(named)
 
 
@@ -75,14 +75,15 @@ def plan_spread(owners: Owners, groups: Sequence[int]) -> Plan:
 def plan_prefixes(
     owner: DatabaseOwner, prefixes: Iterable[bytes], make_plan: Callable[[Owners], Plan]
 ) -> tuple[dict[bytes, Plan], DatabaseOwner]:
-    """Return the plan for each prefix that needs one, in the order of execution, and the result. Raises YourFault."""
+    """Return the plan for each prefix that needs one, in the order of execution, and the result.
+    Raises InvalidRequest."""
     plans = {}
     for prefix in sorted(prefixes, reverse=True):
         if plan := make_plan(owner.by_slot(prefix)):
             plans[prefix] = plan
         for target, slots in plan.items():
             if prefix not in owner.runs_by_prefix and len(owner.prefixes) >= PREFIXES_MAX:
-                raise YourFault(
+                raise InvalidRequest(
                     f"a database has at most {PREFIXES_MAX} prefixes. Nothing was moved. To drop one, place it like"
                     " the keys around it"
                 )
@@ -91,9 +92,9 @@ def plan_prefixes(
 
 
 def read_prefixes(texts: Iterable[str]) -> list[bytes]:
-    """Raises YourFault."""
+    """Raises InvalidRequest."""
     prefixes = sorted({text.encode(errors="surrogateescape") for text in texts})
     for prefix in prefixes:
         if fault := prefix_fault(prefix):
-            raise YourFault(f"--prefix {prefix.decode(errors='replace')[:40]!r}: {fault}")
+            raise InvalidRequest(f"--prefix {prefix.decode(errors='replace')[:40]!r}: {fault}")
     return prefixes

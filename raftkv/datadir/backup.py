@@ -21,7 +21,7 @@ import msgspec
 from raftkv.datadir import origin
 from raftkv.datadir.data_directory import QUARANTINE, content, mark_state_wrong
 from raftkv.datadir.origin import cluster_id
-from raftkv.errors import NotDone, StorageFailed, YourFault
+from raftkv.errors import InvalidRequest, NotDone, StorageFailed
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import HardState
 from raftkv.storage.directory import LOCK, DirectoryLock
@@ -78,7 +78,8 @@ def restore_backup(
 ) -> None:
     """Make `data_dir` the data directory of member `member_id` of the new `cluster`.
 
-    Raises YourFault when the directory is not empty or `cluster` is not new, and NotDone when the disk refuses a write.
+    Raises InvalidRequest when the directory is not empty or `cluster` is not new, and NotDone when the disk refuses a
+    write.
     Raises StorageCorrupt when the backup was damaged after `examine`; then remove the directory.
     """
     files = files or Files()
@@ -102,12 +103,14 @@ def restore_state(
 ) -> None:
     """Like `restore_backup`, for a snapshot that is in no file."""
     if cluster.cluster_id == meta.cluster_id:
-        raise YourFault(
+        raise InvalidRequest(
             f"the backup comes from cluster {cluster.cluster_id!r}. The restored cluster needs another id, so that"
             " members of the old cluster cannot connect to it. Leave out --cluster-id, and raftkv makes a new id"
         )
     if cluster.members.get(member_id) is None:
-        raise YourFault(f"member {member_id} is not among the members {sorted(cluster.members)} of the new cluster")
+        raise InvalidRequest(
+            f"member {member_id} is not among the members {sorted(cluster.members)} of the new cluster"
+        )
     try:
         check_empty(files, data_dir)
         files.make_directory(data_dir)
@@ -127,15 +130,15 @@ def restore_state(
 
 
 def check_empty(files: Files, data_dir: str) -> None:
-    """Raises YourFault unless a member can be restored into `data_dir`."""
+    """Raises InvalidRequest unless a member can be restored into `data_dir`."""
     try:
         found = content(files, data_dir)
     except NotADirectoryError as error:
-        raise YourFault(f"{data_dir} is a file: name a directory that does not exist, or is empty") from error
+        raise InvalidRequest(f"{data_dir} is a file: name a directory that does not exist, or is empty") from error
     if LOCK in files.list(data_dir) and not found:
         DirectoryLock(files, data_dir).release()  # a member may wait there for its cluster
     if found:
-        raise YourFault(
+        raise InvalidRequest(
             f"{data_dir} is not empty ({found[0]}). A member can only be restored into a new or empty directory. Move"
             " the old directory away; nothing in it was changed"
         )

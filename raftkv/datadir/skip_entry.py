@@ -10,7 +10,7 @@ import msgspec
 
 from raftkv.datadir.recovery import newest_membership, newest_snapshot, open_stopped
 from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.machine.interface import Batch, StateMachine
 from raftkv.machine.summary import summary
 from raftkv.raft.messages import Entry, EntryKind
@@ -26,7 +26,7 @@ class SkipOperation:
     knows them. `has_finished`: whether this member has ever applied the whole entry; None if that is unknown."""
 
     def __init__(self, data_dir: str, index: int) -> None:
-        """Raises YourFault when the log does not have the entry, or the member has already applied it and taken a
+        """Raises InvalidRequest when the log does not have the entry, or the member has already applied it and taken a
         snapshot. Raises StorageCorrupt when the log must not be used, or the member is running."""
         files = Files()
         self.owner, self._wal = open_stopped(files, data_dir)
@@ -61,14 +61,14 @@ class SkipOperation:
         own_id, recovered = self.owner.member_id, self._wal.recovered
         snapshot_index = max(snapshot_index, recovered.snapshot_position[0])
         if 0 < index <= snapshot_index:
-            raise YourFault(
+            raise InvalidRequest(
                 f"member {own_id} has already applied entry {index}: its snapshot goes up to entry"
                 f" {snapshot_index}. If the entry has a long script, skip it nowhere: start all members, and wait. If"
                 f" other members crash at entry {index}, make them skip it. Then start this member with --rebuild yes"
                 " --join HOST:PORT"
             )
         if not 0 < index <= recovered.last_index:
-            raise YourFault(
+            raise InvalidRequest(
                 f"member {own_id} has no entry {index}: its log ends at {recovered.last_index}. If the other members"
                 " skip that entry, simply start this one: it will skip the entry too"
             )

@@ -17,7 +17,7 @@ from collections.abc import Callable
 import msgspec
 import trio
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration.applying import ImportWriter, key_counts_in
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
 from raftkv.migration.loading import Loader
@@ -78,7 +78,7 @@ class Follower(ImportWriter):
         self._link.spool.wake()
 
     async def run(self) -> None:
-        """Apply everything, until `end_at` says where to end. Raises NotDone and YourFault."""
+        """Apply everything, until `end_at` says where to end. Raises NotDone and InvalidRequest."""
         while (
             self._end is None
             or self._link.copy is not None
@@ -100,7 +100,7 @@ class Follower(ImportWriter):
         with tempfile.NamedTemporaryFile() as file:
             try:
                 await copy_keys(self._link.source, position.history, names, file.write)
-            except (*CONNECTION_ERRORS, YourFault):
+            except (*CONNECTION_ERRORS, InvalidRequest):
                 return
             file.flush()
             for number in await key_counts_in(self._carrier):
@@ -131,9 +131,9 @@ class Follower(ImportWriter):
             self.synced.set()
 
     async def _load(self, copy: Copy) -> None:
-        """Replace all data of the cluster by the copy. Raises YourFault if that might lose something."""
+        """Replace all data of the cluster by the copy. Raises InvalidRequest if that might lose something."""
         if self._position.history not in ("", copy.history) and not self._replace:
-            raise YourFault(
+            raise InvalidRequest(
                 f"{self._link.source} was restarted, or another server has taken its place. It may have lost data that"
                 " the cluster has. Choose what is right. The data of the cluster: repeat the command with --finish. The"
                 " data of this server: repeat it with --replace"
@@ -149,12 +149,12 @@ class Follower(ImportWriter):
         self.loaded_bytes += count
 
     async def _checked(self, copy: Copy) -> RdbFile:
-        """Open a copy and check it, before all data of the cluster are deleted for it. Raises YourFault."""
+        """Open a copy and check it, before all data of the cluster are deleted for it. Raises InvalidRequest."""
         try:
             file = RdbFile(copy.path)
             await trio.to_thread.run_sync(file.verify, lambda _: None)  # the link must go on receiving
             await trio.to_thread.run_sync(file.find_end)
-        except YourFault as error:
+        except InvalidRequest as error:
             problem = str(error).removeprefix(copy.path).partition(". ")[0]  # the rest is advice for other cases
-            raise YourFault(f"the copy from {self._link.source}{problem}. The cluster keeps its data") from error
+            raise InvalidRequest(f"the copy from {self._link.source}{problem}. The cluster keeps its data") from error
         return file

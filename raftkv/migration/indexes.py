@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftkv.errors import CommandError, YourFault
+from raftkv.errors import CommandError, InvalidRequest
 from raftkv.migration.carrier import Carrier
 from raftkv.migration.loading import INDEXES, Report
 from raftkv.migration.source import CONNECTION_ERRORS, SourceAddress, has_synonyms, index_infos
@@ -35,7 +35,7 @@ async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) 
     """If the source does not list its indexes, the report keeps saying that they were left out."""
     try:
         infos = await index_infos(source)
-    except (*CONNECTION_ERRORS, YourFault):
+    except (*CONNECTION_ERRORS, InvalidRequest):
         return
     del report.skipped[INDEXES]
     for name, info in infos.items():
@@ -50,7 +50,7 @@ async def _report_synonyms(source: SourceAddress, name: bytes, report: Report) -
     try:
         if await has_synonyms(source, name):
             report.skip(SYNONYMS, name, names_all=True)
-    except (*CONNECTION_ERRORS, YourFault) as error:
+    except (*CONNECTION_ERRORS, InvalidRequest) as error:
         if "not supported" not in str(error) and "unknown command" not in str(error):
             report.skip("synonyms that a search index may have: FT.SYNDUMP has failed", name, names_all=True)
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from raftkv.commands.keys import keys_of
-from raftkv.errors import CommandError, YourFault
+from raftkv.errors import CommandError, InvalidRequest
 from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in, state_of
 from raftkv.migration.layout import databases_named
 from raftkv.migration.registry import REGISTRY
@@ -77,13 +77,14 @@ def spared(carrier: Carrier, database: int, args: list[bytes]) -> Spared:
 
 
 async def find_stream(carrier: Carrier) -> None:
-    """Call this after FLUSHALL, which leaves only the stream of changes. Raises NotDone and YourFault."""
+    """Call this after FLUSHALL, which leaves only the stream of changes. Raises NotDone and InvalidRequest."""
     if carrier.stream is None:
         carrier.stream = min(await streams_in_doubt(carrier), default=b"")
 
 
 async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
-    """Raise YourFault if one of these keys of `Layout.streams` may be the stream of changes, and nobody can tell."""
+    """Raise InvalidRequest if one of these keys of `Layout.streams` may be the stream of changes, and nobody can
+    tell."""
     streams = await streams_in_doubt(carrier)
     for name in names if streams else ():
         if name in streams:
@@ -92,7 +93,7 @@ async def check_replacing(carrier: Carrier, names: Iterable[bytes]) -> None:
 
 
 async def streams_in_doubt(carrier: Carrier) -> set[bytes]:
-    """Return the keys that may be the stream of changes, if its name is unknown. Raises NotDone and YourFault."""
+    """Return the keys that may be the stream of changes, if its name is unknown. Raises NotDone and InvalidRequest."""
     found: set[bytes] = set()
     cursor, databases = b"0", list(carrier.layout.streams)
     while carrier.stream is None and databases:
@@ -108,8 +109,8 @@ async def streams_in_doubt(carrier: Carrier) -> set[bytes]:
     return found
 
 
-def _needs_setting(problem: str) -> YourFault:
-    return YourFault(
+def _needs_setting(problem: str) -> InvalidRequest:
+    return InvalidRequest(
         f"{problem}. This user may not call CONFIG GET notify-stream, which tells its name. Give the user the rule"
         " +config|get. Nothing was changed"
     )

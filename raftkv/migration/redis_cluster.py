@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from raftkv.client.connection import background_tasks
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ranges_of
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.migration.rdb_file import RdbFile
 from raftkv.migration.source import ReplicaLink, SourceAddress, answer_of
 
@@ -35,16 +35,18 @@ class Master(NamedTuple):
 
 async def masters_of(source: SourceAddress) -> list[Master]:
     """Return the masters with slots that a node knows. Empty: it is in no Redis Cluster, or does not let us find out.
-    Raises NotDone and YourFault."""
+    Raises NotDone and InvalidRequest."""
     try:
         lines = (await answer_of(source, "CLUSTER", "NODES")).splitlines()
-    except YourFault as refusal:
+    except InvalidRequest as refusal:
         try:
             info = await answer_of(source, "INFO", "cluster")
-        except YourFault:
+        except InvalidRequest:
             return []
         if "cluster_enabled:1" in info:
-            raise YourFault(f"{refusal}. It is a node of a Redis Cluster, so its user needs +cluster|nodes") from None
+            raise InvalidRequest(
+                f"{refusal}. It is a node of a Redis Cluster, so its user needs +cluster|nodes"
+            ) from None
         return []
     # id host:port@bus-port,hostname flags master ping pong epoch link slots...
     return [_master(source, fields) for fields in map(str.split, lines) if fields[8:] and "master" in fields[2]]
@@ -62,7 +64,7 @@ def _master(source: SourceAddress, fields: list[str]) -> Master:
 
 
 async def fetch_copies(masters: list[Master], directory: str) -> dict[RdbFile, frozenset[int]]:
-    """Return the copy of each master, with its slots. Raises NotDone and YourFault."""
+    """Return the copy of each master, with its slots. Raises NotDone and InvalidRequest."""
     await _check(masters)
     links = [ReplicaLink(master.address, directory, "", 0) for master in masters]
     copies = {}

@@ -6,7 +6,7 @@ import mmap
 import os
 from typing import Final
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 HOW_TO_GET_ONE: Final = "To get a new file from a running server: redis-cli -h HOST --rdb dump.rdb"
 
@@ -28,25 +28,27 @@ _LOOK_BYTES: Final = 512
 
 
 def map_file(path: str) -> mmap.mmap:
-    """Return the content of a file. Its parts are read from the disk when they are needed. Raises YourFault."""
+    """Return the content of a file. Its parts are read from the disk when they are needed. Raises InvalidRequest."""
     try:
         with open(path, "rb") as file:
             if not os.fstat(file.fileno()).st_size:
-                raise YourFault(f"{path} is empty. {HOW_TO_GET_ONE}")
+                raise InvalidRequest(f"{path} is empty. {HOW_TO_GET_ONE}")
             return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     except (OSError, ValueError) as error:
-        raise YourFault(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from error
+        raise InvalidRequest(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from error
 
 
-def no_redis_file(path: str, data: bytes) -> YourFault:
+def no_redis_file(path: str, data: bytes) -> InvalidRequest:
     """Return the error for a file that Redis has not written. `data`: its content."""
     head = data[:_LOOK_BYTES]
     for mark, (name, command) in _PACKED.items():
         if head.startswith(mark):
-            return YourFault(f"{path} is compressed with {name}. Unpack it first: {command} {path}")
+            return InvalidRequest(f"{path} is compressed with {name}. Unpack it first: {command} {path}")
     if head[_TAR_AT:].startswith(b"ustar"):
-        return YourFault(f"{path} is a tar archive. Unpack it first: tar xf {path}")
+        return InvalidRequest(f"{path} is a tar archive. Unpack it first: tar xf {path}")
     if head.startswith(b"raftkv"):
-        return YourFault(f"{path} is a backup of raftkv. Make a new cluster of it: raftkv restore {path} --data DIR")
+        return InvalidRequest(
+            f"{path} is a backup of raftkv. Make a new cluster of it: raftkv restore {path} --data DIR"
+        )
     kind = "is no RDB file" if min(head) < _TEXT_MIN else "is a text file, and no RDB file"
-    return YourFault(f"{path} {kind}. Such a file begins with REDIS and a version. {HOW_TO_GET_ONE}")
+    return InvalidRequest(f"{path} {kind}. Such a file begins with REDIS and a version. {HOW_TO_GET_ONE}")

@@ -20,7 +20,7 @@ from typing import Final, Protocol, TypeVar
 
 import trio
 
-from raftkv.errors import ConfigError, NotDone, RaftkvError, YourFault
+from raftkv.errors import ConfigError, InvalidRequest, NotDone, RaftkvError
 from raftkv.group.state import date_of
 from raftkv.group.system.state import history_in
 from raftkv.health.agreement import ENCRYPT_TO
@@ -94,7 +94,7 @@ def store_and_keys(settings: BackupSettings) -> tuple[Store, list[Key]]:
     try:
         store, name = store_of(settings.directory, Files()), "backup.encrypt_to"
         return store, [] if settings.encrypt_to == NO_ENCRYPTION else public_keys(settings.encrypt_to)
-    except YourFault as error:  # a wrong value may have a password or a secret key
+    except InvalidRequest as error:  # a wrong value may have a password or a secret key
         raise ConfigError("the settings", name, "...", str(error)) from None
 
 

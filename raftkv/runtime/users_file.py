@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.acl.rules import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
 from raftkv.commands.replies import printable
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
 
@@ -24,7 +24,7 @@ _HARD_SPACE: Final = re.compile(
 """A no-break space where a rule or a name begins. It looks like an ordinary one. Elsewhere it belongs to a name."""
 
 
-class BadUsersFile(YourFault):
+class BadUsersFile(InvalidRequest):
     """The file cannot be read, or some lines are wrong. The text names them."""
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final, TypeVar
 import obstore
 from obstore.store import S3Store
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage.files import PIECE_BYTES, Append, Files
 from raftkv.storage.s3_environment import S3Environment, read_environment
 from raftkv.storage.s3_errors import as_os_errors
@@ -50,9 +50,9 @@ _reached: Final[set[tuple[str, S3Environment]]] = set()
 
 
 def bucket_of(address: str, wait: Callable[[float, OSError], None] | None) -> Bucket:
-    """Raises YourFault."""
+    """Raises InvalidRequest."""
     if (found := _ADDRESS.fullmatch(address)) is None:
-        raise YourFault(
+        raise InvalidRequest(
             "the address of a bucket is s3://BUCKET/PREFIX, without empty parts or dots as parts. Keys and the"
             " server are in the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL"
         )
@@ -73,7 +73,7 @@ class Bucket:
         try:
             self._s3 = self._new_client(QUICK_RETRIES)
         except OSError as error:
-            raise YourFault(
+            raise InvalidRequest(
                 f"the variables AWS_... do not fit together, or this system has no CA certificates: {error.strerror}"
             ) from None
 
@@ -183,7 +183,7 @@ def _certificates_in(path: str) -> bytes:
     try:
         certificates = Files().read_stream(path)
     except OSError as error:
-        raise YourFault(f"AWS_CA_BUNDLE names {path}, which cannot be read ({error.strerror})") from None
+        raise InvalidRequest(f"AWS_CA_BUNDLE names {path}, which cannot be read ({error.strerror})") from None
     if b"-----BEGIN CERTIFICATE-----" not in certificates:
-        raise YourFault(f"AWS_CA_BUNDLE names {path}, which has no certificate in PEM format")
+        raise InvalidRequest(f"AWS_CA_BUNDLE names {path}, which has no certificate in PEM format")
     return certificates

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.storage import text_files
 from raftkv.storage.files import Append, Files
 from raftkv.storage.panics import LibraryPanic, panics_contained
@@ -29,13 +29,13 @@ def _library() -> Any:
     try:
         import pyrage
     except ImportError:
-        raise YourFault("encryption needs a library. Install it: pip install 'raftkv[age]'") from None
+        raise InvalidRequest("encryption needs a library. Install it: pip install 'raftkv[age]'") from None
     return pyrage
 
 
 def public_keys(text: str) -> list[Key]:
-    """Return the keys in a text that has spaces or commas between them. Raises YourFault, and never repeats the text:
-    somebody may have given a secret key."""
+    """Return the keys in a text that has spaces or commas between them. Raises InvalidRequest, and never repeats the
+    text: somebody may have given a secret key."""
     keys = []
     for word in re.findall(r"[^\s,]+", text):
         library = _library()
@@ -44,8 +44,10 @@ def public_keys(text: str) -> list[Key]:
                 keys.append(library.x25519.Recipient.from_str(word))
         except (library.RecipientError, LibraryPanic, UnicodeError):
             if _OTHER_PUBLIC_KEY.match(word):
-                raise YourFault(f"key {len(keys) + 1} is {_UNSUPPORTED}. Make a key with plain `age-keygen`") from None
-            raise YourFault(
+                raise InvalidRequest(
+                    f"key {len(keys) + 1} is {_UNSUPPORTED}. Make a key with plain `age-keygen`"
+                ) from None
+            raise InvalidRequest(
                 f"key {len(keys) + 1} is no public key of age. Such a key begins with age1, and `age-keygen -y FILE`"
                 " prints it"
             ) from None
@@ -53,7 +55,7 @@ def public_keys(text: str) -> list[Key]:
 
 
 def secret_keys(path: str) -> list[Key]:
-    """Return the keys in a file as age-keygen writes it. Raises YourFault and OSError."""
+    """Return the keys in a file as age-keygen writes it. Raises InvalidRequest and OSError."""
     text = text_files.plain(Files().read_stream(path))
     library, words = _library(), re.findall(rb"(?m)^[ \t]*(AGE-SECRET-KEY-1\w+)", text)
     try:
@@ -61,10 +63,10 @@ def secret_keys(path: str) -> list[Key]:
             with panics_contained("pyrage"):
                 return [library.x25519.Identity.from_str(word.decode()) for word in words]
     except (library.IdentityError, LibraryPanic):
-        raise YourFault(f"a key in {path} is damaged. Take another copy of this file") from None
+        raise InvalidRequest(f"a key in {path} is damaged. Take another copy of this file") from None
     if _OTHER_SECRET_KEY.search(text):
-        raise YourFault(f"{path} has {_UNSUPPORTED}. Decrypt the backup with `age -d` first")
-    raise YourFault(f"{path} has no secret key of age. Name the file that age-keygen has written")
+        raise InvalidRequest(f"{path} has {_UNSUPPORTED}. Decrypt the backup with `age -d` first")
+    raise InvalidRequest(f"{path} has no secret key of age. Name the file that age-keygen has written")
 
 
 def encrypt(pieces: Iterable[bytes], keys: Sequence[Key], append: Append) -> None:
@@ -77,9 +79,10 @@ def encrypt(pieces: Iterable[bytes], keys: Sequence[Key], append: Append) -> Non
 
 
 def decrypt(path: str, pieces: Iterable[bytes], keys: Sequence[Key], append: Append) -> None:
-    """Pass the content of the file at `path` on to `append`. Raises YourFault without its key, and StorageCorrupt."""
+    """Pass the content of the file at `path` on to `append`. Raises InvalidRequest without its key, and
+    StorageCorrupt."""
     if not keys:
-        raise YourFault(f"{path} is encrypted. Name the file with its secret key: --key-file FILE")
+        raise InvalidRequest(f"{path} is encrypted. Name the file with its secret key: --key-file FILE")
     library, pipe = _library(), _Pipe(pieces, append)
     try:
         pipe.run(library.decrypt_io, keys)
@@ -87,7 +90,9 @@ def decrypt(path: str, pieces: Iterable[bytes], keys: Sequence[Key], append: App
         if error is pipe.error or isinstance(error, LibraryPanic):
             raise
         if "No matching keys" in str(error):
-            raise YourFault(f"{path} is encrypted for another key. Add that one to the file of --key-file") from None
+            raise InvalidRequest(
+                f"{path} is encrypted for another key. Add that one to the file of --key-file"
+            ) from None
         raise StorageCorrupt(f"{path} is damaged ({error})") from error
 
 

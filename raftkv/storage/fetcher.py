@@ -11,7 +11,7 @@ from raftkv.storage.stores import Store, WaitToRetry, is_url, store_of
 
 
 class Fetcher(Files):
-    """A path may also be an address in a bucket. The methods also raise YourFault and StorageCorrupt."""
+    """A path may also be an address in a bucket. The methods also raise InvalidRequest and StorageCorrupt."""
 
     def __init__(self, secret_keys: Sequence[Key] = (), wait: WaitToRetry | None = None) -> None:
         self._keys, self._wait = secret_keys, wait

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.raft.state import FORGOTTEN
@@ -24,7 +24,7 @@ _decode_commands = msgspec.msgpack.Decoder(Batch).decode
 
 
 def verify(directory: str) -> LogReplay:
-    """Read and check the whole log. Raises StorageCorrupt if it must not be used, YourFault if there is none."""
+    """Read and check the whole log. Raises StorageCorrupt if it must not be used, InvalidRequest if there is none."""
     log = LogReplay(LogScan(Files(), directory))
     _check_found(log.scan, directory)
     return log
@@ -33,7 +33,7 @@ def verify(directory: str) -> LogReplay:
 def dump(directory: str) -> Iterator[str]:
     """Yield one line for each segment and each frame on disk, also for entries that were replaced later.
 
-    Raises StorageCorrupt at the first damage, and YourFault if there is no log.
+    Raises StorageCorrupt at the first damage, and InvalidRequest if there is no log.
     """
     scan = LogScan(Files(), directory)
     segments_shown = 0
@@ -79,4 +79,4 @@ def _kind(entry: Entry) -> str:
 
 def _check_found(scan: LogScan, directory: str) -> None:
     if scan.owner is None:
-        raise YourFault(f"{directory} has no log. Use the data directory (node.data_dir) of a member")
+        raise InvalidRequest(f"{directory} has no log. Use the data directory (node.data_dir) of a member")

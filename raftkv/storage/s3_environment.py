@@ -11,7 +11,7 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 _ALIASES: Final = {
     "endpoint": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
@@ -62,7 +62,7 @@ class S3Environment(NamedTuple):
 
 
 def read_environment(variables: Mapping[str, str]) -> S3Environment:
-    """Whitespace around a value is dropped: a Secret that was made with `echo` has a newline. Raises YourFault."""
+    """Whitespace around a value is dropped: a Secret that was made with `echo` has a newline. Raises InvalidRequest."""
     given = {option: value for option in _OPTIONS if (value := _value_of(option, variables)) is not None}
     # Not every store has DeleteObjects, and files are deleted one by one anyway.
     options = {"disable_bulk_delete": "true", **given}
@@ -70,7 +70,7 @@ def read_environment(variables: Mapping[str, str]) -> S3Environment:
     if endpoint:
         options["endpoint_url_s3"] = endpoint
     elif not re.fullmatch(r"[A-Za-z0-9-]+", options.get("region", "us-east-1")):  # it becomes part of the host name
-        raise YourFault("AWS_REGION must be the name of a region, such as eu-central-1")
+        raise InvalidRequest("AWS_REGION must be the name of a region, such as eu-central-1")
     if not endpoint or _AMAZON.fullmatch(endpoint):
         options.setdefault("checksum_algorithm", "sha256")  # Object Lock requires it, but some other stores reject it
     allows_http = endpoint.startswith("http://")
@@ -92,15 +92,15 @@ def _value_of(option: str, variables: Mapping[str, str]) -> str | None:
         return None
     if option in (*_KEYS, "endpoint"):
         # Treating it as unset could send the data to another server, or with the machine's role.
-        raise YourFault(f"{names[0]} is empty. Give it a value, or unset it")
+        raise InvalidRequest(f"{names[0]} is empty. Give it a value, or unset it")
     return ""
 
 
 def _validate(option: str, name: str, value: str) -> None:
     if not value.isprintable():
-        raise YourFault(f"{name} contains a line break or another unprintable character. Remove it")
+        raise InvalidRequest(f"{name} contains a line break or another unprintable character. Remove it")
     if option in _URLS and not _is_url(value):
-        raise YourFault(f"{name} must be an address such as https://HOST:PORT, without quotes or spaces")
+        raise InvalidRequest(f"{name} must be an address such as https://HOST:PORT, without quotes or spaces")
 
 
 def _is_url(text: str) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, Protocol
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage.directory import TEMPORARY
 from raftkv.storage.files import PIECE_BYTES, Append, Files
 from raftkv.storage.unfinished_file import UnfinishedFile
@@ -88,7 +88,7 @@ def is_url(address: str) -> bool:
 
 
 def store_of(address: str, files: Files, wait: WaitToRetry | None = None) -> Store:
-    """Return the store that has this path. Sends no request. Raises YourFault.
+    """Return the store that has this path. Sends no request. Raises InvalidRequest.
 
     With `wait`, a bucket retries transient failures for minutes."""
     if not is_url(address):
@@ -96,7 +96,7 @@ def store_of(address: str, files: Files, wait: WaitToRetry | None = None) -> Sto
     try:
         from raftkv.storage.bucket import bucket_of
     except ImportError:
-        raise YourFault("an address with s3:// needs a library. Install it: pip install 'raftkv[s3]'") from None
+        raise InvalidRequest("an address with s3:// needs a library. Install it: pip install 'raftkv[s3]'") from None
     return bucket_of(address, wait)
 
 

@@ -15,7 +15,7 @@ from raftkv.archive.plan import (
 )
 from raftkv.archive.replay import Moment
 from raftkv.archive.search import Sent
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage.archive import Archive
 
 DEL = CommandPattern("DEL", [b"DEL"])
@@ -96,7 +96,7 @@ def test_an_entry_beyond_the_archive_may_only_limit_a_search_in_one_group():
     search = RestoreTarget(Moment(99, group=1), command=DEL)
     assert find_bound(cluster(100), search, None).restored[1].moment.index == 99
     for archives, target in ((cluster(100), before(12)), (cluster(100, 100), search)):
-        with pytest.raises(YourFault, match="has no entry"):
+        with pytest.raises(InvalidRequest, match="has no entry"):
             find_bound(archives, target, None)
 
 

@@ -11,7 +11,7 @@ from raftkv.cli.commands import app
 from raftkv.cli.history import show_history
 from raftkv.cli.past import state_at
 from raftkv.cli.source import Source
-from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
 from raftkv.group.log_time import LogTime
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import ReplicatedState
@@ -179,7 +179,7 @@ def test_each_moment_is_shown_as_it_was_read(tmp_path, capsys):
 def test_history_does_not_choose_one_of_two_clusters_that_have_written_since(tmp_path, history):
     Past(tmp_path, "old").send("SET a 1", after_s=100)
     Past(tmp_path, "new", at_s=200).send("FLUSHALL")
-    with pytest.raises(YourFault, match="Name one of them"):
+    with pytest.raises(InvalidRequest, match="Name one of them"):
         history(since=f"@{BEGIN_S + 50}")
     assert history(since=f"@{BEGIN_S + 150}") == ["2  removed 1 of 1 key: FLUSHALL"]
 
@@ -198,7 +198,7 @@ def test_before_takes_times_and_subcommands_and_shows_no_terminal_codes(tmp_path
     assert keys_at(tmp_path, before=f"@{BEGIN_S + 3}") == [b"a", b"first"]
     assert keys_at(tmp_path, before="SCRIPT FLUSH") == keys_at(tmp_path, before="DEL a") == [b"a", b"b", b"first"]
     assert "DEL a \\x1b[2J" in capsys.readouterr().out
-    with pytest.raises(YourFault, match="FLUSHAL is no command that changes data"):
+    with pytest.raises(InvalidRequest, match="FLUSHAL is no command that changes data"):
         keys_at(tmp_path, before="FLUSHAL")
 
 

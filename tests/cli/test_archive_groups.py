@@ -14,7 +14,7 @@ from raftkv.cli.past import state_at
 from raftkv.cli.restore import new_member, restore_file
 from raftkv.cli.source import Source
 from raftkv.commands.slots import DatabaseOwner
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupMembers, GroupTable
 from raftkv.storage.archive import folder_of_group
@@ -59,7 +59,7 @@ def test_all_groups_are_cut_at_one_date(tmp_path, groups):
     assert keys(tmp_path, f"@{BEGIN_S + 5}") == keys(tmp_path, "g1:3") == ["0:a0", "0:a1", "1:b0"]
     assert keys(tmp_path, before="SET b1") == keys(tmp_path, before="g2:3") == ["0:a0", "0:a1", "1:b0"]
     assert len(keys(tmp_path)) == len(keys(groups[0].archive.directory)) == 6
-    with pytest.raises(YourFault, match="Write g1:3"):
+    with pytest.raises(InvalidRequest, match="Write g1:3"):
         keys(tmp_path, "3")
 
 
@@ -92,7 +92,7 @@ def test_an_archive_that_is_behind_is_told_from_a_group_without_writes(tmp_path,
     groups[0].send("SET a 1", after_s=10)
     groups[0].send("DEL a", after_s=10)
     idle_until(groups[1], 15)
-    with pytest.raises(YourFault, match="archive of shard 2 ends before this moment"):
+    with pytest.raises(InvalidRequest, match="archive of shard 2 ends before this moment"):
         keys(tmp_path, before="DEL a")
     idle_until(groups[0], 100)
     assert not show_history(source(tmp_path), [], "", "", machine_maker("", None))
@@ -107,7 +107,7 @@ def test_a_mark_does_not_stand_for_files_that_are_gone(tmp_path, groups):
     for past in groups:
         idle_until(past, 20)
     Path(groups[1].archive.logs[-1].path).unlink()
-    with pytest.raises(YourFault, match="archive of shard 2 ends before this moment"):
+    with pytest.raises(InvalidRequest, match="archive of shard 2 ends before this moment"):
         keys(tmp_path, f"@{BEGIN_S + 10}")
 
 
@@ -167,7 +167,7 @@ def test_a_recovered_group_has_two_archives(tmp_path, groups):
     second_group(tmp_path, at_s=50).send("SET new 1", database=1)
     idle_until(groups[0], 60)
     assert (keys(tmp_path, f"@{BEGIN_S + 2}"), keys(tmp_path)) == (["1:lost"], ["1:new"])
-    with pytest.raises(YourFault, match="several archives of shard 2"):
+    with pytest.raises(InvalidRequest, match="several archives of shard 2"):
         keys(tmp_path, "g2:2")
     assert not show_history(source(tmp_path), ["*"], "", "", machine_maker("", None))
 
@@ -185,7 +185,7 @@ def test_history_lists_all_groups(tmp_path, groups, capsys):
 def test_a_missing_group_is_never_left_out_silently(tmp_path, groups):
     groups[0].send("SET a 1")
     shutil.rmtree(tmp_path / "a.group2")
-    with pytest.raises(YourFault, match=r"no archive of shard 2 .* --shard N"):
+    with pytest.raises(InvalidRequest, match=r"no archive of shard 2 .* --shard N"):
         keys(tmp_path)
     assert not show_history(source(tmp_path), [], "", "", machine_maker("", None))
     assert keys(tmp_path, group=1) == ["0:a"]
@@ -195,11 +195,11 @@ def test_a_missing_group_is_never_left_out_silently(tmp_path, groups):
 def test_a_file_of_one_group_is_not_taken_for_all(tmp_path, groups, number, capsys):
     path, part = groups[number - 1].archive.backups[0].path, f"only shard {number} of a cluster"
     file, member = Source(path, Fetcher(), False), new_member(tmp_path / "new", 1, "", 8001, "")
-    with pytest.raises(YourFault, match=part):
+    with pytest.raises(InvalidRequest, match=part):
         restore_file(file, member, [])
-    with pytest.raises(YourFault, match=part):
+    with pytest.raises(InvalidRequest, match=part):
         state_at(file, "", "", machine_maker("", None))
-    with pytest.raises(YourFault, match=part):
+    with pytest.raises(InvalidRequest, match=part):
         export_file(tmp_path / "dump.rdb", "", Path(path), "", force=False)
     assert check_backup(file)
     assert part in capsys.readouterr().err
@@ -208,7 +208,7 @@ def test_a_file_of_one_group_is_not_taken_for_all(tmp_path, groups, number, caps
 
 
 def test_the_folder_of_one_group_is_not_taken_for_all(tmp_path, groups):
-    with pytest.raises(YourFault, match="only shard 2 of a cluster"):
+    with pytest.raises(InvalidRequest, match="only shard 2 of a cluster"):
         keys(tmp_path / "a.group2")
-    with pytest.raises(YourFault, match="only shard 2 of a cluster"):
+    with pytest.raises(InvalidRequest, match="only shard 2 of a cluster"):
         show_history(source(tmp_path / "a.group2"), [], "", "", machine_maker("", None))

@@ -12,7 +12,7 @@ from typer.testing import CliRunner, Result
 from raftkv.archive import backup as backup_module
 from raftkv.cli.commands import app
 from raftkv.client import blocking
-from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, status
 from tests.datadir.directories import add_snapshot
 from tests.support.tool_clock import use_virtual_clock
@@ -81,7 +81,7 @@ def test_a_file_that_is_there_is_kept_unless_forced(tmp_path: Path, content: byt
     file = tmp_path / "b.raftkv"
     file.write_text("dear")
     with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": holding(content)}) as address:
-        with pytest.raises(YourFault, match="exists already"):
+        with pytest.raises(InvalidRequest, match="exists already"):
             run("backup", address, file)
         assert file.read_text() == "dear"
         assert run("backup", address, file, "--force").exit_code == 0

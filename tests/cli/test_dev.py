@@ -29,7 +29,7 @@ from raftkv.client.protocol import Lost, NotSent
 from raftkv.client.status import read_status
 from raftkv.config import load
 from raftkv.datadir.origin import ClusterOrigin, origin_from_settings, store
-from raftkv.errors import CommandError, YourFault
+from raftkv.errors import CommandError, InvalidRequest
 from raftkv.storage.directory import Owner, store_identity
 from raftkv.storage.files import Files
 from tests.cli.fake_member import status
@@ -151,16 +151,16 @@ def as_flags(words: tuple[str, ...]) -> dict[str, str]:
 
 
 def test_ports_must_not_overlap_or_run_out() -> None:
-    with pytest.raises(YourFault, match="overlap"):
+    with pytest.raises(InvalidRequest, match="overlap"):
         plan(3, Path("x"), BasePorts.from_client(7001, 7003), [])
-    with pytest.raises(YourFault, match="65535"):
+    with pytest.raises(InvalidRequest, match="65535"):
         plan(3, Path("x"), BasePorts.from_client(7001, 8001, 65534), [])
 
 
 def test_a_taken_port_is_named() -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        with pytest.raises(YourFault, match=f"port {port} is taken"):
+        with pytest.raises(InvalidRequest, match=f"port {port} is taken"):
             check_ports([LocalMember(1, port, 0, 0, ())])
 
 
@@ -171,7 +171,7 @@ def test_data_of_another_size_is_refused(tmp_path: Path) -> None:
     for number in (1, 2, 3):
         (data / f"node{number}").mkdir()
     check_directories(data, 3)
-    with pytest.raises(YourFault, match="--members 3, or another directory"):
+    with pytest.raises(InvalidRequest, match="--members 3, or another directory"):
         check_directories(data, 5)
 
 
@@ -191,14 +191,14 @@ def test_data_of_another_machine_is_refused(tmp_path: Path, found: str, wanted: 
     if not name:
         check_owner(tmp_path, members, wanted)
     else:
-        with pytest.raises(YourFault, match=rf"state machine '{found}', not of '{name}'.*--data"):
+        with pytest.raises(InvalidRequest, match=rf"state machine '{found}', not of '{name}'.*--data"):
             check_owner(tmp_path, members, wanted)
 
 
 def test_data_of_a_cluster_with_other_ports_is_refused(tmp_path: Path) -> None:
     """For example after "port 7001 is taken": the directory is then often that of the other cluster."""
     write_data(plan(3, tmp_path, BasePorts.from_client(7101), []), "redis")
-    with pytest.raises(YourFault, match=r"peer ports from 8101 on, not from 8001.*--data"):
+    with pytest.raises(InvalidRequest, match=r"peer ports from 8101 on, not from 8001.*--data"):
         check_owner(tmp_path, plan(3, tmp_path, BasePorts.from_client(7001), []), "redis")
 
 
@@ -213,7 +213,7 @@ def write_data(members: list[LocalMember], machine: str) -> None:
 
 def test_unusable_data_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(YourFault, match=r"cannot be used: .*--data"):
+    with pytest.raises(InvalidRequest, match=r"cannot be used: .*--data"):
         check_directories(tmp_path / "file" / "data", 3)
 
 
@@ -379,7 +379,7 @@ def test_groups_can_be_added_to_the_data_but_not_cut_anew(tmp_path: Path) -> Non
     check_directories(tmp_path, 3, 2)
     check_directories(tmp_path, 3, 3)
     for nodes, groups in ((3, 1), (6, 1), (2, 3)):
-        with pytest.raises(YourFault, match="--members 3 --shards 2, or another directory"):
+        with pytest.raises(InvalidRequest, match="--members 3 --shards 2, or another directory"):
             check_directories(tmp_path, nodes, groups)
     for number in (4, 5, 6):
         (tmp_path / f"node{number}" / "REMOVED").touch()

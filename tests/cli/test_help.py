@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.cli.commands import app
-from raftkv.errors import ConfigError, YourFault
+from raftkv.errors import ConfigError, InvalidRequest
 from tests.support.command_line import CliRunner
 
 DECLARED = "tests.machine.declared_examples:Counter"
@@ -75,7 +75,7 @@ def test_a_machine_that_has_its_table_only_when_it_is_made() -> None:
 
 
 def test_what_is_not_there() -> None:
-    with pytest.raises(YourFault, match="no command 'nosuch'"):
+    with pytest.raises(InvalidRequest, match="no command 'nosuch'"):
         shown("nosuch")
     with pytest.raises(ConfigError, match="No module named"):
         shown("--machine", "nosuch.module:Class")

@@ -20,7 +20,7 @@ from raftkv.cli.kubernetes import api, begin, copies, secrets, start, stop
 from raftkv.cli.kubernetes import pod as pods
 from raftkv.client.status import read_status
 from raftkv.datadir import data_directory
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.runtime.certificates import make_contexts
 from raftkv.runtime.logs import library_log
 from raftkv.storage.files import Files
@@ -85,7 +85,7 @@ def prepare(pod):
 
 def test_the_commands_work_only_in_a_pod(monkeypatch):
     monkeypatch.delenv("RAFTKV_PEER_ADVERTISE", raising=False)
-    with pytest.raises(YourFault, match="only in a pod"):
+    with pytest.raises(InvalidRequest, match="only in a pod"):
         pods.Pod()
 
 
@@ -118,7 +118,7 @@ def test_no_new_cluster_begins_beside_other_groups(make_pod, monkeypatch, group)
     pod = make_pod()
     start._note(pod, "old", [1, 2])
     monkeypatch.setattr(begin, "Pod", lambda: pod)
-    with pytest.raises(YourFault, match="the other shards do not belong"):
+    with pytest.raises(InvalidRequest, match="the other shards do not belong"):
         begin.anew("", "", None, True)
     assert pod.stored() is None
 
@@ -245,7 +245,7 @@ def test_a_starting_pod_restores_an_erased_secret(tmp_path, server):
 def test_a_pod_with_data_generates_no_password(tmp_path, server, make_pod, monkeypatch):
     monkeypatch.setattr(secrets, "WRITE_BACK_S", 0)
     prepare(make_pod())
-    with pytest.raises(YourFault, match="kubectl patch secret db"):
+    with pytest.raises(InvalidRequest, match="kubectl patch secret db"):
         secrets.fill_secret(tmp_path, True, "db")
     assert server.objects["secrets"] == {}
 

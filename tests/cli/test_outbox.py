@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.cli.commands import app
 from raftkv.cli.outbox import EffectFilter
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from tests.support.command_line import CliRunner
 
 ROW = {"id": "7.1", "name": "deliver", "arguments": ["/hook/10", 5, {"url": "é"}, "last"]}
@@ -28,7 +28,7 @@ def test_a_filter_matches_exactly(ids, names, arguments, if_whole, if_truncated)
 
 
 def test_an_address_is_no_id():
-    with pytest.raises(YourFault, match="--at"):
+    with pytest.raises(InvalidRequest, match="--at"):
         EffectFilter([":7002"], [], [])
 
 

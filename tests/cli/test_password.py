@@ -9,7 +9,7 @@ import pytest
 from raftkv.cli import password
 from raftkv.cli.commands import app
 from raftkv.datadir import origin
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.runtime.passwords import fits
 from raftkv.storage.files import Files
 from tests.support.command_line import CliRunner
@@ -41,5 +41,5 @@ def test_what_is_refused(directory: Path, tmp_path_factory: pytest.TempPathFacto
     empty = tmp_path_factory.mktemp("empty")
     for where, text in ((empty, "x\n"), (directory, "\n"), (directory, "")):
         result = CliRunner().invoke(app, ["password", str(where)], input=text)
-        assert isinstance(result.exception, YourFault)
+        assert isinstance(result.exception, InvalidRequest)
         assert not (where / "NEW-PASSWORD").exists()

@@ -18,7 +18,7 @@ from raftkv.cli.commands import app
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.skip_entry import SkipOperation
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.raft.messages import HardState
 from raftkv.storage.files import Files
 from tests.datadir.directories import CLUSTER, add_log, no_ops, open_log
@@ -109,7 +109,7 @@ def test_a_yes_is_asked_for(directory: Path) -> None:
 
 def test_piped_it_does_nothing_without_yes(directory: Path) -> None:
     result = run(directory, OWN, answer="y\n")
-    assert isinstance(result.exception, YourFault)
+    assert isinstance(result.exception, InvalidRequest)
     assert "--yes" in str(result.exception)
     assert last_index(directory) == 5
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.cli.commands import app
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from tests.support.command_line import CliRunner
 
 UNSAFE = (
@@ -17,12 +17,12 @@ UNSAFE = (
 
 
 def checked(directory: Path, text: str, mode: int = 0o600) -> str:
-    """Return what the command says. Raises YourFault if something is wrong."""
+    """Return what the command says. Raises InvalidRequest if something is wrong."""
     path = directory / "raftkv.toml"
     path.write_text(text)
     path.chmod(mode)
     result = CliRunner().invoke(app, ["settings", "--check", str(path)])
-    if isinstance(result.exception, YourFault):
+    if isinstance(result.exception, InvalidRequest):
         raise result.exception
     assert result.exit_code == 0, result.output
     return result.output.removeprefix(f"{path} ")
@@ -61,7 +61,7 @@ def test_a_file_that_is_right(tmp_path: Path) -> None:
 )
 def test_files_that_are_wrong(tmp_path: Path, text: str, reason: str) -> None:
     """Also what only a start would find."""
-    with pytest.raises(YourFault) as raised:
+    with pytest.raises(InvalidRequest) as raised:
         checked(tmp_path, text)
     assert reason in str(raised.value)
 

@@ -11,7 +11,7 @@ import pytest
 from raftkv.client.slot_plans import plan_move, plan_spread, read_groups, read_slots
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, count_slots, slots_in
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 WHOLE = [1] * SLOTS
 
@@ -48,7 +48,7 @@ def test_slots_and_groups_are_read_in_any_order():
     ids=lambda each: each[:20] if isinstance(each, str) else "",
 )
 def test_bad_input_is_explained(read, text, said):
-    with pytest.raises(YourFault, match=said):
+    with pytest.raises(InvalidRequest, match=said):
         read(text)
 
 

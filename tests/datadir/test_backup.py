@@ -12,7 +12,7 @@ from raftkv.datadir import origin
 from raftkv.datadir.backup import Backup, examine, new_cluster_id, restore_backup
 from raftkv.datadir.data_directory import check_state_not_wrong
 from raftkv.datadir.origin import ClusterOrigin
-from raftkv.errors import NotDone, StateDiffers, StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, NotDone, StateDiffers, StorageCorrupt
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import HardState
 from raftkv.storage.files import Files
@@ -79,23 +79,23 @@ def test_members_of_one_restored_cluster_agree_on_its_id(tmp_path: Path, backup:
 
 
 def test_the_old_clusters_id_is_refused(tmp_path: Path, backup: Backup) -> None:
-    with pytest.raises(YourFault, match="another id"):
+    with pytest.raises(InvalidRequest, match="another id"):
         restore_backup(backup, str(tmp_path / "new"), 4, ClusterOrigin(CLUSTER, NEW.members), no_bytes)
     assert not (tmp_path / "new").exists()
 
 
 def test_a_member_that_is_not_among_the_members_is_refused(tmp_path: Path, backup: Backup) -> None:
-    with pytest.raises(YourFault, match="member 1 is not among the members"):
+    with pytest.raises(InvalidRequest, match="member 1 is not among the members"):
         restore_backup(backup, str(tmp_path / "new"), 1, NEW, no_bytes)
 
 
 def test_nothing_is_restored_over_what_is_there(tmp_path: Path, backup: Backup) -> None:
     (tmp_path / "empty").mkdir()
     restore_backup(backup, str(tmp_path / "empty"), 4, NEW, no_bytes)
-    with pytest.raises(YourFault, match="is not empty"):
+    with pytest.raises(InvalidRequest, match="is not empty"):
         restore_backup(backup, str(tmp_path / "empty"), 4, NEW, no_bytes)
     (tmp_path / "file").touch()
-    with pytest.raises(YourFault, match="is a file"):
+    with pytest.raises(InvalidRequest, match="is a file"):
         restore_backup(backup, str(tmp_path / "file"), 4, NEW, no_bytes)
 
 

@@ -10,7 +10,7 @@ import pytest
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.datadir.recovery import FirstMembers, Recovery, RecoveryPlan
-from raftkv.errors import StorageCorrupt, Unavailable, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt, Unavailable
 from raftkv.raft.membership import Membership, decode_membership
 from raftkv.raft.messages import Entry, EntryKind, HardState
 from raftkv.storage.files import Files
@@ -106,10 +106,10 @@ def test_a_log_whose_snapshot_is_missing_is_refused(tmp_path: Path) -> None:
 
 def test_founders_are_asked_for_and_checked(tmp_path: Path) -> None:
     add_log(tmp_path, no_ops(1, 1, term=1), HardState(1, 0, 0), cluster_id=cluster_id("shop", THREE))
-    with pytest.raises(YourFault, match="Add --founders"):
+    with pytest.raises(InvalidRequest, match="Add --founders"):
         recover(tmp_path)
     for wrong in (FirstMembers("raftkv", THREE), FirstMembers("shop", OWN)):
-        with pytest.raises(YourFault, match="did not begin with the name"):
+        with pytest.raises(InvalidRequest, match="did not begin with the name"):
             recover(tmp_path, founders=wrong)
     assert recover(tmp_path, founders=FirstMembers("shop", THREE)).after.removed == (2, 3)
 
@@ -119,7 +119,7 @@ def test_founders_are_asked_for_and_checked(tmp_path: Path) -> None:
     [({2: "h2:8001"}, "must include it"), ({1: "h1:8001", 7: "h7:8001"}, r"\[7\] were not members")],
 )
 def test_members_that_cannot_be(founded: Path, members: dict[int, str], why: str) -> None:
-    with pytest.raises(YourFault, match=why):
+    with pytest.raises(InvalidRequest, match=why):
         recover(founded, members)
     recover(founded)  # the lock was given back
 
@@ -130,5 +130,5 @@ def test_a_running_member_refuses(founded: Path) -> None:
 
 
 def test_what_is_no_data_directory(tmp_path: Path) -> None:
-    with pytest.raises(YourFault, match="has no log"):
+    with pytest.raises(InvalidRequest, match="has no log"):
         recover(tmp_path)

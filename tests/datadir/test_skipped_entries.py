@@ -12,7 +12,7 @@ from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import TAKEN_OVER_MAX, SkippedEntries, SkippedEntry
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.machine.interface import Batch
 from raftkv.machine.internal_commands import exec_command
 from raftkv.raft.log import Log
@@ -65,13 +65,13 @@ def test_an_entry_that_may_not_be_committed_is_told_apart(directory: Path) -> No
 
 @pytest.mark.parametrize(("index", "reason"), [(7, "its log ends at 6"), (0, "has no entry"), (-1, "has no entry")])
 def test_what_is_not_in_the_log_cannot_be_skipped(directory: Path, index: int, reason: str) -> None:
-    with pytest.raises(YourFault, match=reason):
+    with pytest.raises(InvalidRequest, match=reason):
         SkipOperation(str(directory), index)
 
 
 def test_what_a_member_has_lived_through_is_not_the_cause(directory: Path) -> None:
     add_snapshot(directory, 5, 4)
-    with pytest.raises(YourFault, match="has already applied entry 4"):
+    with pytest.raises(InvalidRequest, match="has already applied entry 4"):
         SkipOperation(str(directory), 4)
 
 

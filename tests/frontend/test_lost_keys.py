@@ -17,7 +17,7 @@ from raftkv.cli.past import lost_keys_from
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import opened
 from raftkv.commands.replies import OK
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.group.state import date_of
 from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.storage.archive import snapshot_bytes
@@ -112,7 +112,7 @@ def test_keys_that_came_after_the_end_of_the_archive_are_taken_from_their_source
     assert run(cluster, f"RAFT.GROUP MOVE 0 2 {HALF}") == OK
     recording.write(1, 3, safe_ms=2 * DATE_MS)
     assert sorted(values_of(restore(recording, 2))) == UPPER
-    with pytest.raises(YourFault, match="no archive of shard 2"):
+    with pytest.raises(InvalidRequest, match="no archive of shard 2"):
         restore(recording, 2, "another")
 
 

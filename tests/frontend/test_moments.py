@@ -13,7 +13,7 @@ from raftkv.archive.take_back import Wanted
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
 from raftkv.commands.replies import OK
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.group.moments import AHEAD_MS_MAX
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import commands_of, date_of
@@ -304,7 +304,7 @@ def test_archives_that_end_apart_neither_lose_nor_double_a_key(make_cluster, tmp
     for pattern in ("*.log", "*.safe"):
         next(Path(recording.archives[short].directory).glob(pattern)).unlink()
     if short == 5:
-        with pytest.raises(YourFault, match=r"8,?192 slots of database 0 had moved to shard 2.* reach --until"):
+        with pytest.raises(InvalidRequest, match=r"8,?192 slots of database 0 had moved to shard 2.* reach --until"):
             state(tmp_path)
     else:
         assert numbers(state(tmp_path)).keys() == KEYS

@@ -18,7 +18,7 @@ from raftkv.cli.past import state_at
 from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupMembers
 from raftkv.sharding.transactions.entries import Commit, DecideRound, TransactionTable
@@ -108,7 +108,7 @@ def test_no_cut_has_a_transaction_that_its_round_has_left_out(three, client, rec
     seen = [values(state(tmp_path, name)) for name in recording.finish()]
     assert {(each["a"], each["b"], each["c"]) for each in seen} == {(0, 0, 0), (0, 1, 1)}
     assert not [text for _, text in history(tmp_path, capsys, "*") if "DEL" in text]
-    with pytest.raises(YourFault):
+    with pytest.raises(InvalidRequest):
         state(tmp_path, before="DEL")
 
 
@@ -183,7 +183,7 @@ def test_archives_that_end_apart_are_cut_at_the_first_end(three, client, recordi
     assert "All shards are restored to this moment" in capsys.readouterr().err
     three.advance(61_000, 200)
     recording.write(*{*MEMBERS} - {short})
-    with pytest.raises(YourFault, match=r"later transactions across shards.* --until '(.*)' leaves") as refusal:
+    with pytest.raises(InvalidRequest, match=r"later transactions across shards.* --until '(.*)' leaves") as refusal:
         state(tmp_path)
     assert values(state(tmp_path, re.findall("'(.*)'", str(refusal.value))[0])) == all_at(1)
 
@@ -198,7 +198,7 @@ def test_a_date_in_the_future_is_refused_also_beside_a_running_cluster(client, r
     recording.write(2, 5)
     assert client.pipeline(*COUNT)[-1] == [1] * 3
     recording.write(7)
-    with pytest.raises(YourFault, match="archive of shard 1 ends before this moment"):
+    with pytest.raises(InvalidRequest, match="archive of shard 1 ends before this moment"):
         state_at(source(tmp_path), "2200-01-01", "", machine_maker("", None), wait)
 
 

@@ -13,7 +13,7 @@ import trio
 from raftkv.archive import backup
 from raftkv.cli.backup import fetch_backup
 from raftkv.client.connection import background_tasks
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.migration.applying import ImportWriter, position_to_apply
 from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, _Home
 from tests.integration.cluster import Client, wait_until
@@ -207,7 +207,7 @@ def test_commands_of_the_source_for_two_groups_are_not_lost_silently(cluster):
     report = trio.run(follow, cluster.at, "SET a 1", "SET b 1", "MOVE a 1", "MOVE b 3")
     assert (report.is_complete, [*report.samples.values()]) == (False, [[b"a"]])
     cluster.client("FLUSHALL")
-    with pytest.raises(YourFault, match="swapped the databases 0 and 1"):
+    with pytest.raises(InvalidRequest, match="swapped the databases 0 and 1"):
         trio.run(follow, cluster.at, "SWAPDB 0 1")
 
 
@@ -217,7 +217,7 @@ async def test_a_new_import_stops_the_old_one_in_all_groups(cluster):
         for carrier, database in ((old, 1), (new, 0)):
             await carrier.open()
             await carrier.carry([ImportCommand(database, [b"INCR", b"n"], Position())])
-        with pytest.raises(YourFault, match="another import"):
+        with pytest.raises(InvalidRequest, match="another import"):
             await old.carry([ImportCommand(1, [b"INCR", b"n"], Position())])
     assert keys(cluster.client) == [[b"n", STATE_KEY], [b"n", STATE_KEY], [], []]
 
@@ -258,7 +258,7 @@ def test_a_command_that_copies_too_much_stops_the_import_until_the_database_is_w
     spread(3)
     lines = "SELECT 3", "INCR n", "SETRANGE a 16999999 1", "RENAME a b", "INCR n"
     for _ in range(2):
-        with pytest.raises(YourFault, match=r"cannot take the source's RENAME .*key 'a'.* `raftkv move --db 3"):
+        with pytest.raises(InvalidRequest, match=r"cannot take the source's RENAME .*key 'a'.* `raftkv move --db 3"):
             trio.run(follow, cluster.at, *lines)
         assert ask(cluster.client, 3, "MGET", "n", "b") == [b"1", None]
     cluster.move(3, 1)
@@ -308,7 +308,7 @@ def test_times_to_live_are_corrected_if_info_misses_keys_that_move(cluster, monk
 
 def test_a_script_that_leaves_its_slot_stops_the_import(cluster, spread):
     spread(0)
-    with pytest.raises(YourFault, match=r"refused command EVAL: CROSSSLOT.* cannot go on"):
+    with pytest.raises(InvalidRequest, match=r"refused command EVAL: CROSSSLOT.* cannot go on"):
         trio.run(follow, cluster.at, "EVAL redis.call('incr','b') 1 a")
 
 

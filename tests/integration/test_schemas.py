@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.testing import check_code
 from tests.integration.cluster import Cluster
 from tests.support.archives import restored, wait_archived
@@ -154,9 +154,9 @@ def test_the_check_finds_changed_logic_even_before_the_last_snapshot(written):
 
 
 def test_the_check_refuses_other_data(written):
-    with pytest.raises(YourFault, match="neither an archive nor"):
+    with pytest.raises(InvalidRequest, match="neither an archive nor"):
         check_code(written[JOBS].directory / "stopped/snapshots")
-    with pytest.raises(YourFault, match="--machine"):
+    with pytest.raises(InvalidRequest, match="--machine"):
         check_code(written[JOBS].directory / "stopped")
 
 

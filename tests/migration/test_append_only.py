@@ -9,7 +9,7 @@ from typing import cast
 import pytest
 import trio
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration import append_only
 from raftkv.migration.append_only import check, files_at
 from raftkv.migration.applying import ImportWriter
@@ -138,22 +138,22 @@ WRONG = {
 def test_damaged_files(tmp_path: Path, problem: str) -> None:
     path = tmp_path / "appendonly.aof"
     path.write_bytes(WRONG[problem])
-    with pytest.raises(YourFault, match=problem):
+    with pytest.raises(InvalidRequest, match=problem):
         check(files_at(path), lambda _: None)
 
 
 def test_incomplete_folders(tmp_path: Path) -> None:
     folder = write_set(tmp_path / "appendonlydir", base=copy(b"aof-base"), newer=commands("SET a 1"))
-    with pytest.raises(YourFault, match=rf"such as {folder}$"):
+    with pytest.raises(InvalidRequest, match=rf"such as {folder}$"):
         files_at(tmp_path)
     (folder / "x.9.incr.aof").write_bytes(commands("SET a 1")[:-1])
-    with pytest.raises(YourFault, match=r"x\.9\.incr\.aof is damaged or incomplete"):
+    with pytest.raises(InvalidRequest, match=r"x\.9\.incr\.aof is damaged or incomplete"):
         check(files_at(folder), lambda _: None)
     (folder / "x.9.incr.aof").unlink()
-    with pytest.raises(YourFault, match=r"x\.manifest names .*/x\.9\.incr\.aof\. Copy the whole folder"):
+    with pytest.raises(InvalidRequest, match=r"x\.manifest names .*/x\.9\.incr\.aof\. Copy the whole folder"):
         files_at(folder)
     (folder / "x.manifest").unlink()
-    with pytest.raises(YourFault, match="has only the newest changes"):
+    with pytest.raises(InvalidRequest, match="has only the newest changes"):
         files_at(folder / "x.10.incr.aof")
     alone = check(files_at(folder / "x.2.base.rdb"), lambda _: None)
     assert alone.commands == []
@@ -171,7 +171,7 @@ def test_other_manifests_do_not_matter(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["127.0.0.1:6379", "10.0.0.1", "localhost", "old-redis:6379", "[::1]:6379"])
 def test_an_address_where_a_file_should_be(name: str) -> None:
-    with pytest.raises(YourFault, match=rf"^there is no file .* write redis://{re.escape(name)}$"):
+    with pytest.raises(InvalidRequest, match=rf"^there is no file .* write redis://{re.escape(name)}$"):
         files_at(Path(name))
-    with pytest.raises(YourFault, match=r"^there is no file dump\.rdb$"):
+    with pytest.raises(InvalidRequest, match=r"^there is no file dump\.rdb$"):
         files_at(Path("dump.rdb"))

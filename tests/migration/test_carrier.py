@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from raftkv.client.connection import background_tasks
-from raftkv.errors import CommandError, NotDone, YourFault
+from raftkv.errors import CommandError, InvalidRequest, NotDone
 from raftkv.migration import target
 from raftkv.migration.carrier import STATE_KEY, UNANSWERED, Carrier, ImportCommand, Position
 from tests.cli.fake_member import encode
@@ -141,7 +141,7 @@ async def test_the_next_import_learns_the_position() -> None:
         assert state is not None
         assert state.position == POSITION
         await second.carry(steps("INCR a"))
-        with pytest.raises(YourFault, match="another import"):
+        with pytest.raises(InvalidRequest, match="another import"):
             await first.carry(steps("INCR a"))
         assert member.data[b"a"] == 2
 
@@ -168,7 +168,7 @@ async def test_a_database_that_the_cluster_lacks() -> None:
     async with carrier_to(Member()) as carrier:
         await carrier.open()
         assert await carrier.carry(steps("INCR a", database=3)) == [1]
-        with pytest.raises(YourFault, match="database 4"):
+        with pytest.raises(InvalidRequest, match="database 4"):
             await carrier.carry(steps("INCR a", database=4))
 
 

@@ -15,7 +15,7 @@ from random import Random
 import pytest
 import trio
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration import direct, loading
 from raftkv.migration.applying import ImportWriter
 from raftkv.migration.carrier import Carrier, Position
@@ -53,7 +53,7 @@ class Member(MachineCarrier):
 
     async def carry(self, steps):
         if any(step.database >= len(self.data.databases) for step in steps):
-            raise YourFault("no such database")
+            raise InvalidRequest("no such database")
         return await super().carry(steps)
 
     async def finish(self):
@@ -98,7 +98,7 @@ def repeated_keys(path):
 def outcome(member, path, is_base):
     try:
         report = member.load(path, is_base=is_base)
-    except YourFault as error:
+    except InvalidRequest as error:
         return str(error)
     if repeated := repeated_keys(path):  # either record may win
         others = {place: each for place, each in member.state().items() if place not in repeated}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.cli.migration import export_file
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.migration import exporting
 from raftkv.migration.exporting import export
 from raftkv.migration.rdb_file import RdbFile
@@ -139,7 +139,7 @@ def test_a_backup_that_cannot_be_exported(tmp_path: Path) -> None:
     with pytest.raises(StorageCorrupt, match="incomplete"):
         exported(backup_of(client, tmp_path / "backup", leave_out=1))
     other = SnapshotMeta(7, 1, START_MS, b"", "register", 1, "cluster")
-    with pytest.raises(YourFault, match="machine 'register'"):
+    with pytest.raises(InvalidRequest, match="machine 'register'"):
         exported(backup_of(client, tmp_path / "backup", other))
 
 

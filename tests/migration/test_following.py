@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from raftkv.client.connection import background_tasks
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration.applying import AGAIN_MAX
 from raftkv.migration.bulk import BATCH_COMMANDS_MAX
 from raftkv.migration.carrier import STATE_KEY, Carrier, Position
@@ -338,7 +338,7 @@ def test_addresses(url: str, expected: tuple[object, ...]) -> None:
 
 @pytest.mark.parametrize("url", ["http://old", "redis://", "redis://old:x", "redis://old/3", "redis://old?a=b"])
 def test_wrong_addresses(url: str) -> None:
-    with pytest.raises(YourFault, match="no address of a Redis"):
+    with pytest.raises(InvalidRequest, match="no address of a Redis"):
         SourceAddress.parse(url)
 
 
@@ -348,7 +348,7 @@ def test_the_cluster_may_want_tls(tmp_path: Any, monkeypatch: pytest.MonkeyPatch
 
     async def connect(address: str, *, tls: ssl.SSLContext | None = None, **_: int) -> None:
         used.append((address, tls))
-        raise YourFault("enough")
+        raise InvalidRequest("enough")
 
     async def run() -> None:
         async with background_tasks() as nursery:
@@ -357,7 +357,7 @@ def test_the_cluster_may_want_tls(tmp_path: Any, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("raftkv.migration.target.open_connection", connect)
     monkeypatch.setenv("RAFTKV_TLS_CLIENTS", "required")
     monkeypatch.setenv("RAFTKV_TLS_CA_CERT_FILE", CertificateAuthority(tmp_path).ca_file)
-    with pytest.raises(YourFault, match="enough"):
+    with pytest.raises(InvalidRequest, match="enough"):
         trio.run(run)
     assert [(address, type(tls)) for address, tls in used] == [("127.0.0.1:7001", ssl.SSLContext)]
 
@@ -402,7 +402,7 @@ def test_a_source_that_may_have_lost_data(tmp_path: Any) -> None:
     copy = Copy(store(tmp_path, rdb(10)), "another", 7)
     followed = Followed()
     followed.send("SET a 1")
-    with pytest.raises(YourFault, match="It may have lost data"):
+    with pytest.raises(InvalidRequest, match="It may have lost data"):
         trio.run(followed.follower._load, copy)
     assert followed("GET", "a") == b"1"
     followed.follower._replace = True
@@ -422,7 +422,7 @@ def test_a_source_that_restarts_at_the_end(tmp_path: Any) -> None:
     trio.run(followed.follower.run)
     assert followed("GET", "a") == b"1"
     followed.link.copy = Copy(store(tmp_path, rdb(10)), "another", 7)
-    with pytest.raises(YourFault, match="It may have lost data"):
+    with pytest.raises(InvalidRequest, match="It may have lost data"):
         trio.run(followed.follower.run)
 
 
@@ -433,14 +433,14 @@ def test_a_copy_that_cannot_be_loaded_deletes_nothing(tmp_path: Any, content: by
     """Once, the data of the cluster were deleted first, also if the source was too new. A damaged copy was loaded."""
     followed = Followed()
     followed.send("SET a 1")
-    with pytest.raises(YourFault, match=r"^the copy from the source (is|has) .*\. The cluster keeps its data$"):
+    with pytest.raises(InvalidRequest, match=r"^the copy from the source (is|has) .*\. The cluster keeps its data$"):
         trio.run(followed.follower._load, Copy(store(tmp_path, content), "h", 7))
     assert followed("GET", "a") == b"1"
 
 
 @pytest.mark.parametrize("data", [b"garbage\r\n", b":5\r\n", b"*0\r\n", b"*1\r\n:5\r\n", b"*1\r\n$-1\r\n"])
 def test_something_that_is_no_command(data: bytes) -> None:
-    with pytest.raises(YourFault, match="the source has sent something that is no command"):
+    with pytest.raises(InvalidRequest, match="the source has sent something that is no command"):
         Followed().receive(data)
 
 
@@ -460,7 +460,7 @@ def test_a_source_that_is_no_redis(tmp_path: Any, reply: bytes) -> None:
             port = listener.socket.getsockname()[1]
             await ReplicaLink(SourceAddress("127.0.0.1", port, "", "", False), str(tmp_path), "", 0).run()
 
-    with pytest.raises(YourFault, match="does not answer as a Redis does"):
+    with pytest.raises(InvalidRequest, match="does not answer as a Redis does"):
         trio.run(run)
 
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from raftkv.commands.replies import Error
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.migration import values
 from raftkv.migration.carrier import Carrier
 from raftkv.migration.loading import EXISTS, EXPIRED, delete_half
@@ -280,7 +280,7 @@ def test_bytes_behind_the_end(tmp_path: Path, behind: bytes, has_checksum: bool)
     content = rdb(10, key(b"a", WORD), key(b"b", WORD))
     whole = content if has_checksum else content[:-8] + bytes(8)
     assert load(MachineCarrier(), store(tmp_path, whole + behind)).loaded == {"string": 2}
-    with pytest.raises(YourFault, match="its checksum is wrong"):
+    with pytest.raises(InvalidRequest, match="its checksum is wrong"):
         load(MachineCarrier(), store(tmp_path, content.replace(b"word", b"work", 1) + behind))
 
 
@@ -302,7 +302,7 @@ DAMAGED = {
 
 @pytest.mark.parametrize("problem", DAMAGED)
 def test_damaged_files(tmp_path: Path, problem: str) -> None:
-    with pytest.raises(YourFault, match=problem):
+    with pytest.raises(InvalidRequest, match=problem):
         load(MachineCarrier(), store(tmp_path, DAMAGED[problem]))
 
 
@@ -312,6 +312,6 @@ def test_bad_values_are_refused_by_the_cluster(tmp_path: Path, name: str) -> Non
     content = rdb(9, key(b"a", (made.REFUSED | made.FATAL_TO_REDIS)[name]), key(b"b", WORD))
     try:
         report = load(MachineCarrier(), store(tmp_path, content))
-    except YourFault:
+    except InvalidRequest:
         return
     assert not report.is_complete

@@ -39,7 +39,7 @@ from collections.abc import Iterable
 from itertools import groupby
 from typing import Any
 
-from raftkv.errors import NotDone, YourFault
+from raftkv.errors import InvalidRequest, NotDone
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import (
     Append,
@@ -170,7 +170,7 @@ class Script:
         self.trace.lines = []
         try:
             getattr(self, f"do_{verb}")(*arguments)
-        except (NotDone, YourFault) as error:
+        except (NotDone, InvalidRequest) as error:
             self.trace.lines.append(f"refused: {error}")
         return self.trace.lines
 

@@ -15,7 +15,7 @@ import raftkv
 from raftkv import config
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
-from raftkv.errors import CommandError, NoLeaderFound, NotDone, YourFault
+from raftkv.errors import CommandError, InvalidRequest, NoLeaderFound, NotDone
 from raftkv.frontend.command_table import SPECS
 from raftkv.frontend.handlers.setup import needs_no_data
 from raftkv.runtime import cluster_setup, joining
@@ -294,12 +294,12 @@ async def test_a_refusal_is_said_although_another_member_is_silent(monkeypatch: 
     """Once, the last error counted. A member that had lost its data was not told that it needs --rebuild."""
 
     async def cluster_at(_settings: Settings, address: str, _log: object, _known_id: str) -> ClusterOrigin:
-        raise YourFault("start it with cluster.rebuild") if address == "first" else NotDone("no answer")
+        raise InvalidRequest("start it with cluster.rebuild") if address == "first" else NotDone("no answer")
 
     monkeypatch.setattr(joining, "cluster_at", cluster_at)
     with pytest.raises(NotDone, match="start it with") as raised:
         await joining.ask_to_join(Settings(), ["first", "second"], 0.01, library_log(1))
-    assert isinstance(raised.value.__cause__, YourFault)
+    assert isinstance(raised.value.__cause__, InvalidRequest)
 
 
 @pytest.mark.long

@@ -28,6 +28,7 @@ from raftkv.errors import (
     CommandError,
     ConfigError,
     DirtyReadDisabled,
+    InvalidRequest,
     LastServer,
     MemberFailed,
     NoLeaderFound,
@@ -39,7 +40,6 @@ from raftkv.errors import (
     StorageFailed,
     Unavailable,
     UnstableLeader,
-    YourFault,
 )
 from raftkv.frontend.calls import decode
 from raftkv.machine.register import RegisterMachine
@@ -114,7 +114,7 @@ async def test_an_error_reply_is_raised_with_its_code(opened: Callable[..., Any]
         with pytest.raises(CommandError, match="always wrong") as raised:
             await server.write("WRONG")
         assert raised.value.code == "WORDS"
-        assert isinstance(raised.value, YourFault)
+        assert isinstance(raised.value, InvalidRequest)
 
 
 @pytest.mark.slow
@@ -287,7 +287,7 @@ async def test_adding_a_member_and_removing_a_stranger_returns_at_once(opened: C
 async def test_a_wrong_address_cannot_be_added(opened: Callable[..., Any]) -> None:
     async with opened() as server:
         await server.write("PUT", "a", 1)
-        with pytest.raises(YourFault, match="host:port"):
+        with pytest.raises(InvalidRequest, match="host:port"):
             await server.add_server(2, "nowhere")
 
 

@@ -38,5 +38,5 @@ def decorators_keep_signatures(raffle: Raffle) -> None:
 
 def names_are_checked() -> None:
     raftkv.opne_server()  # type: ignore[attr-defined]
-    assert_type(raftkv.Refusal("no"), raftkv.Refused)
+    assert_type(raftkv.Refused("no"), raftkv.Refused)
     assert_type(raftkv.errors.CommandError("ERR").code, str)

@@ -8,7 +8,7 @@ import trustme
 from obstore.store import S3Store
 
 from raftkv.cli.source import opened
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage import bucket
 from raftkv.storage.archive import archives_in, unreadable
 from raftkv.storage.files import Files
@@ -189,10 +189,10 @@ def test_a_private_ca_is_named_in_aws_ca_bundle(tmp_path, monkeypatch):
         with pytest.raises(OSError, match=r"certificate .* is not trusted \(UnknownIssuer\).*AWS_CA_BUNDLE"):
             store().list(FILE)
         monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
-        with pytest.raises(YourFault, match=r"AWS_CA_BUNDLE .* cannot be read"):
+        with pytest.raises(InvalidRequest, match=r"AWS_CA_BUNDLE .* cannot be read"):
             store()
         bundle.write_text("text")
-        with pytest.raises(YourFault, match=r"AWS_CA_BUNDLE .* no certificate"):
+        with pytest.raises(InvalidRequest, match=r"AWS_CA_BUNDLE .* no certificate"):
             store()
         authority.cert_pem.write_to_path(bundle)
         upload()

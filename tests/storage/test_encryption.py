@@ -4,7 +4,7 @@ import errno
 
 import pytest
 
-from raftkv.errors import NotDone, StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
 from raftkv.storage.archive import ArchivedFile, read_log
 from raftkv.storage.encryption import encrypt, public_keys, secret_keys
 from raftkv.storage.fetcher import Fetcher
@@ -44,9 +44,9 @@ def test_damage_is_noticed(tmp_path, key, change):
 
 def test_a_missing_key_is_no_damage(tmp_path, key):
     path = written(tmp_path / "file", [b"data"], new_key(tmp_path / "other"))
-    with pytest.raises(YourFault, match="--key-file FILE"):
+    with pytest.raises(InvalidRequest, match="--key-file FILE"):
         Fetcher().open_read(path)
-    with pytest.raises(YourFault, match="for another key"):
+    with pytest.raises(InvalidRequest, match="for another key"):
         Fetcher(secret_keys(str(tmp_path / "key"))).open_read(path)
 
 
@@ -74,19 +74,19 @@ def test_a_key_file_as_windows_saves_it(tmp_path, key, encoding):
 
 
 def test_keys_in_the_wrong_place_are_refused_and_not_repeated(tmp_path, key):
-    with pytest.raises(YourFault, match="key 2 is no public key") as raised:
+    with pytest.raises(InvalidRequest, match="key 2 is no public key") as raised:
         public_keys(f"{key} {(tmp_path / 'key').read_text().split()[-1]}")
     assert "SECRET" not in str(raised.value)
     (tmp_path / "key").write_text(key)
-    with pytest.raises(YourFault, match="has no secret key"):
+    with pytest.raises(InvalidRequest, match="has no secret key"):
         secret_keys(str(tmp_path / "key"))
 
 
 def test_a_post_quantum_key_is_called_unsupported(tmp_path):
-    with pytest.raises(YourFault, match=r"key 1 is a post-quantum.* only the X25519 keys"):
+    with pytest.raises(InvalidRequest, match=r"key 1 is a post-quantum.* only the X25519 keys"):
         public_keys("age1pq1" + "q" * 1950)
     (tmp_path / "key").write_text("AGE-SECRET-KEY-PQ-1" + "Q" * 58)
-    with pytest.raises(YourFault, match="has a post-quantum"):
+    with pytest.raises(InvalidRequest, match="has a post-quantum"):
         secret_keys(str(tmp_path / "key"))
 
 

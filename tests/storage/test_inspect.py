@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftkv.errors import StorageCorrupt, YourFault
+from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry, HardState
 from raftkv.storage.directory import Owner
@@ -94,8 +94,8 @@ def test_the_log_of_a_running_member_can_be_inspected(log: Path) -> None:
 
 def test_a_directory_without_a_log_is_an_error_of_the_caller(tmp_path: Path) -> None:
     for directory in (tmp_path, tmp_path / "missing"):
-        with pytest.raises(YourFault, match="has no log"):
+        with pytest.raises(InvalidRequest, match="has no log"):
             verify(str(directory))
-        with pytest.raises(YourFault, match="has no log"):
+        with pytest.raises(InvalidRequest, match="has no log"):
             list(dump(str(directory)))
     assert os.listdir(tmp_path) == []

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.storage.s3_environment import read_environment
 
 KEYS = {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret"}
@@ -33,7 +33,7 @@ def options(**variables):
     ],
 )
 def test_an_invalid_variable_is_named_but_not_quoted(name, value):
-    with pytest.raises(YourFault, match=f"^{name} ") as raised:
+    with pytest.raises(InvalidRequest, match=f"^{name} ") as raised:
         options(**{name: value})
     assert "hidden" not in str(raised.value)
 

@@ -28,7 +28,7 @@ from raftkv.datadir.backup import restore_state
 from raftkv.datadir.hold import held
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.recovery import Recovery
-from raftkv.errors import NotDone, OutcomeUnknown, YourFault
+from raftkv.errors import InvalidRequest, NotDone, OutcomeUnknown
 from raftkv.runtime import clock
 from raftkv.server.machine_loading import make_machine
 from raftkv.storage.files import Files
@@ -48,10 +48,12 @@ def from_this_member(yes: bool) -> None:
     survivors = {ordinal: status.commit for ordinal, status in statuses.items() if status.cluster_id}
     best = max(survivors, key=lambda ordinal: (survivors[ordinal], ordinal == pod.ordinal), default=pod.ordinal)
     if best != pod.ordinal:
-        raise YourFault(f"{pod.name_of(best)} has more data than this pod. Nothing was changed. Run the command there")
+        raise InvalidRequest(
+            f"{pod.name_of(best)} has more data than this pod. Nothing was changed. Run the command there"
+        )
     if stored is None or stored.problem:
         problem = "this pod has no data" if stored is None else stored.problem
-        raise YourFault(f"{problem}. Nothing was changed. Choose --from or --empty")
+        raise InvalidRequest(f"{problem}. Nothing was changed. Choose --from or --empty")
     with (
         held(Files(), pod.data_dir, time.sleep),
         closing(Recovery(pod.data_dir, {stored.member_id: pod.address})) as it,
@@ -67,7 +69,7 @@ def anew(address: str, until: str, key_file: Path | None, yes: bool) -> None:
     """Begin a new cluster with the data at `address`. Empty: without data."""
     pod = Pod()
     if not pod.is_in_first_group or len(pod.api.record().groups) > 1:
-        raise YourFault(
+        raise InvalidRequest(
             "this would begin a new cluster, to which the other shards do not belong. Nothing was changed. Use"
             " --this-member, or install a new release with one shard, and run the command there"
         )
@@ -111,12 +113,12 @@ def _replacing(pod: Pod, given_up: list[str]) -> Iterator[None]:
 
 
 def _statuses_without_leader(pod: Pod) -> dict[int, MemberStatus]:
-    """Ordinal -> RAFT.STATUS. Raises YourFault if the cluster works, and NotDone if that is unknown."""
+    """Ordinal -> RAFT.STATUS. Raises InvalidRequest if the cluster works, and NotDone if that is unknown."""
     ordinals = range(1, pod.api.replicas() + 1)
     statuses = trio.run(pod.statuses, ordinals)
     for ordinal, status in statuses.items():
         if status.leader:
-            raise YourFault(f"{pod.name_of(ordinal)} knows a leader, so the cluster works. Nothing was changed")
+            raise InvalidRequest(f"{pod.name_of(ordinal)} knows a leader, so the cluster works. Nothing was changed")
     if silent := [pod.name_of(ordinal) for ordinal in ordinals if ordinal not in statuses]:
         typer.echo(f"No answer from {', '.join(silent)}. Any data there will be GIVEN UP.")
     return statuses

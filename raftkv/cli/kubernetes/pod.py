@@ -17,7 +17,7 @@ from raftkv.cli.kubernetes.api import Api, open_directly
 from raftkv.client.status import MemberStatus, read_status
 from raftkv.datadir import auto_id
 from raftkv.datadir.auto_id import Stored
-from raftkv.errors import NotDone, ProtocolError, RaftkvError, YourFault
+from raftkv.errors import InvalidRequest, NotDone, ProtocolError, RaftkvError
 from raftkv.net.dialling import time_limit
 from raftkv.runtime.joining import ANSWER_S_MAX
 from raftkv.runtime.logs import open_log
@@ -35,12 +35,12 @@ class HandshakeFailed(NotDone):
 
 class Pod:
     def __init__(self) -> None:
-        """Raises YourFault outside a pod of the chart."""
+        """Raises InvalidRequest outside a pod of the chart."""
         self.settings = settings = config.load(None, os.environ, {})
         self.address, self.data_dir = settings.peer.advertise, settings.node.data_dir
         parts = _ADDRESS.fullmatch(self.address)
         if parts is None or settings.node.id != AUTO_ID:
-            raise YourFault("this command works only in a pod of the Helm chart. Run it with kubectl exec")
+            raise InvalidRequest("this command works only in a pod of the Helm chart. Run it with kubectl exec")
         self.set_name, self.ordinal, self._rest = parts["name"], int(parts["ordinal"]), parts["rest"]
         self.is_in_first_group = settings.cluster.group == FIRST_GROUP
         self.api = Api(self.set_name)

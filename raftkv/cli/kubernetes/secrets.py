@@ -19,7 +19,7 @@ from typing import Final
 from raftkv.cli.kubernetes.api import Api, Data
 from raftkv.cli.kubernetes.copies import CERTIFICATE, PASSWORD, sync_secret
 from raftkv.datadir import auto_id
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.runtime import clock
 from raftkv.storage.files import Files
 
@@ -48,7 +48,7 @@ def fill_secret(directory: Path, needs_password: bool, names: str) -> None:
         made: dict[str, bytes] = {}
         if needs_password and PASSWORD not in data:
             if has_data:
-                raise YourFault(_lost_password(secret))
+                raise InvalidRequest(_lost_password(secret))
             made[PASSWORD] = clock.new_secret()[:32].encode()
         if names and CERTIFICATE not in data:
             made |= new_certificate(names.split(","))
@@ -76,7 +76,9 @@ def new_certificate(names: list[str]) -> dict[str, bytes]:
         from cryptography.hazmat.primitives import hashes, serialization
         from cryptography.hazmat.primitives.asymmetric import ec
     except ImportError:
-        raise YourFault("to make a certificate, install the extra 'kubernetes', as deploy/Dockerfile does") from None
+        raise InvalidRequest(
+            "to make a certificate, install the extra 'kubernetes', as deploy/Dockerfile does"
+        ) from None
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "raftkv")])
     builder = x509.CertificateBuilder(

@@ -11,7 +11,7 @@ from raftkv.cli.redis_server.configuration import translate
 from raftkv.cli.redis_server.directives import DirectiveReader
 from raftkv.cli.redis_server.other_images import IMAGE_MARKER, check_other_images
 from raftkv.datadir import data_directory
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 STACK = {"REDIS_ARGS": "--save 60 1 --requirepass hunter2"}
 
@@ -36,7 +36,7 @@ class Root:
         return [fields["name"].removeprefix(str(self.path)) for fields in logged]
 
     def lines_to_add(self, line="", **env):
-        with pytest.raises(YourFault, match="Nothing was changed") as raised:
+        with pytest.raises(InvalidRequest, match="Nothing was changed") as raised:
             self.warnings(line, **env)
         message = str(raised.value).replace(str(self.path), "")
         assert "hunter2" not in message

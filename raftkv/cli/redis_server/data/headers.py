@@ -6,7 +6,7 @@ import os.path
 from contextlib import suppress
 from datetime import UTC, datetime
 
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 
 
 def is_export(path: str) -> bool:
@@ -16,7 +16,7 @@ def is_export(path: str) -> bool:
     try:
         with RdbFile(path) as file:
             return file.written_by == "raftkv"
-    except YourFault:
+    except InvalidRequest:
         return False
 
 
@@ -30,6 +30,6 @@ def date_of(path: str) -> str:
     from raftkv.migration.rdb_file import RdbFile
 
     date = datetime.fromtimestamp(os.path.getmtime(path), UTC)
-    with suppress(YourFault, KeyError, ValueError, OverflowError, OSError), RdbFile(path) as file:
+    with suppress(InvalidRequest, KeyError, ValueError, OverflowError, OSError), RdbFile(path) as file:
         date = datetime.fromtimestamp(int(file.auxiliary_fields[b"ctime"]), UTC)
     return f"{date:%Y-%m-%d %H:%M:%S} UTC"

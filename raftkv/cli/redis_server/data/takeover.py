@@ -31,7 +31,7 @@ IMPORTING: Final = ".importing-"
 @contextmanager
 def taking_over(persistence: Persistence, settings: Settings) -> Iterator[RedisFileHooks]:
     """Lock `dir`, import Redis's data if the member has none, and yield the hooks for its run. Call this before
-    any thread starts. Raises YourFault, Unavailable and Fatal."""
+    any thread starts. Raises InvalidRequest, Unavailable and Fatal."""
     log = open_log(settings.log, settings.node.id)
     with ExitStack() as stack:
         try:

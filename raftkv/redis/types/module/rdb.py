@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter
@@ -66,7 +66,9 @@ class ModuleRdb(RdbCodec):
 
     def export(self, writer: FieldWriter, value: ModuleValue) -> int:
         if is_redis_name(value.type_name) and value.type_name not in self._redis_forms:
-            raise YourFault(f"values of the type {value.type_name} cannot be exported: copy them with DUMP and RESTORE")
+            raise InvalidRequest(
+                f"values of the type {value.type_name} cannot be exported: copy them with DUMP and RESTORE"
+            )
         return self.write(writer, value)
 
     def _read(self, reader: FieldReader, _thresholds: Thresholds) -> ModuleValue:

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv import config
 from raftkv.cli.redis_server.data import capacity
-from raftkv.errors import YourFault
+from raftkv.errors import InvalidRequest
 from raftkv.settings import DEFAULTS, MIB
 
 
@@ -17,5 +17,5 @@ def test_the_named_limit_fits_into_the_named_memory(used_mib, remedy, monkeypatc
     monkeypatch.setattr(capacity, "available_bytes", lambda: 1024 * MIB)
     monkeypatch.setattr(capacity, "PROGRAM", mock.Mock())
     settings = config.with_values({"redis.memory_bytes_max": 500 * MIB}, "the test", DEFAULTS)
-    with pytest.raises(YourFault, match=remedy):
+    with pytest.raises(InvalidRequest, match=remedy):
         capacity.ImportCapacity("dump.rdb", settings).check_limit(used_mib * MIB - 1, log=None)
