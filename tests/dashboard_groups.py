@@ -28,7 +28,7 @@ BUTTON: Final = "document.querySelector('#members .scroll:last-child button')"
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
-        flags = ["--groups", "2", "--data", f"{directory}/data", "--base-port", str(BASE_PORT)]
+        flags = ["--shards", "2", "--data", f"{directory}/data", "--base-port", str(BASE_PORT)]
         cluster = subprocess.Popen([sys.executable, "-m", "raftkv", "dev", *flags], stdout=subprocess.DEVNULL)
         try:
             _check()

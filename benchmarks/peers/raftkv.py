@@ -72,7 +72,7 @@ class Raftkv(Peer):
         for _ in range(self.member_count):
             number = len(self.ports) + 1
             port, peer_port = free_ports(2)
-            argv = [self.python, "-m", "raftkv", "serve", "--id", str(number), "--group", str(shard)]
+            argv = [self.python, "-m", "raftkv", "serve", "--id", str(number), "--cluster-group", str(shard)]
             argv += ["--port", str(port), "--peer-port", str(peer_port), "--join", f"127.0.0.1:{self.ports[0]}"]
             self.add_process(f"member{number}", [*argv, "--data", str(self.directory / f"member{number}"), *self.flags])
             self.ports.append(port)

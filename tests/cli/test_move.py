@@ -130,7 +130,7 @@ def test_a_database_is_spread_shown_and_made_whole(cluster):
     assert [cluster.run("spread --db 0 --shards 1,2") for _ in range(2)] == [said, f"nothing to move: {said}"]
     assert "5,461 slots in shard 3" in cluster.run("spread --db 0")
     assert "5,472 slots in shard 2" in cluster.run("move --db 0 --slots 0-9,16383,20 --to 2")
-    assert "\n       0      2   5472  0-9, 20, 10923-16383\n" in cluster.run("group list")
+    assert "\n       0      2   5472  0-9, 20, 10923-16383\n" in cluster.run("shard list")
     assert "shard 1: databases 1-2; 5,451 slots of database 0\n" in cluster.run("status")
     assert cluster.run("move --db 0 --to 1") == "database 0 is in shard 1\n"
     assert cluster.run("move --db 1 --to 3 --yes") == "database 1 is in shard 3\n"
@@ -153,7 +153,7 @@ def test_prefixes_are_placed_shown_and_merged(cluster):
     shown = cluster.run("status")
     assert "shard 1: databases 1-2; the rest of database 0; 8,192 slots of prefix 'cache:' of database 0\n" in shown
     assert "shard 3: prefix '[b]:key:' of database 0\n" in shown
-    assert "0 'cache:'      2   8192  8192-16383\n" in cluster.run("group list")
+    assert "0 'cache:'      2   8192  8192-16383\n" in cluster.run("shard list")
     assert cluster.run("move --db 0 --to 2") == "database 0 is in shard 2\n"
     assert cluster.owners[0].group == 2
 

@@ -19,7 +19,7 @@ class JoiningGroup(Cluster):
     """Members of another group than 1, which join at `address`."""
 
     def __init__(self, directory: Path, number: int, ids: range, address: str, *argv: str) -> None:
-        more = ["--group", str(number), "--join", address, *argv]
+        more = ["--cluster-group", str(number), "--join", address, *argv]
         self.members = {i: Member(i, *free_ports(2), directory / f"member{i}", more) for i in ids}
         self.partitions = None
 

@@ -51,7 +51,9 @@ def two_groups(directory: Path) -> Iterator[tuple[Member, Member]]:
     address = f"127.0.0.1:{PEER_PORTS[1]}"
     flags = ["--storage-segment-bytes=65536", f"--session-ttl-ms={YEARS_MS}", f"--session-ttl-ms-max={YEARS_MS}"]
     first = Member(1, *free_ports(1), PEER_PORTS[1], directory / "1", [*flags, f"--members=1={address}"])
-    second = Member(2, *free_ports(1), PEER_PORTS[2], directory / "2", [*flags, "--group=2", f"--join={address}"])
+    second = Member(
+        2, *free_ports(1), PEER_PORTS[2], directory / "2", [*flags, "--cluster-group=2", f"--join={address}"]
+    )
     with socket.socket(socket.AF_UNIX) as lock:
         wait_until("the peer ports are free", lambda: _try_lock(lock), PATIENCE_S)
         try:

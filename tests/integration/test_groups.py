@@ -104,10 +104,10 @@ def test_the_life_of_a_second_group(tmp_path):
         assert "shard 1: databases 0, 2-15\n" in shown
         assert "\nshard 2: database 1\n" in shown
         assert f"127.0.0.1:{victim.port}  unreachable" in shown.partition("shard 2")[2]
-        assert "has keys of 1 database (1): move them first" in run(first, "group", "remove", 2)
+        assert "has keys of 1 database (1): move them first" in run(first, "shard", "remove", 2)
         assert "Shard 1 has 1 voter, and shard 2 has 3" in run(first, "move", "--db", 1, "--to", 1)
         assert "database 1 is in shard 1\n" in run(first, "move", "--db", 1, "--to", 1, "--yes")
-        assert "shard 2 was removed" in run(first, "group", "remove", 2)
+        assert "shard 2 was removed" in run(first, "shard", "remove", 2)
         victim.start()  # it was away, and has to be told
         assert [member.wait_exit(PATIENCE_S) for member in second] == [3, 3, 3]
         assert status(first).split("\n\n")[2].startswith("address ")
@@ -139,7 +139,7 @@ def test_commands_for_members_see_one_cluster(tmp_path):
         assert roles() == [(1, "voter"), (1, "voter"), (2, "voter"), (2, "voter"), (2, "learner")]
         assert "is a voter" in run(first, "member", "add", 5, f":{cluster.members[5].peer_port}")
         assert "Say with --shard" in run(first, "member", "add", 6, ":1")
-        assert "member 5 is in group 2" in run(first, "member", "add", 5, ":1", "--group", 1)
+        assert "member 5 is in group 2" in run(first, "member", "add", 5, ":1", "--shard", 1)
         with first.client() as client:
             client("CONFIG", "SET", "notify-stream", "changes *")
         assert "notify-stream is set" in run(other, "move", "--db", 1, "--to", 2)
@@ -150,7 +150,7 @@ def test_commands_for_members_see_one_cluster(tmp_path):
         assert "there is no member 9" in run(first, "member", "remove", 9)
         for member in cluster.groups[2]:
             member.kill()
-        wait_until("shard 2 has no leader", lambda: "none" in run(first, "group", "list"), PATIENCE_S)
+        wait_until("shard 2 has no leader", lambda: "none" in run(first, "shard", "list"), PATIENCE_S)
         assert roles()[2:] == [(2, "unknown")] * 2
         assert not status(first)
         assert run(first, "member", "verify").startswith("error: shard 2: nothing was done")
@@ -174,11 +174,11 @@ def test_a_member_is_rebuilt_through_another_group(tmp_path):
 @pytest.mark.deep
 def test_dev_starts_groups_and_keeps_their_data(tmp_path):
     ports = wait_until("free ports follow each other", lambda: (it := free_ports(12))[-1] == it[0] + 11 and it)
-    flags = ["--base-port", ports[0], "--peer-base-port", ports[4], "--http-base-port", ports[8], "--nodes", 2]
+    flags = ["--base-port", ports[0], "--peer-base-port", ports[4], "--http-base-port", ports[8], "--members", 2]
     command = [sys.executable, "-m", "raftkv", "dev", "--data", tmp_path, *flags]
     small = ["--", "--storage-segment-bytes", 4194304, *PATIENT]
     for groups, count in ((1, 0), (2, 1), (2, 2)):
-        argv = [*map(str, [*command, "--groups", groups, *small])]
+        argv = [*map(str, [*command, "--shards", groups, *small])]
         with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as dev:
             try:
                 greeting = "".join(iter(lambda: "" if "Ctrl-C" in (line := dev.stdout.readline()) else line, ""))
@@ -245,7 +245,7 @@ class NineMembers(GroupedCluster):
             founders = join = [*join, "--id", "auto"]
         self.groups = {}
         for group in (1, 2, 3):
-            argv = [*(founders if group == 1 else join), "--group", str(group), *PATIENT]
+            argv = [*(founders if group == 1 else join), "--shard", str(group), *PATIENT]
             numbers = range(3 * group - 2, 3 * group + 1)
             self.groups[group] = Cluster(directory, 0)
             self.groups[group].members = {each: MemberOnHost(each, ports, directory, argv, ca) for each in numbers}

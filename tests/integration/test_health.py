@@ -1,4 +1,4 @@
-"""`raftkv status`, `group list` and `top-keys` with real members, during and after an upgrade from 0.4.0."""
+"""`raftkv status`, `shard list` and `top-keys` with real members, during and after an upgrade from 0.4.0."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
 
         upgrade(cluster, first, "--backup-directory", str(archive))
         wait_for(first, "status", *problems)
-        wait_for(first, "group list", *problems, "1.0 MiB")
+        wait_for(first, "shard list", *problems, "1.0 MiB")
         wait_for(first, "top-keys --seconds 1", "3300  b\n", "member 2 of shard 2 was not sampled: it is older")
         wait_for(first, "call MEMORY DOCTOR", "memory usage of shard 2 is unknown")
         assert "bad frame" not in second.log_text()
@@ -63,7 +63,7 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
         wait_for(first, "call MEMORY DOCTOR", "shard 2 is out of memory")
         wait_for(first, "call INFO keyspace", "db0:keys=2,")
         wait_for(first, "status --json", '"kind": "archive_missing"')
-        wait_for(first, "group list --json", '"memory_limit_bytes": 1048576')
+        wait_for(first, "shard list --json", '"memory_limit_bytes": 1048576')
         [hot] = wait_until("a key is hot", lambda: hot_keys_while_reading(first), PATIENCE_S)
         assert (hot["key"], hot["slot"], hot["group"]) == ("a", 15495, 2)
         wait_until("the log names the problem", lambda: "shard 2 has no archive" in first.log_text(), PATIENCE_S)

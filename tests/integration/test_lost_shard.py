@@ -150,7 +150,7 @@ def is_fenced(member):
 def test_shard_2_is_restored_from_the_archive(drill):
     archived = drill.archived()
     drill.destroy(2)
-    output = drill.run("group", "remove", 2, "--lost", "--from", drill.archive, "--yes")
+    output = drill.run("shard", "remove", 2, "--lost", "--from", drill.archive, "--yes")
     assert "LOST: all writes to these slots after" in output
     assert "cross-shard transaction" in output
     assert archived <= drill.finish(lost=2)
@@ -159,7 +159,7 @@ def test_shard_2_is_restored_from_the_archive(drill):
 
 @DEEP
 def test_shard_2_is_given_up_and_returns(drill, tmp_path):
-    remove, file = ("group", "remove", 2, "--lost", "--empty"), tmp_path / "survivors"
+    remove, file = ("shard", "remove", 2, "--lost", "--empty"), tmp_path / "survivors"
     assert "is running" in raftkv(*remove, "--yes", "--at", drill.at, code=2)
     drill.load.wait_for_more()
     drill.destroy(2, keep_disks=True)
@@ -195,7 +195,7 @@ def test_shard_2_is_restored_from_a_backup_after_an_interruption(drill, tmp_path
     drill.destroy(2)
     drill.ask("RAFT.GROUP", "LOST", 2)
     drill.ask("RAFT.GROUP", "REFILL", 2, 0, 1)
-    drill.run("group", "remove", 2, "--lost", "--from", tmp_path / "backup", "--to", 3, "--yes")
+    drill.run("shard", "remove", 2, "--lost", "--from", tmp_path / "backup", "--to", 3, "--yes")
     keys = drill.finish(lost=2)
     assert saved - keys == {deleted}
     assert "partial" not in drill.run("backup", tmp_path / "after")
@@ -213,7 +213,7 @@ def test_shard_2_is_destroyed_during_a_move(drill, source, target):
         wait_until("slots have moved", lambda: named(drill.member.status()["moving"] or []).get("slots_moved", 0) > 500)
         drill.destroy(2)
     held = named(drill.cluster.groups[3].wait_leader().status()["held_slots"][0])["ranges"]
-    drill.run("group", "remove", 2, "--lost", "--from", drill.archive, "--yes")
+    drill.run("shard", "remove", 2, "--lost", "--from", drill.archive, "--yes")
     drill.load.wait_for_more()
     drill.load.stop()
     keys = {*drill.ask("KEYS", "*")}
@@ -270,7 +270,7 @@ def test_the_second_of_two_shards_is_given_up_and_the_indexes_stay(tmp_path):
             wait_until(
                 "shard 2 is missed", lambda: named(client("RAFT.GROUP", "LIST")[1])["leader"] is None, PATIENCE_S
             )
-            output = raftkv("group", "remove", 2, "--lost", "--empty", "--yes", "--at", f":{first.port}")
+            output = raftkv("shard", "remove", 2, "--lost", "--empty", "--yes", "--at", f":{first.port}")
             assert client("FT.SEARCH", "books", "kept", "NOCONTENT", "TIMEOUT", 60_000) == [1, b"book"]
     assert "KEPT: the index definitions of database 0" in output
     assert "LOST: any index definitions of database 1" in output

@@ -36,12 +36,12 @@ def test_prefixes_survive_a_lost_shard_and_a_drained_one(tmp_path):
         wait_until(
             "member 2 is missed", lambda: not AdminClient(at[1], "").groups()[2].members[0].connected, PATIENCE_S
         )
-        output = raftkv("group", "remove", 2, "--lost", "--from", backup, "--to", 3, "--yes", *at)
+        output = raftkv("shard", "remove", 2, "--lost", "--from", backup, "--to", 3, "--yes", *at)
         assert re.search(r"0 'cache:pin:' +16,384 +50  3\n +0 'q:' +16,384 +50  3\n", output)
         assert (client("MGET", *KEYS), client("DBSIZE")) == (KEYS, len(KEYS))
         assert client("EVAL", "return redis.call('GET', 'q:1')", 1, "q:2") == b"q:1"
 
-        assert "--prefix" in raftkv("group", "remove", 3, *at, code=2)
+        assert "--prefix" in raftkv("shard", "remove", 3, *at, code=2)
         assert place("move --to 1").endswith("database 0 is in shard 1\n")
-        raftkv("group", "remove", 3, *at)
+        raftkv("shard", "remove", 3, *at)
         assert client("MGET", *KEYS) == KEYS

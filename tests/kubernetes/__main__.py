@@ -161,7 +161,7 @@ def second_group(db, writer):
     with pytest.raises(AssertionError, match="the cluster has shard 2"):
         db.helm("upgrade", groups=1)
     db.exec(1, "move", "--db", 1, "--to", 1, "--at", "localhost:6379")
-    db.exec(1, "group", "remove", 2, "--at", "localhost:6379")
+    db.exec(1, "shard", "remove", 2, "--at", "localhost:6379")
     wait("the removal is noted", lambda: get("configmap", "db")["data"]["groups"] == "1")
     db.helm("upgrade", groups=1)
     wait("its pods have ended", lambda: not second.pods())
