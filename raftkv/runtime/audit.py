@@ -21,6 +21,7 @@ from typing import Any, Final
 from raftkv.errors import ConfigError
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime import clock
+from raftkv.settings import host_of
 from raftkv.storage.files import NO_SPACE, Files
 
 QUEUE_MAX: Final = 10_000
@@ -70,8 +71,7 @@ class AuditTrail:
     def count(self, event: str, user: str, address: str, kind: str = "", **fields: Any) -> None:
         """Add something that clients can cause as often as they like. There is one line per second for each event,
         user, address and `kind`, with a count."""
-        host = address.rpartition(":")[0]
-        key = (event, user, host, kind) if len(self._together) < KINDS_MAX else (event, "", "", "")
+        key = (event, user, host_of(address), kind) if len(self._together) < KINDS_MAX else (event, "", "", "")
         found = self._together.setdefault(key, {"user": user, "address": address, **fields, "count": 0})
         found["count"] += 1
 

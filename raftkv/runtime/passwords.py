@@ -24,6 +24,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from raftkv.runtime import clock
+from raftkv.settings import host_of
 
 COST: Final = 14
 """The binary logarithm of scrypt's N: each check takes 16 MB and about 40 ms."""
@@ -161,7 +162,7 @@ class PasswordCheck:
 
 
 def _host_of(asker: Asker | None) -> str:
-    return "" if asker is None else asker.address.rpartition(":")[0]
+    return "" if asker is None else host_of(asker.address)
 
 
 def _in_thread(work: Callable[[], None]) -> None:

@@ -18,10 +18,10 @@ from raftkv.errors import InvalidRequest
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
 
-_HARD_SPACE: Final = re.compile(
+_NO_BREAK_SPACE: Final = re.compile(
     "(?<!\\S)\u00a0+|(?<=^user)\u00a0|\u00a0(?=[~%&+>#<(\u00a0-]|db=|(on|off|nopass|all[a-z]+|reset[a-z]*)(\\s|\u00a0|$))".encode()
 )
-"""A no-break space where a rule or a name begins. It looks like an ordinary one. Elsewhere it belongs to a name."""
+"""A no-break space that may be meant as a separator. Elsewhere it belongs to a name, as ACL SAVE writes it."""
 
 
 class BadUsersFile(InvalidRequest):
@@ -37,10 +37,12 @@ def read(path: str, find: Find, *, all_channels: bool = False) -> dict[bytes, by
     users: dict[bytes, bytes] = {}
     wrong = []
     for number, line in enumerate(lines, start=1):
-        words = _HARD_SPACE.sub(b" ", line).split()
+        words = line.split()
         if not words or words[0].startswith(b"#"):
             continue
-        if words[0] != b"user" or len(words) < 2:
+        if _NO_BREAK_SPACE.search(line):
+            wrong.append(f"{path}:{number} has a no-break space (U+00A0). Replace it with an ordinary one.")
+        elif words[0] != b"user" or len(words) < 2:
             wrong.append(f"{path}:{number} should start with user keyword followed by the username.")
         elif has_spaces(words[1]):
             wrong.append(f"{path}:{number}: username '{printable(words[1])}' contains invalid characters.")

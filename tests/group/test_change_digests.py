@@ -41,9 +41,7 @@ class EditedCluster(Cluster):
     def problems(self):
         groups = {1: KnownGroup(tuple(self.replicas), self.replicas[1].leader_id)}
         reports = [
-            MemberReport(
-                member, 1, groups, replica.leads, resources=_resources(self._info(member), replica.machine.name)
-            )
+            MemberReport(member, 1, groups, replica.leads, resources=_resources(self._info(member)))
             for member, replica in self.replicas.items()
         ]
         return assess(reports).problems

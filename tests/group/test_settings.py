@@ -12,6 +12,7 @@ from raftkv.raft.settings import RaftSettings
 from raftkv.settings import DEFAULTS, FRAME_SLACK_BYTES, SETTINGS, Setting
 
 FIXED = {
+    "data_format",
     "removal_notice_ms_max",
     "send_chunk_bytes",
     "early_bytes_min",
