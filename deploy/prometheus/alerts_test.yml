@@ -769,20 +769,21 @@ tests:
       - {series: 'up{job="raftkv", instance="a"}', values: "1x60"}
       - {series: 'up{job="raftkv", instance="b"}', values: "1x60"}
       - {series: 'up{job="raftkv", instance="c"}', values: "1x60"}
-      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "_x6 1x24 stale"}
-      - {series: 'raftkv_problem{job="raftkv", instance="b", group="1", kind="member_down", severity="warning"}', values: "_x6 1x24 stale"}
-      - {series: 'raftkv_problem{job="raftkv", instance="c", group="1", kind="no_quorum", severity="critical"}', values: "_x6 1x24 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "_x6 1x36 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="b", group="1", kind="member_down", severity="warning"}', values: "_x6 1x36 stale"}
+      - {series: 'raftkv_problem{job="raftkv", instance="c", group="1", kind="no_quorum", severity="critical"}', values: "_x6 1x36 stale"}
     alert_rule_test:
-      - {eval_time: 2m30s, alertname: RaftkvMemberUnreachable}
-      - eval_time: 3m
+      - {eval_time: 5m30s, alertname: RaftkvMemberUnreachable}
+      - eval_time: 6m
         alertname: RaftkvMemberUnreachable
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv, group: "1"}
+          - &first_is_unreachable
+            exp_labels: {severity: warning, job: raftkv, group: "1"}
             exp_annotations:
               summary: "Shard 1 has a member that its peers cannot reach"
               description: &unreachable "Run raftkv status with the addresses of all members. Start the missing member, or check the network, its MTU and firewalls between the peer ports."
-      - {eval_time: 3m, alertname: RaftkvMembersDown}
-      - {eval_time: 6m, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 6m, alertname: RaftkvMembersDown}
+      - {eval_time: 8m, alertname: RaftkvMemberUnreachable}
 
   - name: the links of a follower in shard 2 are stalled, so its health reports do not arrive, and its own problems vary
     interval: 10s
@@ -794,13 +795,34 @@ tests:
     alert_rule_test:
       - {eval_time: 2m30s, alertname: RaftkvLinkBroken}
       - {eval_time: 2m30s, alertname: RaftkvHandshakeRefused}
-      - eval_time: 2m30s
+      - eval_time: 5m
         alertname: RaftkvMemberUnreachable
         exp_alerts:
-          - exp_labels: {severity: warning, job: raftkv, group: "2"}
+          - &second_is_unreachable
+            exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
               summary: "Shard 2 has a member that its peers cannot reach"
               description: *unreachable
+
+  - name: a member is unreachable, and one in nine of its scrapes fails
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="a"}', values: "1x36"}
+      - {series: 'up{job="raftkv", instance="c"}', values: "0 1x7 0 1x7 0 1x7 0 1x7 0"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "1x36"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RaftkvMemberUnreachable, exp_alerts: [*first_is_unreachable]}
+      - {eval_time: 6m, alertname: RaftkvMemberUnreachable, exp_alerts: [*first_is_unreachable]}
+
+  - name: a member of shard 1 is down, and one of shard 2 is partitioned
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raftkv", instance="c"}', values: "0x30"}
+      - {series: 'up{job="raftkv", instance="f"}', values: "1x30"}
+      - {series: 'raftkv_problem{job="raftkv", instance="a", group="1", kind="member_down", severity="warning"}', values: "1x30"}
+      - {series: 'raftkv_problem{job="raftkv", instance="d", group="2", kind="member_down", severity="warning"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: RaftkvMemberUnreachable, exp_alerts: [*first_is_unreachable, *second_is_unreachable]}
 
   - name: in a rolling restart, each member is down for 50 s, and some member always misses another
     interval: 10s
@@ -817,6 +839,7 @@ tests:
       - {eval_time: 2m30s, alertname: RaftkvMemberUnreachable}
       - {eval_time: 3m, alertname: RaftkvMemberUnreachable}
       - {eval_time: 3m30s, alertname: RaftkvMemberUnreachable}
+      - {eval_time: 5m, alertname: RaftkvMemberUnreachable}
 
   - name: in a rolling restart with service discovery, each member has no target for 90 s
     interval: 10s
