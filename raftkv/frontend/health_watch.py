@@ -10,8 +10,9 @@ from typing import Final, NamedTuple
 from raftkv.client.status import read_status
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.handlers.groups import present_move
-from raftkv.frontend.handlers.info import executed_commands, health_fields
+from raftkv.frontend.handlers.info import health_fields
 from raftkv.frontend.handlers.raft import status_of
+from raftkv.frontend.parts.statistics import executed_commands
 from raftkv.health.problems import Problem
 from raftkv.health.report import MemberReport, report_of
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterator
+from itertools import count
 from typing import Any
 
 import pytest
 
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.parts.latency import SEARCHED_MAX
-from raftkv.machine.meter import DISK_SYNC
+from raftkv.machine.meter import COMMIT, DISK_SYNC
 from raftkv.redis.lookups import FREQUENT
 from tests.frontend.test_commands_info import info
 from tests.support.cluster import Client, Cluster
@@ -129,6 +130,34 @@ def test_rates_are_those_of_the_last_seconds(cluster: Cluster, client: Client) -
     assert 1 < float(shown["instantaneous_input_kbps"]) < 2
     cluster.advance(5000)
     assert info(client)["instantaneous_ops_per_sec"] == "0"
+
+
+def history_during(cluster: Cluster, client: Client, line: str) -> list[list[int]]:
+    """Send a command ten times a second. Returns (commands per second, write and read latency) of two intervals."""
+    for _ in range(70):
+        client.ask(line)
+        cluster.advance(100, 100)
+    return [sample[1:4] for sample in client.ask("raft.history")[-2:]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("at", [1, 2])
+def test_the_history_has_only_the_work_of_its_interval(make_cluster: Callable[..., Cluster], at: int) -> None:
+    cluster = make_cluster(voters=3, at=at)
+    cluster.frontend.meter._clock_ns = count(step=10_000).__next__
+    client = cluster.connect()
+    for rate, write_us, read_us in history_during(cluster, client, "set a 1"):
+        assert (rate, write_us > 0, read_us) == (10, at == 1, 0)
+    for rate, write_us, read_us in history_during(cluster, client, "get a"):
+        assert (rate, write_us, read_us > 0) == (10, 0, True)
+    assert history_during(cluster, client, "raft.status") == [[0, 0, 0]] * 2
+
+
+def test_an_entry_without_a_request_has_no_commit_latency(cluster: Cluster, client: Client) -> None:
+    commits = cluster.frontend.meter.events[COMMIT]
+    client.ask("set a 1 px 10")
+    cluster.advance(1000)
+    assert (info(client)["expired_keys"], commits.count) == ("1", 1)
 
 
 def test_expired_keys_are_counted(cluster: Cluster, client: Client) -> None:

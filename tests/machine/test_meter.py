@@ -44,6 +44,15 @@ def test_commands_that_are_executed_together_share_the_time(bench: Bench) -> Non
     assert bench.figures() == {"get": (4, 350), "set": (1, 50)}
 
 
+def test_the_durations_since_a_copy_leave_out_earlier_ones() -> None:
+    durations = Durations()
+    durations.add(5)
+    earlier = durations.copy()
+    assert durations.since(earlier).percentile_ns(99) == 0
+    durations.add(9)
+    assert durations.since(earlier).percentile_ns(0) == 9
+
+
 def test_a_long_command_does_not_make_the_others_look_slow(bench: Bench) -> None:
     keys = [b"KEYS", b"*"]
     mark = bench.meter.begin()

@@ -27,8 +27,9 @@ class Rates(NamedTuple):
 class StatisticsSample(NamedTuple):
     """The figures of this member for one interval of the history.
 
-    unix_s: the end of the interval. commands_per_s: of this member's clients.
-    write_us, read_us: how long 99 % of the entries and read rounds took at most, on the leader. 0: there were none.
+    unix_s: the end of the interval. commands_per_s: see `executed_commands`.
+    write_us: the p99 commit latency, which only a leader measures. 0: there were no writes.
+    read_us: the p99 latency of a leader's read rounds, or of a follower's read index requests. 0: there were no reads.
     memory_bytes: the memory that the data and all else take up.
     """
 
@@ -37,6 +38,13 @@ class StatisticsSample(NamedTuple):
     write_us: int
     read_us: int
     memory_bytes: int
+
+
+def executed_commands(member: Member) -> int:
+    """The state machine's commands. Each counts at one member of the group that has its keys."""
+    meter, known = member.meter, member.replica.machine_view.commands
+    names = (name for name in meter.commands if name.partition("|")[0].encode() in known)
+    return meter.calls_of(names)
 
 
 class Stats(FrontendPart[PartClient]):
@@ -90,13 +98,13 @@ class Stats(FrontendPart[PartClient]):
 
     def _end_interval(self, now_ms: int) -> None:
         then_ms, old_commands, old_durations = self._before
-        durations = self._durations()
-        self._before = now_ms, self.commands, durations
+        commands, durations = executed_commands(self.member), self._durations()
+        self._before = now_ms, commands, durations
         if then_ms:
             write_us, read_us = (
                 new.since(old).percentile_ns(99) // 1000 for new, old in zip(durations, old_durations, strict=True)
             )
-            per_s = max(0, self.commands - old_commands) * 1000 // (now_ms - then_ms)
+            per_s = round(1000 * max(0, commands - old_commands) / (now_ms - then_ms))
             unix_s = self.member.date_us() // 1_000_000
             self.history.append(StatisticsSample(unix_s, per_s, write_us, read_us, self.member.memory.used_bytes()))
 
