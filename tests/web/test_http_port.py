@@ -185,6 +185,29 @@ async def test_a_wrong_password_is_refused_if_the_default_user_needs_none(tmp_pa
         assert state["may"] == {"transfer": True, "backup": True, "slow": True, "top_keys": True}
 
 
+async def test_only_a_refused_user_is_asked_for_a_password(tmp_path: Path) -> None:
+    async with member(tmp_path, client_clients_max=1) as (server, ask):
+        with redis.Redis(port=server.port or 0) as only:
+            await trio.to_thread.run_sync(only.ping)
+            assert (await ask("/api/login", "POST", {})).status == 502
+
+
+@pytest.mark.parametrize(
+    ("client_address", "host", "port", "url"),
+    [
+        ("127.0.0.1:7001", "127.0.0.1", "9001", "http://127.0.0.1:9001/"),
+        ("kv1:7001", "0.0.0.0", "9001", "http://kv1:9001/"),
+        ("[fd00::1]:7001", "::", "9001", "http://[fd00::1]:9001/"),
+        ("kv1:7001", "10.0.0.7", "9001", "http://10.0.0.7:9001/"),
+        ("kv1:7001", "127.0.0.1", "9001", None),
+        ("kv1:7001", "0.0.0.0", "0", None),
+    ],
+)
+def test_the_address_of_another_dashboard(client_address: str, host: str, port: str, url: str | None) -> None:
+    assert console.dashboard_url(client_address, {"http_host": host, "http_port": port}) == url
+    assert console.dashboard_url(client_address, {}) is None  # 0.16.0
+
+
 async def test_who_may_not_see_the_state_has_to_log_in_as_somebody_else(tmp_path: Path) -> None:
     async with member(tmp_path) as (server, ask):
         token = await log_in(ask)
