@@ -45,7 +45,7 @@ class BootstrapLog:
                 missing=list(missing),
                 timeout_ms=self._settings.cluster.bootstrap_timeout_ms or "never",
                 reason="this member has no data, and waits for the other first members, because they may have data",
-                to_do="start them. After cluster.bootstrap_timeout_ms, a majority begins an empty cluster without them",
+                to_do=f"start them. If this member should have data, check its volume, and {SEE}",
             )
 
     def _say_forgotten(self) -> None:

@@ -142,8 +142,7 @@ def test_the_plan_is_a_cluster(tmp_path: Path) -> None:
 def test_the_default_plan_is_the_one_in_conf() -> None:
     root = Path(__file__).parent.parent.parent
     for member in plan(3, Path("data"), BasePorts.from_client(7001), []):
-        flags = as_flags(member.flags) | {"cluster-bootstrap-timeout-ms": "0"}  # people copy conf/ to production
-        assert load(None, {}, flags) == load(root / "conf" / f"node{member.number}.toml", {}, {})
+        assert load(None, {}, as_flags(member.flags)) == load(root / "conf" / f"node{member.number}.toml", {}, {})
 
 
 def as_flags(words: tuple[str, ...]) -> dict[str, str]:

@@ -52,6 +52,7 @@ def test_a_stored_password_ends_protected_mode_for_the_advertised_address(tmp_pa
     flags = ["--client-host", "0.0.0.0", "--peer-advertise", f"db.invalid:{peer_port}", "--peer-trust-network=yes"]
     member = cluster.members[1] = Member(1, port, peer_port, tmp_path, flags)
     with cluster:
+        call(member, "RAFT.CLUSTER", "INIT")
         assert cluster.wait_leader().status()["leader_address"] == f"127.0.0.1:{port}"
         call(member, "CONFIG", "SET", "requirepass", "secret")
         member.terminate()

@@ -16,13 +16,10 @@ from typing import NamedTuple
 
 import pytest
 
-from raftkv.settings import DEFAULTS
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.processes, pytest.mark.internal_errors("data_differs")]
-
-TIMEOUT_MS = DEFAULTS.cluster.bootstrap_timeout_ms
 
 
 class Outcome(enum.Enum):
@@ -33,12 +30,13 @@ class Outcome(enum.Enum):
 
 
 class Case(NamedTuple):
-    """others: "running", "down" or "paused". keeps_leader: whether the leader is among the others."""
+    """others: "running", "down" or "paused". keeps_leader: whether the leader is among the others.
+    timeout_ms: `cluster.bootstrap_timeout_ms`. 0: the default."""
 
     emptied: int
     others: str = "running"
     away_s: int = 0
-    timeout_ms: int = TIMEOUT_MS
+    timeout_ms: int = 0
     keeps_leader: bool = False
 
     @property
@@ -57,7 +55,7 @@ CASES = [
     for emptied in (1, 2, 3)
     for others, away_s in (ABSENCES if emptied < 3 else ABSENCES[:1])
     for keeps_leader in ((False, True) if emptied == 2 and others != "down" else (False,))
-    for timeout_ms in (TIMEOUT_MS, 0)
+    for timeout_ms in (30_000, 0)
 ]
 
 
@@ -97,7 +95,7 @@ def _empty(case: Case, cluster: Cluster, emptied: list[Member], others: list[Mem
         shutil.rmtree(member.data)
         member.log.unlink()
     for member in emptied:
-        member.start("--cluster-bootstrap-timeout-ms", str(case.timeout_ms))
+        member.start(*(("--cluster-bootstrap-timeout-ms", str(case.timeout_ms)) if case.timeout_ms else ()))
     if case.others == "running":
         return
     time.sleep(case.away_s)  # the absence is the fault under test
@@ -110,6 +108,7 @@ def _empty(case: Case, cluster: Cluster, emptied: list[Member], others: list[Mem
         wait_until(
             "they say for whom they wait", lambda: all(missing in _lines(m, "bootstrap_waiting") for m in emptied)
         )
+        assert case.timeout_ms or all("timeout_ms=never" in _lines(m, "bootstrap_waiting") for m in emptied)
         assert not any("role=leader" in member.log_text() for member in emptied)
     for member in others:
         (member.resume if case.others == "paused" else member.start)()
@@ -160,9 +159,9 @@ def _lines(member: Member, event: str) -> str:
     ("case", "outcome"),
     [
         (Case(1), Outcome.HEALS),
-        (Case(2, "paused", away_s=1, timeout_ms=0), Outcome.WAITS),
+        (Case(2, "paused", away_s=1), Outcome.WAITS),
         (Case(2, "down", away_s=1, timeout_ms=100), Outcome.SPLITS),
-        (Case(3, timeout_ms=0), Outcome.EMPTY),
+        (Case(3), Outcome.EMPTY),
     ],
     ids=lambda value: value.name if isinstance(value, Outcome) else "",
 )

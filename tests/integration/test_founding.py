@@ -135,6 +135,24 @@ def test_a_founder_that_lost_its_data_and_begins_again_stops_when_the_others_fin
         wait_until("it votes again", lambda: voters_of(first) == [1, 2, 3])
 
 
+def test_a_founder_on_the_network_never_begins_a_cluster_by_itself(tmp_path: Path) -> None:
+    """It cannot tell its first start from a start with a volume that is not mounted."""
+    cluster, (port, peer_port) = Cluster(tmp_path, 0), free_ports(2)
+    flags = ["--peer-advertise", f"db.invalid:{peer_port}", "--peer-trust-network", "yes"]
+    founder = cluster.members[1] = Member(1, port, peer_port, tmp_path, flags)
+    with cluster:
+        assert redis_cli(founder, "SET", "a", "1").startswith("CLUSTERDOWN")
+        assert "send it RAFT.CLUSTER INIT" in founder.log_text()
+        assert redis_cli(founder, "RAFT.CLUSTER", "INIT").startswith("OK")
+        assert redis_cli(founder, "SET", "a", "1") == "OK"
+    founder.data.rename(tmp_path / "unmounted")
+    with cluster:
+        assert redis_cli(founder, "GET", "a").startswith("CLUSTERDOWN")
+    (tmp_path / "unmounted").rename(founder.data)
+    with cluster:
+        assert redis_cli(founder, "GET", "a") == "1"
+
+
 def test_a_member_that_joined_and_lost_its_data_does_not_serve_an_empty_database(tmp_path: Path) -> None:
     """--join is not needed for later starts. So without its data, the member began a cluster of its own. Once, it
     served that for ever, and what clients wrote there was missing in the cluster."""

@@ -26,7 +26,18 @@ def write(cluster, members, value, times):
             client("SET", "key", value)
 
 
-def fork(cluster, new_writes):
+def compact(cluster, members):
+    write(cluster, members, "new", 20)
+    for member in members:
+        with member.client() as client:
+            client("SAVE")
+        member.kill()
+        member.start()
+        cluster.wait_leader(members)
+        wait_until("the log is compacted", lambda member=member: member.status()["first"] > 20)
+
+
+def fork(cluster, new_writes, *, compacts=False):
     """Members 1 and 2 forget a term, and usually take its number again."""
     first, second, third = cluster
     write(cluster, None, "common", 1)
@@ -45,6 +56,8 @@ def fork(cluster, new_writes):
         (member.directory / "copy").rename(member.data)
         member.start()
     write(cluster, [first, second], "new", new_writes)
+    if compacts:
+        compact(cluster, [first, second])
     third.start()
     wait_until("the third member knows", lambda: "history_differs" in problems_of(third))
     wait_until("the majority knows", lambda: problems_of(first) == ["history_differs"])
@@ -76,17 +89,18 @@ def test_the_minority_outlasts_compaction_and_restarts_and_can_be_recovered(tmp_
         fork(cluster, 2)
         wait_until("it has met both", lambda: third.log_text().count(" data_differs ") == 2)
         third.kill()
-        write(cluster, [first, second], "new", 20)
-        for member in (first, second):
-            with member.client() as client:
-                client("SAVE")
-            member.kill()
-            member.start()
-            cluster.wait_leader([first, second])
-            wait_until("the log is compacted", lambda member=member: member.status()["first"] > 20)
+        compact(cluster, [first, second])
         third.start()
         wait_until("it has refused both again", lambda: third.log_text().count(" data_differs ") == 4)
 
         _recover(cluster, third, rebuilt=[first, second])
         wait_until("all have the old data", lambda: _values(cluster) == {b"lost"})
         wait_until("all is well", lambda: not problems_of(*cluster))
+
+
+def test_a_majority_that_has_compacted_its_log_does_not_overwrite_the_minority(tmp_path):
+    with Cluster(tmp_path, 3) as cluster:
+        fork(cluster, 2, compacts=True)
+        with cluster.members[3].client() as client:
+            assert client("DIRTYGET", "key") in (b"lost", b"common")  # the stored commit index lags
+        assert "snapshot_installed" not in cluster.members[3].log_text()

@@ -130,7 +130,9 @@ def test_the_given_password_decides_what_is_advertised_in_protected_mode(tmp_pat
     flags = ["--bind", "0.0.0.0", "--peer-port", peer_port, "--peer-advertise", f"db.invalid:{peer_port}"]
     flags += ["--peer-trust-network", "yes"]
     with ServerProcess(tmp_path, *flags) as server:
-        assert server.ask("config set requirepass other", f'config set requirepass "{stored}"') == OK
+        assert (
+            server.ask("raft.cluster init", "config set requirepass other", f'config set requirepass "{stored}"') == OK
+        )
     with ServerProcess(tmp_path, *flags, "--requirepass", given) as server:
         assert server.ask("auth default secret", "sentinel get-master-addr-by-name mymaster")[0] == host
 

@@ -1,0 +1,23 @@
+"""The file LANDMARKS: the committed entries around the start of recent terms (`runtime/peers/log_comparison.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from raftkv.storage.files import Files
+from raftkv.wire.peer import EntryChecksum
+
+FILE: Final = "LANDMARKS"
+
+
+def load(files: Files, data_dir: str) -> list[EntryChecksum]:
+    """Raises OSError, and ValueError for damage."""
+    return files.read_json(data_dir, FILE, list[EntryChecksum]) or []
+
+
+def store(files: Files, data_dir: str, landmarks: Sequence[EntryChecksum]) -> None:
+    """Raises OSError."""
+    files.replace_whole(data_dir, FILE, msgspec.json.encode(landmarks) + b"\n")
