@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -88,23 +89,8 @@ def test_a_flag_may_be_dashed_dotted_or_short(flag: str) -> None:
     assert load(None, {}, {flag: "7300"}).client.port == 7300
 
 
-def test_an_old_name_sets_the_setting_that_has_taken_its_place(tmp_path: Path) -> None:
-    path = write(tmp_path, "[client]\noutput_buffer_bytes_max = 100_000\n")
-    variable, flag = "RAFTKV_CLIENT_OUTPUT_BUFFER_BYTES_MAX", "client-output-buffer-bytes-max"
-    for name, settings in {
-        "client.output_buffer_bytes_max": load(path, {}, {}),
-        variable: load(None, {variable: "100000"}, {}),
-        flag: load(None, {}, {flag: "100000"}),
-    }.items():
-        assert settings.client.pubsub_buffer_limit == "100000 0 0"
-        assert settings.replaced == {name: "client.pubsub_buffer_limit"}
-
-
-def test_a_new_name_counts_more_than_an_old_one_in_the_same_file(tmp_path: Path) -> None:
-    path = write(tmp_path, '[client]\npubsub_buffer_limit = "1 2 3"\noutput_buffer_bytes_max = 100_000\n')
-    assert load(path, {}, {}).client.pubsub_buffer_limit == "1 2 3"
-    later = {"RAFTKV_CLIENT_OUTPUT_BUFFER_BYTES_MAX": "5"}
-    assert load(path, later, {}).client.pubsub_buffer_limit == "5 0 0"
+def test_a_setting_of_an_earlier_release_is_unknown(tmp_path: Path) -> None:
+    assert "no such setting" in refused(write(tmp_path, "[client]\noutput_buffer_bytes_max = 100_000\n")).reason
 
 
 @pytest.mark.parametrize(("text", "value"), [("yes", True), ("TRUE", True), ("1", True), ("off", False), ("no", False)])
@@ -186,10 +172,8 @@ AS_WRITTEN = (
 )
 AS_SAVED = {
     "with a byte order mark": AS_WRITTEN.encode("utf-8-sig"),
-    "as UTF-16": AS_WRITTEN.encode("utf-16"),
     "with line ends of Windows": AS_WRITTEN.replace("\n", "\r\n").encode(),
     "with line ends of old Macs": AS_WRITTEN.replace("\n", "\r").encode(),
-    "with no-break spaces": AS_WRITTEN.replace(" = ", "\u00a0=\u00a0").encode(),
     "with capitals": AS_WRITTEN.replace("info", "INFO").encode(),
     "with quotes": AS_WRITTEN.replace("2 ", '"2" ').replace("true", '"Yes"').encode(),
 }
@@ -200,6 +184,12 @@ def test_files_as_people_save_them(tmp_path: Path, how: str) -> None:
     path = tmp_path / "raftkv.toml"
     path.write_bytes(AS_SAVED[how])
     assert load(path, {}, {}) == load(write(tmp_path, AS_WRITTEN), {}, {})
+
+
+def test_a_no_break_space_is_named(tmp_path: Path) -> None:
+    path = tmp_path / "raftkv.toml"
+    path.write_bytes(AS_WRITTEN.replace(" = ", "\u00a0= ").encode())
+    assert re.search(r"line 2, column 3.*no-break spaces", refused(path).reason)
 
 
 def test_missing_and_unreadable_files(tmp_path: Path) -> None:

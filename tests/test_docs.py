@@ -147,8 +147,7 @@ def test_the_page_about_the_protocol_has_all_messages() -> None:
 
 
 def test_the_page_about_releases_has_all_public_modules() -> None:
-    public = {name for name in (*WHOLE_MODULES, *REDIS_MACHINE) if not name.startswith("raftkv.machines.")}
-    public |= {"raftkv.testing", "raftkv.testing.fixtures"}
+    public = {*WHOLE_MODULES, REDIS_MACHINE, "raftkv.testing", "raftkv.testing.fixtures"}
     assert set(re.findall(r"`(raftkv\.[\w.]+)`", page("reference/releases.md"))) == {*public, "raftkv.config"}
 
 

@@ -1,4 +1,4 @@
-"""Programs, scripts and settings files for released versions work with this version.
+"""Programs, scripts and settings files for the last release work with this version.
 
 `tests/data/COMMIT/surface.txt` lists what users of that version could name (`tests/support/surface.py`).
 """
@@ -12,22 +12,11 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from raftkv.config import load
 from raftkv.errors import ConfigError
-from raftkv.machine.interface import ReadContext
-from raftkv.settings import DEFAULTS
-from tests.support.releases import data_of, releases_since
+from tests.support.releases import LAST_RELEASE, data_of
 from tests.support.surface import attributes, program, scripts, server, signature
-
-NOT_PROMISED = {
-    "python raftkv.ReadContext: scopes has another place": "its old place belongs to its new name, databases",
-    "python raftkv.Refusal: without text": "its place has not changed, and nobody gives the only argument by name",
-    "python raftkv.machines.interface.Batch.scopes: is gone": "state machines get no Batch",
-    "command ft.tagvals -1: is gone": "with that arity, it refused every call",
-    **{f"command {name} 3: is gone": "its arity is -3, for WITHSCORE" for name in ("zrank", "zrevrank")},
-}
 
 
 @pytest.fixture(scope="module")
@@ -36,13 +25,12 @@ def today() -> set[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", releases_since("0.1.0"))
-def test_nothing_that_users_can_name_is_gone(version: str, today: set[str]) -> None:
-    lines = (data_of(version) / "surface.txt").read_text("utf-8").splitlines()
+def test_nothing_that_users_can_name_is_gone(today: set[str]) -> None:
+    lines = (data_of(LAST_RELEASE) / "surface.txt").read_text("utf-8").splitlines()
     missing = {f"{line.partition('(')[0]}: {what}" for line in lines if line not in today for what in changes(line)}
-    assert missing <= NOT_PROMISED.keys(), (
-        f"\n\nPrograms for {version} may use this. Let old names lead to the new ones (raftkv/old_names.py), and leave"
-        " arguments and defaults as they were:\n\n" + "\n".join(sorted(missing - NOT_PROMISED.keys()))
+    assert not missing, (
+        f"\n\nPrograms for {LAST_RELEASE} may use this. Keep names, arguments and defaults. If users gain,"
+        " add an upgrade step to CHANGELOG.md, and correct surface.txt:\n\n" + "\n".join(sorted(missing))
     )
 
 
@@ -87,36 +75,7 @@ def refused_setting(name: str, text: str) -> Iterator[str]:
             yield error.reason
 
 
-@pytest.mark.parametrize(("timeout_ms", "heartbeat_ms"), [(150, 50), (299, 50), (300, 100)])
-def test_an_election_timeout_that_fits_only_the_heartbeat_of_0_1_0(timeout_ms: int, heartbeat_ms: int) -> None:
-    flags = {"raft.election_timeout_ms_min": str(timeout_ms)}
-    assert load(None, {}, flags).raft.heartbeat_interval_ms == heartbeat_ms
-
-
-def test_a_queue_that_fits_only_the_frame_of_0_1_0() -> None:
-    peer = load(None, {}, {"peer.queue_bytes_max": "67108864"}).peer
-    assert peer.queue_bytes_max == peer.frame_bytes_max == DEFAULTS.peer.frame_bytes_max
-
-
-@pytest.mark.parametrize(
-    "flags",
-    [
-        {"raft.election_timeout_ms_min": "149"},
-        {"raft.election_timeout_ms_min": "200", "raft.heartbeat_interval_ms": "100"},
-        {"peer.queue_bytes_max": "67108863"},
-        {"peer.queue_bytes_max": "67108864", "peer.frame_bytes_max": "75497472"},
-    ],
-)
-def test_settings_that_fit_in_no_version_are_refused(flags: dict[str, str]) -> None:
-    with pytest.raises(ConfigError, match=r"three heartbeat intervals|must be at most"):
-        load(None, {}, flags)
-
-
 # ---- signatures
-
-
-RAISED_DEFAULTS = {("silence_ms_max", "30000")}
-"""Defaults that follow a limit of the members. With the old one, a long script of another client would end calls."""
 
 
 def changed_arguments(old: str, new: str) -> Iterator[str]:
@@ -127,7 +86,7 @@ def changed_arguments(old: str, new: str) -> Iterator[str]:
             yield f"without {name}"
         elif place is not None and place != after[name][0]:
             yield f"{name} has another place"
-        elif default != after[name][1] and (name, after[name][1]) not in RAISED_DEFAULTS:
+        elif default != after[name][1]:
             yield f"{name} had the default {default}"
     places = {place for place, _ in before.values()} - {None}
     for name, (place, default) in after.items():
@@ -163,10 +122,3 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str]]:
 )
 def test_changed_arguments(old: str, new: str, found: list[str]) -> None:
     assert sorted(changed_arguments(old, new)) == found
-
-
-def test_a_read_context_takes_its_databases_by_the_old_name() -> None:
-    context = ReadContext(1, scopes={0: 3})
-    assert context == ReadContext(1, {0: 3})
-    assert context.scopes == context.databases == {0: 3}
-    assert not replace(context, databases={}).scopes

@@ -2,14 +2,14 @@
 
 import pytest
 
-from raftkv.acl.old_categories import as_in_0_5, with_grants
+from raftkv.acl.old_categories import with_grants
 from raftkv.acl.rules import user_of
 from tests.faults.topology import check_out
 from tests.integration.cluster import wait_until
 from tests.integration.groups import GroupedCluster
 from tests.integration.old_data import answer
 from tests.support.forked import run_raftkv
-from tests.support.releases import use_release
+from tests.support.releases import restart_all_with, use_release
 
 
 @pytest.mark.parametrize(
@@ -29,10 +29,6 @@ def test_a_selector_is_granted_only_what_it_allowed(rules, granted):
     assert with_grants(user_of(rules)) == user_of(granted)
 
 
-def test_the_new_categories_allow_nothing_during_the_hold():
-    assert as_in_0_5(user_of(b"+@admin")) == user_of(b"+@admin -ft._list")
-
-
 def may_use(member, user):
     with member.client() as client:
         client("AUTH", user, "any")
@@ -48,12 +44,9 @@ def test_an_upgrade_changes_no_permissions(tmp_path, release, may):
             client("ACL", "SETUSER", name, *["on", "nopass", "~*", "+@all", "-@admin", "-@dangerous"])
 
     def restart_and_check():
-        for member in cluster:
-            member.kill()
-            use_release(member, None)
-            member.start()
+        restart_all_with(cluster, None, holds=True)
         cluster.wait_whole()
-        assert may_use(first, "old") == may_use(second, "old") == {may}
+        wait_until("both shards have the grants", lambda: may_use(first, "old") == may_use(second, "old") == {may})
 
     cluster, checkout = GroupedCluster(tmp_path, (1, 1)), check_out(release)
     first, second = cluster

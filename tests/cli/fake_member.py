@@ -93,6 +93,7 @@ def status(
         "first": 1,
         "quorum": 2,
         "cluster_id": "raftkv",
+        "history": "0123",
         "uptime_ms": 3_723_000,
         "peers": list(peers),
         **more,

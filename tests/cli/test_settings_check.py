@@ -29,14 +29,13 @@ def checked(directory: Path, text: str, mode: int = 0o600) -> str:
 
 
 def test_a_file_that_is_right(tmp_path: Path) -> None:
-    """Old names of settings are told. So is a port that serves nobody. A password is not shown."""
+    """A port that serves nobody is named. A password is not shown."""
     assert checked(tmp_path, "").splitlines() == ["is right, and changes 0 settings"]
     assert checked(tmp_path, "client.port = 7").splitlines()[0] == "is right, and changes 1 setting"
-    text = '[client]\nhost = "0.0.0.0"\noutput_buffer_bytes_max = 5\n'
+    text = '[client]\nhost = "0.0.0.0"\npubsub_buffer_limit = "5 0 0"\n'
     assert checked(tmp_path, text).splitlines()[1:] == [
         "  client.host = 0.0.0.0",
         "  client.pubsub_buffer_limit = 5 0 0",
-        "client.output_buffer_bytes_max has another name: client.pubsub_buffer_limit. The old name works, too",
         UNSAFE,
     ]
     said = checked(tmp_path, text + "requirepass = 'hunter2'")

@@ -188,7 +188,7 @@ def test_the_line_on_the_archive_is_the_leaders_and_json_has_that_of_each_member
     }
 
 
-@pytest.mark.parametrize(("info", "code"), [(b"", 0), (b"rdb_last_bgsave_status:err", 1), (b"disk_is_full:1", 2)])
+@pytest.mark.parametrize(("info", "code"), [(b"", 0), (b"snapshot_last_status:err", 1), (b"disk_is_full:1", 2)])
 def test_check_gives_the_verdict_as_the_exit_code(info: bytes, code: int) -> None:
     with member({"HELLO": HELLO, "RAFT.STATUS": status(1, leader=1), "INFO": b"used_memory:1\r\n" + info}) as address:
         assert [run(address, *flags)[0] for flags in ((), ["--check"], ["--check", "--json"])] == [0, code, code]

@@ -35,15 +35,11 @@ def test_status_shows_releases_and_what_is_pending():
     assert "upgrade: held until `raftkv upgrade finalize`\npending: data format 1\nrollback: possible\n" in output
 
 
-@pytest.mark.parametrize(
-    ("fields", "reason"),
-    [({}, "runs 0.5.0 or earlier"), (HELD | {"versions_pending": []}, "has not loaded data format 1")],
-)
-def test_an_outdated_member_is_named_even_with_force(fields, reason):
+def test_an_outdated_member_is_named_even_with_force():
     with (
-        member(replies(2, "0.5.0", **fields)) as follower,
+        member(replies(2, "0.5.0", **HELD | {"versions_pending": []})) as follower,
         upgraded_leader(follower) as leader,
-        pytest.raises(NotDone, match=f"member 2 {reason}"),
+        pytest.raises(NotDone, match="member 2 has not loaded data format 1"),
     ):
         finalize(leader, "", yes=True, force=True)
 

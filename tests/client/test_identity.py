@@ -9,8 +9,7 @@ from raftkv.errors import CommandError
 
 def reply(cluster_id="one", history="ours", *, shards=None, names=(), **more):
     fields = {"id": 2, "cluster_id": cluster_id, "peers": [{"id": 9, "client_address": each} for each in names], **more}
-    if history is not None:
-        fields["history"] = history
+    fields["history"] = history
     if shards is not None:
         fields["groups"] = [{"group": number, "cluster_id": each} for number, each in enumerate(shards, 1)]
     return fields
@@ -33,9 +32,6 @@ PAIRS = {
     "no data there": (reply(), reply(history=""), "status"),
     "no data here": (reply(history=""), reply(), "status"),
     "no data anywhere": (reply(history=""), reply(history=""), "status"),
-    "an old release there": (reply(), reply(history=None), "commands"),
-    "an old release here": (reply(history=None), reply(), "commands"),
-    "an old release with another ID": (reply(), reply("other", None), "nothing"),
     "shard 2": (FIRST, SECOND, "commands"),
     "shard 1": (SECOND, FIRST, "commands"),
     "shard 1 of a twin": (SECOND, reply(shards=["one", "twin"]), "nothing"),

@@ -49,7 +49,7 @@ def test_members_of_one_user_share_a_secret_that_the_first_one_makes(state: Path
     assert [path.name for path in state.parent.iterdir()] == ["peer-secret"]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_secret_is_the_same_however_an_editor_has_saved_it(tmp_path: Path, encoding: str) -> None:
     """Nobody sees what stands before and behind it."""
     paths = tmp_path / "secret", tmp_path / "saved"

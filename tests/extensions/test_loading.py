@@ -86,7 +86,7 @@ def test_help_lists_the_commands():
         ({"commands": HIT}, {}, "hit are listed, but never executed"),
         ({"commands": HIT, "handle_write": RedisMachine.handle_write}, {}, "hit are unknown in scripts and MULTI"),
         ({"snapshot": RedisMachine.snapshot}, {}, "FLUSHALL"),
-        ({"version": 2}, {}, "version = 2 disables"),
+        ({"version": 18}, {}, "version = 18 disables"),
         ({}, {"redis.databases": "32"}, "redis.databases"),
     ],
 )

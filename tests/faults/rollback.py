@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from raftkv.group.parts.consistency_check import COMPARABLE_SINCE
 from tests.faults.failures import offer_leadership
 from tests.faults.maintenance import reported, start_until_ready, wait_until_finalized
 from tests.faults.testbed import SLOW_S, Testbed
@@ -57,8 +56,7 @@ def _switch_all(bed: Testbed, release: Path | None) -> None:
                 bed.stop(member)
             use_release(member, release)
         start_until_ready(bed, *members)
-        if min(reported(bed, "machine_version_effective")) >= COMPARABLE_SINCE:
-            bed.compare_members()
+        bed.compare_members()
         if place == 1:
             for member in members:
                 offer_leadership(member)

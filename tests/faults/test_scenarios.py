@@ -21,14 +21,9 @@ from tests.faults.workloads.locks import Locks
 from tests.faults.workloads.migration import Migration
 from tests.faults.workloads.queues import QUEUES, Queues
 from tests.faults.workloads.transfers import Transfers
-from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE, LAST_RELEASE, RELEASES, releases_since
+from tests.support.releases import LAST_RELEASE, RELEASES
 
 pytestmark = pytest.mark.processes
-
-from_sharded_releases = pytest.mark.parametrize(
-    "release", releases_since("0.4.0", pytest.mark.deep, unmarked=["0.4.0"])
-)
-"""In CI, the rollback test upgrades the last release."""
 
 
 def deep(test):
@@ -169,8 +164,7 @@ def test_a_change_stream_moves_with_its_database(tmp_path):
 
 
 @pytest.mark.long
-@from_sharded_releases
-def test_a_rolling_upgrade_of_one_shard(tmp_path, release):
+def test_a_rolling_upgrade_of_one_shard(tmp_path):
     workloads = [
         Lists(),
         Counters(),
@@ -180,17 +174,16 @@ def test_a_rolling_upgrade_of_one_shard(tmp_path, release):
         ChangeStream(),
         Dataset(300),
     ]
-    counts = run(tmp_path, workloads, Topology(release=release), ["upgrade", "failover"])
-    assert counts[f"members upgraded from machine version {RELEASES[release].machine_version}"] == 3
+    counts = run(tmp_path, workloads, Topology(release=LAST_RELEASE), ["upgrade", "failover"])
+    assert counts[f"members upgraded from machine version {RELEASES[LAST_RELEASE].machine_version}"] == 3
 
 
 @pytest.mark.long
-@from_sharded_releases
-def test_a_rolling_upgrade_during_resharding(tmp_path, release):
-    topology = Topology(shards=2, archive="directory", release=release)
+def test_a_rolling_upgrade_during_resharding(tmp_path):
+    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE)
     workloads = [Lists(), Counters(), Transfers(restores=5), Queues()]
     counts = run(tmp_path, workloads, topology, ["upgrade", "upgrade", "kill-leader", "reshard"])
-    assert counts[f"members upgraded from machine version {RELEASES[release].machine_version}"] == 6
+    assert counts[f"members upgraded from machine version {RELEASES[LAST_RELEASE].machine_version}"] == 6
 
 
 @deep
@@ -203,17 +196,14 @@ def test_a_large_database_is_upgraded_and_moved(tmp_path):
 
 
 @deep
-@pytest.mark.parametrize("release", releases_since(FIRST_WITH_ROLLING_UPGRADE))
-def test_each_release_is_upgraded_and_gets_a_second_shard(tmp_path, release):
+def test_the_last_release_is_upgraded_and_gets_a_second_shard(tmp_path):
     faults = ["add-shard", "upgrade", "failover", "failover"]
-    requests = 1000 if release == LAST_RELEASE else 50
-    assert run(tmp_path, [Lists()], Topology(release=release), faults, requests=requests)["list elements"]
+    assert run(tmp_path, [Lists()], Topology(release=LAST_RELEASE), faults, requests=1000)["list elements"]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [LAST_RELEASE, pytest.param("0.5.0", marks=pytest.mark.deep)])
-def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path, release):
-    topology = Topology(shards=2, archive="directory", release=release, flags=PATIENT)
+def test_a_held_upgrade_is_rolled_back_without_loss(tmp_path):
+    topology = Topology(shards=2, archive="directory", release=LAST_RELEASE, flags=PATIENT)
     workloads = [Documents(), Transfers(scripts=True, restores=2), Queues()]
     counts = run(tmp_path, workloads, topology, ["rollback"])
     assert (counts["stages verified"], counts["restores by the release"]) == (5, 2)

@@ -11,7 +11,6 @@ import pytest
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.group.request import Request
-from raftkv.redis.engine.versions import NEWEST
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
@@ -813,22 +812,6 @@ def test_a_waiting_client_that_loses_its_database_is_refused(cluster: Cluster) -
     assert not client.connection.closed
     assert cluster.connect().ask("acl setuser app db=1") == OK
     assert client.receive() == Error("NOPERM No permissions to access database")
-
-
-@pytest.mark.slow
-def test_rules_for_databases_wait_until_all_members_know_them(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    old = make_cluster(voters=3, version=10)
-    for rules in ("db=1", "resetdbs", "(db=1)"):
-        assert "needs version 11" in old.connect(at=2).ask(f"acl setuser u {rules}").text
-    assert old.connect().ask("acl setuser u alldbs") == OK
-
-    file = tmp_path / "users.acl"
-    file.write_text("user default on nopass ~* &* +@all db=1\n")
-    for version in (10, NEWEST):
-        cluster = make_cluster(voters=3, version=version, client_users_file=str(file))
-        cluster.advance(2000)
-        assert cluster.connect().ask("get a") == NO_DATABASE
-        assert bool(cluster.replicas[1].system_machine.users.texts) is (version == NEWEST)
 
 
 def test_entries_of_the_log_have_numbers_and_dates(cluster: Cluster) -> None:

@@ -18,7 +18,6 @@ from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.group.events import ClientServed, WaitLost
 from raftkv.group.request import ErrorResponder
-from raftkv.group.system.formats import FORMAT_0_8
 from tests.support.cluster import Client, Cluster
 from tests.support.moving import SPREAD
 
@@ -107,12 +106,6 @@ def test_a_numbered_command_reports_a_wrong_type_unless_it_is_a_retry(cluster: C
     client.ask("SET q text")
     assert client.ask(f"RAFT.ONCE {session} 1 BLPOP q 0") == [b"q", b"a"]
     assert client.ask(f"RAFT.ONCE {session} 2 BLPOP q 0") == WRONG_TYPE
-
-
-def test_no_client_is_sent_back_until_the_upgrade_is_finalized(make_cluster: Make, monkeypatch) -> None:
-    monkeypatch.setattr("raftkv.group.parts.machine_config.NEWEST_FORMAT", FORMAT_0_8)
-    cluster = make_cluster(voters=3)
-    assert send_before_a_string_is_applied(cluster, "BLPOP q 0.2").wait(500) == NULL
 
 
 def test_a_push_serves_the_client_that_has_waited_longest(cluster: Cluster) -> None:
@@ -322,13 +315,6 @@ def test_a_member_that_stops_closes_waiting_clients(cluster: Cluster) -> None:
     cluster.frontend.begin_stopping()
     cluster.advance(HOLD_MS + 100)
     assert client.is_closed
-
-
-def test_old_members_know_no_blocking_commands(make_cluster: Make) -> None:
-    cluster = make_cluster(voters=3, version=1)
-    reply = cluster.connect().ask("BLPOP q 0")
-    assert isinstance(reply, Error)
-    assert "version" in reply.text
 
 
 def test_a_follower_that_redirects_clients_does_not_let_them_wait(make_cluster: Make) -> None:

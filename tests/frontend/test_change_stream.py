@@ -179,8 +179,3 @@ def test_a_user_needs_the_rights_for_the_stream_and_for_the_keys(three: Cluster)
     assert configure(admin, "theirs *") == OK
     assert "must have the rights" in configure(user, "").text
     assert "must have the rights" in user.ask("CONFIG SET notify-stream-max-len 1").text
-
-
-def test_the_setting_is_refused_until_all_members_have_it(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3, version=10)
-    assert "needs version 11" in configure(cluster.connect(), "changes *").text

@@ -134,14 +134,6 @@ def test_a_follower_serves_scripts_that_only_read(nodes):
     assert call_all(nodes[1], "READONLY", *lines) == [OK, 2, b"2"]
 
 
-def test_no_mark_enters_the_log_before_all_members_know_it(cluster, nodes, monkeypatch):
-    monkeypatch.setattr("raftkv.frontend.cluster_node.NODE_MARKS_SINCE", 1_000_000)
-    assert call_all(nodes[2], "READONLY", f"{RUN} 1 b GET b", "DBSIZE") == [OK, B_MOVED, 1]
-    assert says(call(nodes[3], KEYS), "spread")
-    assert call(nodes[3], "FLUSHALL") == OK
-    assert stored(cluster) == [[b"b"], []]
-
-
 # ---- scripts without keys
 
 

@@ -279,19 +279,17 @@ def test_absurd_patterns_get_an_answer(client: Client) -> None:
     assert client.call(b"CONFIG", b"SET", b"maxmemory", b"9" * 4301).text.endswith("argument must be a memory value")
 
 
-def test_the_version_of_redis_rises_when_all_members_have_its_commands(make_cluster: Callable[..., Cluster]) -> None:
+def test_the_reported_version_of_redis_can_be_set(make_cluster: Callable[..., Cluster]) -> None:
     def versions(client: Client) -> set[bytes]:
         return {client.ask("hello")[3], client.ask("info server").split(b"redis_version:")[1].split()[0]}
 
-    old, new = make_cluster(voters=3, version=10), make_cluster(voters=3)
-    assert versions(old.connect()) == {b"7.0.15"}
-    assert versions(new.connect(at=2)) == {b"7.4.0"}
+    cluster = make_cluster(voters=3)
+    assert versions(cluster.connect(at=2)) == {b"7.4.0"}
     for change in ("redis-version 8.4.0", "maxmemory-policy allkeys-lrm", "redis-eviction-policy VOLATILE-LRM"):
-        assert "needs version 11" in old.connect(at=2).ask(f"config set {change}").text
-        assert new.connect().ask(f"config set {change}") == OK
-    new.advance(100)
-    assert versions(new.connect(at=2)) == {b"8.4.0"}
-    assert "three numbers" in new.connect().ask("config set redis-version 8").text
+        assert cluster.connect().ask(f"config set {change}") == OK
+    cluster.advance(100)
+    assert versions(cluster.connect(at=2)) == {b"8.4.0"}
+    assert "three numbers" in cluster.connect().ask("config set redis-version 8").text
 
 
 def test_a_change_of_which_only_a_part_is_refused_says_so(cluster) -> None:

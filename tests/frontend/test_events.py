@@ -49,19 +49,9 @@ class Doorbell(StateMachine):
         return b""
 
 
-class OldDoorbell(Doorbell):
-    """As version 0.2.0 wanted it: the machine has the methods itself."""
-
-    waiting_part = None
-
-    def awaited_keys(self, command: list[bytes]) -> list[bytes]:
-        return [BELL, *super().awaited_keys(command)]
-
-
-@pytest.mark.parametrize("machine", ["Doorbell", "OldDoorbell"])
 @pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
-def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster], at: int, machine: str) -> None:
-    cluster = make_cluster(voters=3, at=at, machine_class=f"{__name__}:{machine}")
+def test_a_machine_serves_clients_that_wait(make_cluster: Callable[..., Cluster], at: int) -> None:
+    cluster = make_cluster(voters=3, at=at, machine_class=f"{__name__}:Doorbell")
     visitor, listener = cluster.connect(), cluster.connect()
     assert visitor.ask("RING bell") == 0
     listener.send([b"LISTEN"])

@@ -5,7 +5,6 @@ from random import Random
 
 import pytest
 
-from raftkv.commands.failures import VERSION_UNKNOWN
 from raftkv.commands.replies import OK, Error
 from raftkv.raft.node import Node
 
@@ -58,11 +57,10 @@ def electing(make_cluster, monkeypatch):
         "CONFIG SET notify-stream 'changes user:*'",
     ],
 )
-def test_an_operator_is_told_to_retry_and_not_to_upgrade(electing, line):
-    client, words = electing.connect(), [word.encode() for word in shlex.split(line)]
-    assert client.call(*words).text == VERSION_UNKNOWN.text
-    electing.advance(100)
-    assert client.call(*words) == OK
+def test_an_operator_can_change_settings_during_the_first_election(electing, line):
+    client = electing.connect()
+    client.post([word.encode() for word in shlex.split(line)])
+    assert client.wait() == OK
 
 
 @seeds

@@ -3,7 +3,6 @@
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.redis.engine.versions import MOVES_AT_LIMIT_SINCE
 from raftkv.runtime.member import Member
 from tests.support.two_groups import groups as groups
 
@@ -53,15 +52,6 @@ def test_a_move_runs_in_a_transaction_and_for_a_blocked_client(make_cluster, fil
     worker.send(b"BLMOVE a b LEFT RIGHT 0".split())
     assert client.pipeline("MULTI", "RPOPLPUSH delayed a", "EXEC")[-1] == [b"job"]
     assert worker.wait() == b"job"
-
-
-def test_a_script_may_begin_with_a_move_only_when_all_members_agree(make_cluster, fill):
-    cluster = make_cluster(voters=3, version=MOVES_AT_LIMIT_SINCE - 1)
-    client = cluster.connect()
-    client.ask("RPUSH a job")
-    fill(cluster, is_automatic=True)
-    assert is_out_of_memory(client.ask(SCRIPT))
-    assert client.ask(MOVES[0]) == b"job"
 
 
 @pytest.mark.slow

@@ -56,13 +56,6 @@ def test_replies_and_libraries_are_those_of_the_ordinary_command(cluster: Cluste
         assert [*cluster.replicas[1].machine.keyspace.scripts.stored()] == [*alone.machine.keyspace.scripts.stored()]
 
 
-def test_older_members_get_the_ordinary_command(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftkv.redis.handlers.functions.PREPARED_LIBRARIES_SINCE", 1000)
-    assert cluster.connect().call(b"FUNCTION", b"RESTORE", PAYLOAD) == OK
-    cluster.advance(50)
-    assert translated(cluster) == [30] * 3
-
-
 def test_it_is_refused_while_memory_is_full(cluster: Cluster) -> None:
     cluster.replicas[1].admission.memory_is_full = True
     assert cluster.connect().call(b"FUNCTION", b"RESTORE", PAYLOAD).text.startswith("OOM")

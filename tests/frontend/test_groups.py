@@ -385,11 +385,6 @@ def test_wrong_changes_are_refused(groups, line, text) -> None:
     assert says(groups.connect(at=5).ask(f"RAFT.GROUP {line}"), text)
 
 
-def test_a_second_group_waits_for_the_upgrade(make_cluster) -> None:
-    cluster = make_cluster(voters=3, version=1)
-    assert says(cluster.connect().ask("RAFT.GROUP ADD 2 id 4 127.0.0.1:1"), "Upgrade all members")
-
-
 def test_an_operator_reaches_a_member_of_any_group(groups) -> None:
     client = groups.connect(at=2)
     assert client.ask("RAFT.TRANSFER_LEADER 6") == OK

@@ -199,34 +199,21 @@ def asked() -> RecordingResponder:
 @pytest.fixture
 def forwarder(asked: RecordingResponder) -> Forwarder:
     """A follower that has forwarded two commands to member 1, as request number 1."""
-    forwarder = Forwarder(Random(1), reply_bytes_max=10)
+    forwarder = Forwarder(Random(1))
     request = Request(Kind.READ, [[b"get", b"a"], [b"get", b"b"]], {}, 10, asked, INTERNAL)
     forwarder.forward([request], 1, LeaderSync(1, 1, 1), 0, 1000, wants_replies=True)
     return forwarder
 
 
-def test_pieces_are_put_together(forwarder: Forwarder, asked: RecordingResponder) -> None:
-    forwarder.on_reply(1, ForwardReply(1, [b"abc"], more=True, unfinished=True), None)
-    forwarder.on_reply(1, ForwardReply(1, [b"def"], more=True, unfinished=True), None)
+def test_replies_may_come_in_several_messages(forwarder: Forwarder, asked: RecordingResponder) -> None:
     forwarder.on_reply(1, ForwardReply(1, [b"g"], more=True), None)
     assert not asked.encoded
     forwarder.on_reply(1, ForwardReply(1, [b"x"]), None)
-    assert asked.encoded == [b"abcdefg", b"x"]
+    assert asked.encoded == [b"g", b"x"]
     assert not forwarder.in_flight
 
 
-@pytest.mark.parametrize(
-    ("message", "reason"),
-    [
-        (ForwardReply(1, [b"a", b"b"], more=True, unfinished=True), "2 pieces"),
-        (ForwardReply(1, [], more=True, unfinished=True), "0 pieces"),
-        (ForwardReply(1, [b"a", b"b"]), "2 pieces"),
-        (ForwardReply(1, [b"x"], unfinished=True), "its end"),
-        (ForwardReply(1, [b"x" * 11], more=True), "allowed are 10"),
-        (ForwardReply(1, [b"x"]), "1 replies to 2 commands"),
-    ],
-)
-def test_impossible_pieces_are_protocol_errors(forwarder: Forwarder, message: ForwardReply, reason: str) -> None:
-    forwarder.on_reply(1, ForwardReply(1, [b"0"], more=True, unfinished=True), None)
-    with pytest.raises(ProtocolError, match=reason):
-        forwarder.on_reply(1, message, None)
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_wrong_number_of_replies_is_a_protocol_error(forwarder: Forwarder, count: int) -> None:
+    with pytest.raises(ProtocolError, match=f"{count} replies to 2 commands"):
+        forwarder.on_reply(1, ForwardReply(1, [b"x"] * count), None)

@@ -17,7 +17,7 @@ from raftkv.errors import InvalidRequest
 from raftkv.group.moments import AHEAD_MS_MAX
 from raftkv.group.snapshots.slices import all_slices
 from raftkv.group.state import commands_of, date_of
-from raftkv.machine.interface import ReadContext
+from raftkv.machine.interface import Batch, ReadContext
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
 from raftkv.storage.archive import Archive, folder_of_group, snapshot_bytes
@@ -217,7 +217,8 @@ def test_one_group_stores_no_moment(make_cluster):
     assert cluster.connect().ask("SET a 1") == OK
     replica = cluster.replicas[1]
     [entry] = cluster.stores[1].read(replica.applied, replica.applied, bytes_max=1 << 20)
-    assert [len(msgspec.msgpack.decode(data)) for data in (entry.data, replica.state.meta(1, "").encode())] == [9, 9]
+    assert msgspec.msgpack.decode(entry.data, type=Batch).moment_us == 0
+    assert len(msgspec.msgpack.decode(replica.state.meta(1, "").encode())) == 9
 
 
 # ---- moves

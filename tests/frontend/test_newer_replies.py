@@ -210,11 +210,6 @@ def test_a_subscriber_hears_which_field_has_expired(three: Cluster) -> None:
     assert listener.receive()[2] == b"1:h|1:f"
 
 
-def test_newer_letters_wait_until_all_members_know_them(make_cluster: Callable[..., Cluster]) -> None:
-    client = make_cluster(voters=3, version=1).connect()
-    assert "upgrade all members first" in client.ask("CONFIG SET notify-keyspace-events Eoc").text
-
-
 def test_a_pause_of_writes_lets_scripts_without_writes_pass(three: Cluster) -> None:
     client, text = three.connect(), b"#!lua flags=no-writes\nreturn 1"
     function = b"redis.register_function{function_name='f', callback=function() return 1 end, flags={'no-writes'}}"

@@ -1,33 +1,24 @@
-"""State machines for released versions may hold a `RedisMachine`, or derive from it."""
+"""A state machine may hold a `RedisMachine`, or derive from it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container
 from typing import Any
 
-import pytest
-
 from raftkv.machine.changes import Changes
-from raftkv.machine.interface import StateMachine, changes_of, waiting_of
+from raftkv.machine.interface import StateMachine, waiting_of
 from raftkv.machine.waiting import Waiting
 from raftkv.redis.machine import RedisMachine
 from tests.support.cluster import Cluster
 
 BLPOP = [b"BLPOP", b"k", b"0"]
-PASSED_ON = """
-    awaited_keys awaited_kind can_answer can_serve give_back later_reads report_changes report_events
-    commands_in deadline_ms restore snapshot state_hash
-"""
+PASSED_ON = "waiting_part changes_part commands_in deadline_ms restore snapshot"
 
 
 class Holder(StateMachine):
-    """As version 0.2.0 wanted it: the machine has the methods of the parts itself."""
-
     name = "holder"
     version = RedisMachine.version
     commands = RedisMachine.commands
-    reports_changes = RedisMachine.reports_changes
-    knows_origins_since = RedisMachine.knows_origins_since
 
     def __init__(self) -> None:
         self.inner = RedisMachine()
@@ -53,9 +44,9 @@ class Subclass(RedisMachine):
         self.asked.add("awaited_keys")
         return super().awaited_keys(command)
 
-    def can_answer(self, command: list[bytes], database: int, *, leads: bool = True) -> bool:
+    def can_answer(self, command: list[bytes], database: int) -> bool:
         self.asked.add("can_answer")
-        return RedisMachine.can_answer(self, command, database, leads=leads)
+        return RedisMachine.can_answer(self, command, database)
 
     def report_changes(self, keys: Container[bytes] | None) -> None:
         self.asked.add("report_changes")
@@ -77,9 +68,8 @@ def wait_and_track(cluster: Cluster) -> None:
     assert "invalidate" in repr(cache.receive())
 
 
-@pytest.mark.parametrize("name", [f"{__name__}:Holder", "raftkv.machines.redis.machine:RedisMachine"])
-def test_clients_wait_and_hear_of_changes(make_cluster: Callable[..., Cluster], name: str) -> None:
-    cluster = make_cluster(machine_class=name)
+def test_clients_of_a_holder_wait_and_hear_of_changes(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(machine_class=f"{__name__}:Holder")
     wait_and_track(cluster)
     assert cluster.connect().ask("LLEN k") == 0
 
@@ -102,10 +92,3 @@ def test_a_machine_without_its_part_lets_nobody_wait() -> None:
     assert machine.awaited_keys(BLPOP) == [b"k"]
     machine.waiting_part = None
     assert waiting_of(machine).awaited_keys(BLPOP) == []
-
-
-def test_the_parts_of_any_other_machine_are_asked_first() -> None:
-    """A machine for version 0.3.0 may use the names of their methods for something else."""
-    machine = Holder()
-    machine.waiting_part, machine.changes_part = Waiting(), Changes()
-    assert (waiting_of(machine), changes_of(machine)) == (machine.waiting_part, machine.changes_part)

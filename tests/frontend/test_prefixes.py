@@ -8,7 +8,6 @@ from raftkv.archive.replay import NEVER
 from raftkv.commands.replies import OK
 from raftkv.commands.slots import PREFIXES_MAX
 from raftkv.group.events import MoveChanged
-from raftkv.sharding.sharing import Sharing
 from tests.frontend.test_lost_groups import HALF, assert_serves, lose, run, table
 from tests.frontend.test_lost_keys import partial_backup, restore, restorer, values_of
 from tests.frontend.test_moments import Recording
@@ -79,17 +78,6 @@ def test_the_number_of_prefixes_is_limited(cluster):
         assert move(cluster, f"2 PREFIX {number}: SLOTS 0 0") == OK
     assert says(move(cluster, "2 PREFIX new:"), "at most 64 prefixes")
     assert [move(cluster, each) for each in ("2 PREFIX q:", "1 PREFIX q:", "2 PREFIX new:")] == [OK] * 3
-
-
-def test_prefixes_wait_for_the_upgrade_of_all_groups(make_cluster, monkeypatch):
-    cluster = make_cluster()
-    with monkeypatch.context() as patch:
-        patch.setattr(Sharing, "_raise_cluster_version", lambda *_: None)
-        cluster.add_group(2, [2])
-        assert says(move(cluster, "2 PREFIX q:"), "version 13")
-        assert move(cluster, f"2 {HALF}") == OK
-    cluster.advance(500)
-    assert move(cluster, "2 PREFIX q:") == OK
 
 
 def test_a_large_whole_prefix_needs_force(cluster):

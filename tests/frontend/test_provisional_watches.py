@@ -8,8 +8,7 @@ from raftkv.frontend.parts.ended_watches import EndedWatches
 from raftkv.frontend.parts.watch_recovery import WatchRecovery, _RecoveringExec
 from raftkv.group.guards import Guards
 from raftkv.group.speculation import SpeculativeReads
-from raftkv.group.state import ReplicatedState, _decode_batch
-from raftkv.raft.messages import EntryKind
+from raftkv.group.state import ReplicatedState
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.provisional_watches import GUARD_BYTES_MAX, GUARD_KEYS_MAX, KeyspaceWatches
@@ -147,15 +146,6 @@ def test_the_size_of_each_guard_is_limited(cluster):
         before = log.last_index
         assert cluster.connect().ask("WATCH a") == OK
         assert log.last_index == before + 1
-
-
-def test_no_guard_before_the_upgrade_is_finalized(make_cluster):
-    cluster = make_cluster(voters=3, version=13)
-    client = cluster.connect()
-    assert client.ask("WATCH a") == OK
-    assert commit(client) == [OK]
-    entries = cluster.stores[1].read(1, cluster.replicas[1].applied, bytes_max=1 << 20)
-    assert not any(_decode_batch(each.data).guard for each in entries if each.kind == EntryKind.COMMANDS)
 
 
 # ---- the leader changes before it has logged the watch
@@ -373,8 +363,6 @@ MUTANTS_WITH_OWN_CLUSTER = {
         "log.commit",
         test_an_entry_in_flight_is_not_missed,
     ),
-    "an early guard": (Guards.take, ">= watches.since", ">= 0", test_no_guard_before_the_upgrade_is_finalized),
-    "an early command": (WatchRecovery.covers, "(watches.since)", "(0)", test_no_guard_before_the_upgrade_is_finalized),
 }
 
 

@@ -43,14 +43,6 @@ def test_a_follower_writes_until_it_fails_and_the_leader_only_if_nobody_else_can
     assert offer(cluster, {1: failed}).problem == "full"
 
 
-def test_members_of_the_previous_release_get_no_new_messages(cluster):
-    cluster.replicas[1].group.links.protocols[3] = 7
-    noted = [cluster.noted(3, BackupPlan), cluster.noted(3, BackupOffer), cluster.noted(2, BackupPlan)]
-    cluster.replicas[1].backups.offer(BackupOffer())
-    cluster.advance(3000)
-    assert list(map(bool, noted)) == [False, False, True]
-
-
 def test_the_safe_moment_moves_on_only_while_the_archive_has_everything(cluster):
     leader = cluster.replicas[1]
     idle = offer(cluster, {2: BackupOffer(leader.applied, 1)})

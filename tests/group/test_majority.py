@@ -9,6 +9,7 @@ import pytest
 from raftkv.group.events import StateDifference
 from raftkv.group.parts.consistency_check import DIGEST_VERSION, MajorityCheck
 from raftkv.group.system.machine import SystemMachine
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.digests import sum_bytes
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
@@ -68,5 +69,7 @@ def test_the_hash_of_a_known_state() -> None:
     machine = RedisMachine()
     commands = [b"SET s 1", b"HSET h a 1", b"RPUSH l a b", b"SADD t a", b"ZADD z 1.5 a", b"SETEX e 100 1"]
     machine.handle_write(Context(index=1, term=1, time_ms=1000, seed=1), [line.split() for line in commands])
-    digests = [*SystemMachine(machine).digests(), *machine.digests()]
-    assert (DIGEST_VERSION, sum_bytes(sum(digests)).hex()[:16]) == (3, "105d68a81bd9ea18")
+    system = SystemMachine(machine)
+    system.record = MachineRecord(version=18, base_version=18, format=11)
+    digests = [*system.digests(), *machine.digests()]
+    assert (DIGEST_VERSION, sum_bytes(sum(digests)).hex()[:16]) == (3, "82e2f831e2b03c83")

@@ -8,7 +8,7 @@ from raftkv.commands.failures import OVERLOADED, SHED
 from raftkv.commands.replies import OK
 from raftkv.frontend.health_watch import own_report
 from raftkv.raft.messages import Append, AppendReply
-from raftkv.wire.peer import ABANDONED_PROTOCOL, Forward, ForwardsAbandoned
+from raftkv.wire.peer import Forward
 from tests.support.overload import queueing, send_and_leave, work
 
 
@@ -114,14 +114,6 @@ def test_a_forwarded_request_outlasts_one_long_script_but_not_many(cluster, scri
         for _ in range(scripts):
             work(cluster, 60_000)
     assert client.receive() == reply
-
-
-def test_an_older_leader_is_not_told(cluster):
-    told = cluster.noted(1, ForwardsAbandoned)
-    cluster.replicas[2].group.links.protocols[1] = ABANDONED_PROTOCOL - 1
-    with queueing(cluster):
-        send_and_leave(cluster.connect(at=2), "SET a 1")
-    assert told == []
 
 
 def test_slow_forwarded_commands_count_as_work_and_shorten_the_next_entries(cluster, monkeypatch):

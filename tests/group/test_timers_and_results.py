@@ -10,7 +10,6 @@ from raftkv.commands.replies import OK
 from raftkv.errors import ReplayDiffers
 from raftkv.frontend.health_watch import own_report
 from raftkv.group.state import commands_of
-from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.health.problems import assess
 from tests.support.reminders import Reminders
 
@@ -152,14 +151,12 @@ def test_the_leader_checks_a_result_before_the_log(cluster, argv, error):
     assert leader.applied == applied
 
 
-def test_a_result_needs_its_version_and_a_finalized_upgrade(cluster, monkeypatch):
+def test_a_result_needs_its_version(cluster):
     effect_ids = request(cluster)
     deploy(cluster, "Fixed", [3])
     cluster.replicas[1].node.transfer_leadership(3)
     cluster.advance(500)
     assert "version" in record(cluster, effect_ids, b"newer")[0]
-    monkeypatch.setattr("raftkv.group.effect_results.FORMAT_0_10", NEWEST_FORMAT + 1)
-    assert "raftkv upgrade finalize" in record(cluster, effect_ids, b"note", b"a")[0]
 
 
 def test_large_results_get_entries_of_their_own(cluster):

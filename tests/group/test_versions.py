@@ -159,9 +159,10 @@ def test_learners_in_the_first_membership_count() -> None:
         now_ms=0,
     )
     config = replica.machine_config
-    assert config.command(is_new=False) is None, "an unknown version counts as the oldest"
+    assert record_in(config.command(is_new=False)).version == 1, "an unknown version counts as the oldest"
     assert record_in(config.command(is_new=True)).version == 2, "but a new cluster does not wait for it"
-    replica.on_link_up(2, 1, protocol=8)
-    assert config.command(is_new=True) is None
-    replica.on_link_up(2, 2, protocol=8)
-    assert config.command(is_new=False) == [b"RAFT.VERSION", b"2"]
+    replica.on_link_up(2, 1)
+    assert record_in(config.command(is_new=True)).version == 1
+    replica.on_link_up(2, 2)
+    replica.on_message(2, config._own)
+    assert record_in(config.command(is_new=False)).version == 2

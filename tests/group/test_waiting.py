@@ -4,6 +4,7 @@ tests/simulation/test_directed_waiting.py has the other tests."""
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
 from raftkv.errors import ProtocolError
@@ -61,14 +62,19 @@ def test_a_member_that_has_just_started_does_not_refuse_its_first_clients() -> N
     assert events_of(alone) == [ClientServed(1, [b"q", b"a"])]
 
 
+class WithNewBlpop(RedisMachine):
+    version = RedisMachine.version + 1
+    commands = RedisMachine.commands | {b"blpop": replace(RedisMachine.commands[b"blpop"], version=int(version))}
+
+
 def test_a_command_that_waits_for_a_newer_version_is_refused_when_the_version_is_certain() -> None:
-    alone = Alone(RedisMachine(), leads=False)
+    alone = Alone(WithNewBlpop(), leads=False)
     alone.replica.waiting.begin(1, 0, BLPOP)
-    alone.replica.admission.versions.known[1] = 1  # as if another member had older software
+    alone.replica.admission.versions.known[1] = RedisMachine.version  # as if another member had older software
     alone.advance(10)
     [event] = events_of(alone)
     assert isinstance(event, WaitEnded)
-    assert "'blpop' needs version 10 of the machine 'redis' on every member" in str(event.refusal)
+    assert f"'blpop' needs version {WithNewBlpop.version} of the machine" in str(event.refusal)
 
 
 class CannotTell(WaitingForKeys):

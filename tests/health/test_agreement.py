@@ -19,11 +19,6 @@ def problems(members, flag, text):
     return assess([report(member, info(member)) for member in range(1, 7)]).problems
 
 
-def test_the_default_of_an_older_release_is_no_difference():
-    assert not problems([1], "client-transaction-commands-max", "100000")
-    assert problems([1], "client-transaction-commands-max", "1000")
-
-
 @pytest.mark.parametrize(
     ("members", "flag", "text", "groups"),
     [

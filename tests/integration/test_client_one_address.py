@@ -16,7 +16,7 @@ from tests.integration.groups import GroupedCluster
 from tests.support.forked import run_raftkv
 from tests.support.forwarded import ForwardedCluster, dropping_advertised
 from tests.support.ports import free_ports
-from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE, LAST_RELEASE
+from tests.support.releases import LAST_RELEASE
 from tests.support.waiting import let_run_until, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -122,7 +122,7 @@ def test_a_redirect_to_the_twin_is_not_followed(tmp_path):
 
 @pytest.mark.deep
 @pytest.mark.parametrize("routing", ["forward", "redirect"])
-@pytest.mark.parametrize("release", [FIRST_WITH_ROLLING_UPGRADE, LAST_RELEASE, None])
+@pytest.mark.parametrize("release", [LAST_RELEASE, None])
 def test_it_follows_a_failover_and_an_added_member(tmp_path, release, routing):
     flags = ["--client-routing", routing]
     cluster = Cluster(tmp_path, 3, *flags)

@@ -6,12 +6,9 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster
-from tests.support.forked import run_raftkv
 from tests.support.journals import JOURNALS
 from tests.support.node import install
-from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -58,38 +55,3 @@ def test_clients_of_a_follower_notice_no_failover(tmp_path, scripts, machine):
                 note(*line.split())
         assert node.returncode == 0
         assert transaction(follower, "SIZE", "WORDS") == [len(places), [places[place] for place in sorted(places)]]
-
-
-def test_a_held_upgrade_logs_no_transaction(tmp_path):
-    checkout = check_out("0.7.0")
-    cluster = Cluster(tmp_path, 3, "--machine", "register")
-
-    def restart(member, release):
-        member.kill()
-        use_release(member, release)
-        member.start()
-        cluster.wait_linked()
-        cluster.wait_leader()
-
-    for member in cluster:
-        use_release(member, checkout)
-    with cluster:
-        old_leader = cluster.wait_leader()
-        with old_leader.client() as client:
-            client("SET", "before")
-        for member in sorted(cluster, key=lambda each: each is old_leader):
-            restart(member, None)
-            for line in ("SET aborted", "GET"):
-                with pytest.raises(redis.exceptions.ExecAbortError, match="raftkv upgrade finalize"):
-                    transaction(member, line)
-        cluster.wait_equal()
-        assert not any(b"aborted" in path.read_bytes() for path in old_leader.data.rglob("*") if path.is_file())
-
-        restart(old_leader, checkout)
-        with old_leader.client() as client:
-            assert client("GET") == b"before"
-
-        restart(old_leader, None)
-        assert run_raftkv("upgrade", "finalize", "--at", f":{old_leader.port}", "--yes")[0] == 0
-        for member in cluster:
-            assert transaction(member, f"SET {member.id}", "GET") == [True, b"%d" % member.id]

@@ -14,7 +14,7 @@ from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support.archives import flags, raftkv, restored, wait_written
 from tests.support.effects import call, repeating, wait_empty_outbox
 from tests.support.receiver import Receiver
-from tests.support.releases import use_release
+from tests.support.releases import restart_all_with, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -186,7 +186,7 @@ def test_after_a_restore_pending_effects_keep_their_ids_and_new_ones_get_new_ids
 
 
 @pytest.mark.internal_errors("unexpected keyword argument 'seconds'")
-def test_each_effect_keeps_its_id_through_a_held_upgrade_its_rollback_and_its_finalization(tmp_path):
+def test_each_effect_of_release_0_9_0_keeps_its_id(tmp_path):
     release, unanswered, texts = check_out("0.9.0"), tmp_path / "unanswered", []
     unanswered.touch()
 
@@ -206,15 +206,14 @@ def test_each_effect_keeps_its_id_through_a_held_upgrade_its_rollback_and_its_fi
         for member in cluster:
             use_release(member, release)
         with cluster:
-            for checkout, member in itertools.product([None, release, None], cluster):
+            for text in ("first", "second"):
+                texts.append(text)
+                call(cluster.wait_leader(), "BILL", text)
                 with pytest.raises(ReplyError, match="internal error in 'bill_by_keyword': TypeError; nothing was"):
-                    call(bill_and_verify(), "BILL_BY_KEYWORD", "refused")
-                member.kill()
-                use_release(member, checkout)
-                member.start()
+                    call(cluster.wait_leader(), "BILL_BY_KEYWORD", "refused")
+            wait_until("the release has sent them", lambda: set(texts) <= set(receiver.bodies))
+            restart_all_with(cluster, None)
             leader = bill_and_verify()
-            assert all(key.endswith(".0") for key in receiver.accepted)
-            raftkv("upgrade", "finalize", "--yes", "--at", f":{leader.port}")
             call(bill_and_verify(), "BILL_BY_KEYWORD", "keyword")
             leader.kill()
             leader.start()
@@ -222,7 +221,7 @@ def test_each_effect_keeps_its_id_through_a_held_upgrade_its_rollback_and_its_fi
             unanswered.unlink()
             wait_empty_outbox(leader.status)
     assert sorted(receiver.accepted.values()) == sorted([*texts, "keyword"])
-    assert sum(not key.endswith(".0") for key in receiver.accepted) == 3
+    assert sum(key.endswith(".0") for key in receiver.accepted) == 2
     assert not any("results_differ" in member.log_text() for member in cluster)
 
 

@@ -11,13 +11,11 @@ from random import Random
 
 import pytest
 
-from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support.archives import flags, raftkv, restored, wait_written
 from tests.support.couriers import check_endings
 from tests.support.effects import call, repeating, wait_empty_outbox
 from tests.support.receiver import Receiver
-from tests.support.releases import use_release
 
 pytestmark = pytest.mark.processes
 
@@ -73,26 +71,6 @@ def test_the_command_line_lists_filters_and_discards_on_a_paused_copy(tmp_path):
         assert [row["arguments"] for row in page["rows"]] == [["/hook/10", 1]]
         assert "Discarded 1 effect." in outbox(member, "--discard", "--yes", *page["too_long"])
         assert member.status()["outbox"] == 2
-
-
-@pytest.mark.long
-def test_discarding_works_beside_followers_of_0_10(tmp_path):
-    cluster = Cluster(tmp_path, 3, *BILLING, "--machine-options", f"port={Receiver().port}")
-    for member in cluster:
-        use_release(member, check_out("0.10.0"))
-    with cluster:
-        old, upgraded = cluster.wait_leader(), follower_of(cluster)
-        for text in ("dead", "kept"):
-            call(old, "BILL", text)
-        assert "raftkv transfer" in outbox(old, code=2)
-        upgraded.kill()
-        use_release(upgraded, None)
-        upgraded.start()
-        cluster.wait_linked()
-        raftkv("transfer", upgraded.id, "--at", f":{old.port}")
-        assert "Discarded 1 effect." in outbox(old, "--discard", "--yes", "--argument", "dead")
-        wait_until("all have removed it", lambda: all(each.status()["outbox"] == 1 for each in cluster))
-        raftkv("member", "verify", "--at", f":{old.port}")
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""`raftkv status`, `shard list` and `top-keys` with real members, during and after an upgrade from 0.4.0."""
+"""`raftkv status`, `shard list` and `top-keys` with real members."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import pytest
 
 from raftkv.cli.commands import app
 from raftkv.portable.resources import container_limit_bytes
-from tests.faults.topology import check_out
 from tests.integration.cluster import Member, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.support.command_line import CliRunner
@@ -20,7 +19,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 def run(member: Member, line: str) -> str:
     words = line.split()
-    at = 2 if words[0] == "group" else 1
+    at = 2 if words[0] == "shard" else 1
     return CliRunner().invoke(app, [*words[:at], "--at", f":{member.port}", *words[at:]], catch_exceptions=False).output
 
 
@@ -33,18 +32,10 @@ def wait_for(member: Member, line: str, *texts: str) -> None:
     wait_until(f"`{line}` shows {texts}", shows_all, PATIENCE_S)
 
 
-def upgrade(cluster: GroupedCluster, member: Member, *flags: str) -> None:
-    member.terminate()
-    member.checkout = None
-    member.start(*flags)
-    cluster.wait_whole()
-
-
-def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path) -> None:
+def test_a_full_shard_without_an_archive_is_named(tmp_path) -> None:
     cluster, archive = GroupedCluster(tmp_path, (1, 1)), tmp_path / "archive"
     archive.mkdir()
-    first, second = cluster
-    first.checkout = second.checkout = check_out("0.4.0")
+    first, _ = cluster
     problems = ("critical: shard 2 is out of memory", "critical: shard 2 has no archive")
     with cluster:
         cluster.move_slots(2, 8192, 16383)
@@ -52,14 +43,12 @@ def test_a_full_shard_without_an_archive_is_named_whatever_its_release(tmp_path)
         wait_for(first, "status", "healthy: 2 members")
         wait_for(first, "call CONFIG SET maxmemory 1mb", "OK")
 
-        upgrade(cluster, first, "--backup-directory", str(archive))
+        first.terminate()
+        first.start("--backup-directory", str(archive))
+        cluster.wait_whole()
         wait_for(first, "status", *problems)
         wait_for(first, "shard list", *problems, "1.0 MiB")
-        wait_for(first, "top-keys --seconds 1", "3300  b\n", "member 2 of shard 2 was not sampled: it is older")
-        wait_for(first, "call MEMORY DOCTOR", "memory usage of shard 2 is unknown")
-        assert "bad frame" not in second.log_text()
-
-        upgrade(cluster, second)
+        wait_for(first, "top-keys --seconds 1", "3300  b\n")
         wait_for(first, "call MEMORY DOCTOR", "shard 2 is out of memory")
         wait_for(first, "call INFO keyspace", "db0:keys=2,")
         wait_for(first, "status --json", '"kind": "archive_missing"')

@@ -5,11 +5,9 @@ import re
 import pytest
 
 from raftkv.cli.survey import survey
-from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
 from tests.support.http_get import http_get
-from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -60,21 +58,3 @@ def test_a_paused_member_reports_its_full_outbox_and_stays_ready(tmp_path):
             wait_until("the problem ends", lambda: not outbox_problems(member))
             assert b"outbox_full_age_seconds:" in client("INFO", "raft"), "it remembers when it was full"
             request_effects(client, 1)
-
-
-@pytest.mark.deep
-def test_an_upgraded_follower_reports_the_outbox_of_release_0_10_0(tmp_path):
-    cluster = Cluster(tmp_path, 3, *JOBS, "--machine-options", f"outbox={tmp_path}/missing/file")
-    for member in cluster:
-        use_release(member, check_out("0.10.0"))
-    with cluster:
-        leader = cluster.wait_leader()
-        with leader.client() as client:
-            request_effects(client, 5)
-        assert shown_keys(leader) == "-"
-        follower = next(member for member in cluster if member is not leader)
-        follower.terminate()
-        use_release(follower, None)
-        follower.start()
-        wait_until("it is critical", lambda: "outbox_full" in outbox_problems(leader))
-        wait_until("it is logged", lambda: "outbox_full" in follower.log_text())

@@ -4,7 +4,6 @@ import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
-from itertools import product
 
 import pytest
 import trio
@@ -17,7 +16,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster
 from tests.support.configured_machines import Seats
 from tests.support.effects import call
-from tests.support.releases import RELEASES, data_of, releases_since, use_release
+from tests.support.releases import LAST_RELEASE, RELEASES, data_of, releases_since, restart_all_with, use_release
 from tests.support.subclass_data import SETTINGS
 from tests.support.waiting import wait_until
 
@@ -95,7 +94,7 @@ def test_founders_with_different_options_use_those_of_the_leader(tmp_path):
 @pytest.mark.long
 @pytest.mark.deep
 def test_a_derived_option_keeps_members_equal_through_an_upgrade_and_a_change(tmp_path):
-    cluster, old, holds_ms = Cluster(tmp_path, 3, "--machine", "tests.support.holds:Holds"), check_out("0.11.0"), []
+    cluster, old, holds_ms = Cluster(tmp_path, 3, "--machine", "tests.support.holds:Holds"), check_out(LAST_RELEASE), []
 
     def configure(member, checkout, minutes):
         use_release(member, checkout)
@@ -163,12 +162,6 @@ def test_a_restore_needs_the_subclass(tmp_path):
     assert f"--machine {machine}" in run("restore", tmp_path / "file", "--data", tmp_path / "other").stdout
 
 
-def test_names_of_the_first_release_need_no_further_import():
-    program = "import raftkv; raftkv.errors.Fatal; raftkv.machines.replies.OK"
-    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
-    assert raftkv.Context(index=1, term=1, time_ms=1, seed=1, scopes={0: 3}).databases == {0: 3}
-
-
 @pytest.fixture(params=[("0.11.0",), (None,), ("0.11.0", None)], ids=["0.11.0", "new", "upgraded"])
 def unlisted(request, tmp_path):
     """Runs a machine of `unlisted_options.py` with these releases in turn. `{}` in the options is the member's ID."""
@@ -181,9 +174,8 @@ def unlisted(request, tmp_path):
             member.checkout, member.env["RAFTKV_MACHINE_OPTIONS"] = first, options.format(member.id)
         with cluster:
             call(cluster.wait_leader(), "ADD")
-            for checkout, member in product(later, cluster):
-                member.checkout = checkout
-                restart(cluster, member)
+            for checkout in later:
+                restart_all_with(cluster, checkout)
             yield cluster
 
     return running

@@ -10,14 +10,13 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.faults.topology import PATIENT, check_out
+from tests.faults.topology import PATIENT
 from tests.integration.cluster import Client, Cluster
 from tests.support.proxy import HOSTS, Proxy
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-RELEASE_WITHOUT_HEADER = "0.8.0"
 FALL_S = 5
 """Longer than the proxy needs to mark a member down."""
 
@@ -193,15 +192,3 @@ def test_a_host_stays_at_one_member_after_its_first_one_is_back(tmp_path):
         first.start()
         proxy.wait_all_up()
         assert proxy.member_of(host).port == port
-
-
-@pytest.mark.deep
-def test_members_without_the_header_are_up_or_down(tmp_path):
-    with proxied(tmp_path, check_out(RELEASE_WITHOUT_HEADER)) as (proxy, follower):
-        host = next(proxy.hosts_at(follower))
-        with proxy.connect(host) as client:
-            check_that_a_partition_moves(proxy, follower, host, client)
-        proxy.cluster.partitions.heal()
-        proxy.wait_all_up()
-        fill_disk(follower)
-        proxy.wait_for(follower, "DOWN")

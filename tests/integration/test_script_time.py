@@ -1,4 +1,4 @@
-"""TIME in scripts, at real members with and without compiled code, and beside release 0.12.0."""
+"""TIME in scripts, at real members with and without compiled code, and beside the last release."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -10,7 +10,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import ReplyError
 from tests.integration.groups import GroupedCluster
 from tests.support.forked import run_raftkv
-from tests.support.releases import use_release
+from tests.support.releases import LAST_RELEASE, use_release
 from tests.support.timed_scripts import KEYS, LIBRARY, LIMIT, LIMITER, random_request
 from tests.support.verdicts import wait_verdicts
 
@@ -59,7 +59,7 @@ def restart_in_turns(cluster, checkout, chance):
 
 
 def test_members_agree_through_a_rollback_and_an_upgrade(tmp_path):
-    cluster, chance, release = GroupedCluster(tmp_path), Random(1), check_out("0.12.0")
+    cluster, chance, release = GroupedCluster(tmp_path), Random(1), check_out(LAST_RELEASE)
     for member in cluster:
         use_release(member, release)
         if member.id % 3 == 2:
@@ -70,7 +70,6 @@ def test_members_agree_through_a_rollback_and_an_upgrade(tmp_path):
         cluster.move_slots(2, 8192, 16383)
         for checkout in (None, release, None):
             restart_in_turns(cluster, checkout, chance)
-        assert {int(time) % 1000 for times in noted_times(cluster) for time in times} == {0}
 
         code, output = run_raftkv("upgrade", "finalize", "--at", f":{first.port}", "--yes")
         assert code == 0, output

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.faults.topology import PATIENT, check_out
+from tests.faults.topology import PATIENT
 from tests.integration.cluster import Cluster, Member
 from tests.support.forked import run_raftkv
 from tests.support.slow_members import make_slowable, slow_down, speed_up, write_entries
@@ -10,7 +10,6 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
-RELEASE_WITHOUT_BACKLOG = "0.9.0"
 ENTRIES = 1500
 
 
@@ -19,16 +18,11 @@ def transfer(leader, *target):
         client("RAFT.TRANSFER_LEADER", *target)
 
 
-@pytest.mark.parametrize(
-    ("depose", "old"),
-    [(Member.kill, ()), (Member.terminate, ()), (transfer, ()), (Member.kill, (1, 3)), (transfer, (3,))],
-)
-def test_the_slow_follower_is_named_and_the_other_one_takes_over(tmp_path, depose, old):
+@pytest.mark.parametrize("depose", [Member.kill, Member.terminate, transfer])
+def test_the_slow_follower_is_named_and_the_other_one_takes_over(tmp_path, depose):
     cluster = Cluster(tmp_path, 3, *PATIENT)
     leader, slow, current = cluster
     make_slowable(slow)
-    for number in old:
-        cluster.members[number].checkout = check_out(RELEASE_WITHOUT_BACKLOG)
     with cluster:
         transfer(cluster.wait_leader(), leader.id)
         slow_down(slow)

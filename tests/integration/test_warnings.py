@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.topology import check_out
 from tests.integration.cluster import Client, Cluster, Member, free_ports
 from tests.support.archives import raftkv
 from tests.support.forked import run_raftkv
@@ -21,7 +20,6 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 ROOT = Path(__file__).parents[2]
 STORE = "tests.support.private_store:Store"
-WITHOUT_NAMES = "0.14.0"
 """The last release whose RAFT.STATUS has no cluster name."""
 
 
@@ -85,27 +83,6 @@ def test_a_member_that_is_reached_in_another_way_is_not_reported(tmp_path, optio
         cluster.wait_leader()
         wait_healthy(cluster)
         assert not any("peer_port_on_loopback" in member.log_text() for member in cluster)
-
-
-def test_members_of_both_releases_join_each_other_without_a_new_warning(tmp_path):
-    checkout = check_out(WITHOUT_NAMES)
-    cluster = Cluster(tmp_path, 2, "--cluster-name", "production")
-    for member in cluster:
-        member.checkout = checkout
-    with cluster:
-        cluster.wait_leader()
-        new = add_member(cluster, tmp_path, "--cluster-name", "other")
-        new.start()
-        wait_until("the new member has joined", lambda: "] joined " in new.log_text())
-        old = add_member(cluster, tmp_path, "--join", f"127.0.0.1:{new.peer_port}")
-        old.checkout = checkout
-        old.start()
-        wait_until("the old member has joined", lambda: "] joined " in old.log_text())
-
-        wait_healthy(cluster)
-        command = [sys.executable, "-m", "raftkv", "status", "--check", f":{new.port}"]
-        wait_until("the old tool agrees", lambda: subprocess.run(command, cwd=checkout, check=False).returncode == 0)
-        assert not re.search("cluster_name|cluster.name|loopback|address_differs", new.log_text())
 
 
 def test_serve_warns_once_of_data_outside_of_fields(tmp_path):

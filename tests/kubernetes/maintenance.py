@@ -13,9 +13,8 @@ from tests.kubernetes.release import PATIENCE_S, get, kubectl, put_certificate, 
 from tests.support.charts import CHART
 from tests.support.releases import LAST_RELEASE, RELEASES
 
-FIRST_CHART = RELEASES["0.4.0"].commit
 LAST_CHART = RELEASES[LAST_RELEASE].commit
-"""The Makefile builds images of both commits."""
+"""The Makefile builds the image of this commit."""
 
 FORCE = ("--force-replace", "--server-side=false")
 
@@ -32,7 +31,7 @@ def _install_release(db, release):
 
 
 def upgrade_from_release(db, writer):
-    image = _install_release(db, FIRST_CHART)
+    image = _install_release(db, LAST_CHART)
     writer.go_on()
     before = _state(db)
     db.helm("upgrade", "--reuse-values", image=image)

@@ -18,7 +18,7 @@ from tests.integration.cluster import Cluster
 from tests.migration.files import key, rdb, store
 from tests.redis_machine.rdb.made import payload, string, strings
 from tests.support.carrier import MachineCarrier, load
-from tests.support.releases import releases_since
+from tests.support.releases import LAST_RELEASE
 
 LATE_MS = 9_999_999_999_999
 COUNT = 12
@@ -164,9 +164,8 @@ def test_a_user_needs_no_permission_for_bulk_commands(tmp_path, path, rules):
 @pytest.mark.long
 @pytest.mark.deep
 @pytest.mark.processes
-@pytest.mark.parametrize("release", releases_since("0.2.0"))
-def test_members_of_old_releases(tmp_path, path, release):
+def test_members_of_the_last_release(tmp_path, path):
     cluster = Cluster(tmp_path, 1)
-    cluster.members[1].checkout = check_out(release)
+    cluster.members[1].checkout = check_out(LAST_RELEASE)
     with cluster:
         check_import_into(cluster.wait_leader(), path)

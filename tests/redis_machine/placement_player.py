@@ -2,6 +2,7 @@
 
 import pickle
 import sys
+from inspect import signature
 from types import SimpleNamespace
 
 import raftkv
@@ -13,6 +14,8 @@ from raftkv.sharding.scripts.calls import lacks_script
 from raftkv.wire.resp_encode import encode
 
 VERSION = 15
+CROSSES_SLOTS = {"crosses_slots": True} if "crosses_slots" in signature(Placement).parameters else {}
+"""Only releases have this argument."""
 
 
 def routes(placement, store, commands, databases):
@@ -28,10 +31,10 @@ def play(cached_script, cases):
     machine = RedisMachine()
     keyspace, context = machine.keyspace, Context(index=1, term=1, time_ms=1, seed=1, version=VERSION)
     machine.handle_write(context, [[b"SCRIPT", b"LOAD", cached_script]])
-    for runs, prefixes, crosses_slots, batches, scripts in cases:
+    for runs, prefixes, batches, scripts in cases:
         owner = DatabaseOwner(SPREAD, 1, runs, prefixes)
         owners = {0: owner, 1: DatabaseOwner(2, 1)}
-        placement = Placement(owners, 3, keyspace.registry.routing_keys, crosses_slots=crosses_slots)
+        placement = Placement(owners, 3, keyspace.registry.routing_keys, **CROSSES_SLOTS)
         for commands, databases in batches:
             yield routes(placement, keyspace.scripts, commands, databases)
         keyspace.spread, keyspace.group = {0: owner}, 1

@@ -15,6 +15,7 @@ from raftkv.redis.types.stream.value import Stream
 from raftkv.sharding.moves.chunks import MoveChunk, chunks_of, unpack
 from tests.redis_machine.casework import MachineClient
 from tests.redis_machine.test_limits import lines_run
+from tests.support.releases import data_of
 
 SHIFT_MS = -7000
 
@@ -30,9 +31,9 @@ def machine_after(*lines):
     return client
 
 
-def chunks_from(client, size, **options):
+def chunks_from(client, size):
     database = client.machine.keyspace.databases[0]
-    for chunk in chunks_of(database, list(database.values), size, lambda: 0, **options):
+    for chunk in chunks_of(database, list(database.values), size, lambda: 0):
         yield msgspec.msgpack.decode(msgspec.msgpack.encode(chunk), type=MoveChunk)
 
 
@@ -75,15 +76,11 @@ def test_a_stream_arrives_with_one_time_shift_despite_snapshots_and_writes(sourc
     assert list(target.keyspace.hidden.values[b"s"].pieces()) == expected
 
 
-def test_old_members_get_the_pieces_of_a_snapshot_and_their_entries_replay(source):
-    source.call(b"SET", b"k", b"v")
-    chunks = list(chunks_from(source, ChunkSize(5, 100_000), is_compact=False))
-    sent = [piece for chunk in chunks for part in chunk.parts for piece in part.content]
-    assert sent == [*source.machine.keyspace.databases[0].values[b"s"].pieces(), b"v"]
+def test_the_entries_of_a_move_by_release_0_4_0_replay(source):
+    """They have the pieces of a snapshot, also for a short string, and no further fields."""
     hidden = MachineClient().machine.keyspace.hidden
-    for chunk in chunks:
-        old_fields = msgspec.msgpack.encode((chunk.time_ms, chunk.gone, chunk.parts))
-        unpack(msgspec.msgpack.decode(old_fields, type=MoveChunk), hidden, SHIFT_MS)
+    for part in msgspec.msgpack.decode((data_of("0.4.0") / "move_parts.bin").read_bytes()):
+        unpack(msgspec.convert([0, [], [part]], MoveChunk), hidden, SHIFT_MS)
     assert list(hidden.values[b"s"].pieces()) == shifted_pieces(source)
     assert hidden.values[b"k"] == b"v"
 

@@ -6,7 +6,6 @@ It must then give the error that the old members give, and change nothing.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any, Final
 
 import pytest
@@ -20,7 +19,6 @@ from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, MachineClient, arity, context, error, words
 from tests.redis_machine.test_released_versions import RELEASED
-from tests.support.cluster import Cluster
 
 DATA: Final = ("SET k a", "HSET h a 1", "ZADD z 1 a", "GEOADD g 1 1 bypolygon", "XADD s 1 f v", "XGROUP CREATE s g 0")
 INVALID_ID: Final = error("Invalid stream ID specified as stream command argument")
@@ -157,30 +155,3 @@ def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:
     for version in (SECOND_RELEASE, NEWEST):
         shown, _ = executed([b"EVAL", script, b"0"], version)
         assert (b'"idle",0,"inactive",-1' in shown, b"active-time" in shown) == (version == NEWEST,) * 2
-
-
-@pytest.fixture
-def upgrading() -> Iterator[Cluster]:
-    """Member 3 is not upgraded yet."""
-    cluster = Cluster(voters=3, version=SECOND_RELEASE)
-    cluster.announce_version(2, NEWEST)
-    cluster.advance(100)
-    yield cluster
-    cluster.close()
-
-
-def test_clients_are_refused_until_the_last_member_is_upgraded(upgrading: Cluster) -> None:
-    client = upgrading.connect()
-    client.pipeline(*DATA)
-    session = client.ask("RAFT.SESSION OPEN")
-    for line in OLD_REPLIES:
-        assert isinstance(reply := client.ask(line), Error), line
-        assert "member 3 has version 10" in reply.text, line
-    assert "this form of 'set' needs version" in client.ask(f"RAFT.ONCE {session} 1 SET k b IFEQ a").text
-    assert "this form of 'set' needs version" in client.pipeline("MULTI", "DEL k", "SET k b IFEQ a", "EXEC")[-1].text
-    assert client.ask("DELEX k IFEQ a").text.startswith("ERR unknown command"), "phpredis then runs its script"
-    assert "member 3 has version 10" in client.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 9 STREAMS s >").text
-    assert [reply for reply in client.pipeline(*OLD_LINES) if isinstance(reply, Error)] == []
-    upgrading.announce_version(3, NEWEST)
-    upgrading.advance(100)
-    assert client.ask("SET k b IFEQ a GET") == b"a"

@@ -93,7 +93,7 @@ class Case:
         owner = self.runs(), tuple((prefix, self.runs()) for prefix in self.prefixes)
         if not self.prefixes:
             owner = ((SLOTS // 2, 1), (SLOTS // 2, 2)), ()
-        return *owner, self.chance.random() < 0.9, [self.batch() for _ in range(40)], [self.script() for _ in range(20)]
+        return *owner, [self.batch() for _ in range(40)], [self.script() for _ in range(20)]
 
 
 def test_routes_and_reach_are_those_of_0_7_0(monkeypatch):

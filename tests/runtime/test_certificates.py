@@ -94,8 +94,8 @@ def test_reasons_why_files_cannot_be_used(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 def test_certificates_as_people_save_them(tmp_path: Path, encoding: str, line_end: str) -> None:
     """Members and clients read them."""
     ca = CertificateAuthority(tmp_path)

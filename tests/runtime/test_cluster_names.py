@@ -86,7 +86,6 @@ async def assert_alone(server):
         ("staging", "production", "a1", False),
         ("staging", "staging", "", False),
         ("staging", "raftkv", "", False),
-        ("staging", "", "", False),
         ("raftkv", "production", "", False),
     ],
 )

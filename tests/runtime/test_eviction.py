@@ -186,15 +186,6 @@ def test_members_tell_each_other_which_keys_are_read(make_cluster: Callable[...,
     assert use.rank(b"a") > use.rank(b"b")
 
 
-def test_no_key_is_deleted_while_a_member_does_not_know_the_command(make_cluster: Callable[..., Cluster]) -> None:
-    cluster = make_cluster(voters=3, version=1)
-    cluster.frontend.memory = DataGauge(cluster.frontend.replica)
-    client = cluster.connect()
-    assert client.ask(f"CONFIG SET maxmemory {LIMIT_BYTES} maxmemory-policy allkeys-lru") == OK
-    assert client.call(b"SET", b"large", b"x" * DATA_BYTES_MAX) == OK
-    assert client.ask("SET a 1") == OOM
-
-
 def test_clients_cannot_send_the_command(make_cluster: Callable[..., Cluster]) -> None:
     assert make_cluster().connect().call(EVICT, b"x").text.startswith("ERR unknown command")
 

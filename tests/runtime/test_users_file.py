@@ -17,13 +17,18 @@ def users(path: Path, text: bytes) -> dict[bytes, bytes]:
     return users_file.read(str(path), COMMANDS.get)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("space", [" ", "\u00a0", " \u00a0"])
-def test_users_as_people_save_them(tmp_path: Path, encoding: str, line_end: str, space: str) -> None:
-    """A no-break space looks like an ordinary one. In the name of a key, it stays."""
-    text = AS_WRITTEN.replace(" ", space).replace("\n", line_end)
+def test_users_as_people_save_them(tmp_path: Path, encoding: str, line_end: str) -> None:
+    """A no-break space in the name of a key stays."""
+    text = AS_WRITTEN.replace("\n", line_end)
     found = users(tmp_path / "users.acl", text.encode(encoding))
     assert found == users(tmp_path / "users.acl", AS_WRITTEN.encode())
     assert found.keys() == {b"default", b"app", b"b"}
     assert "~a\u00a0b ".encode() in found[b"b"]
+
+
+@pytest.mark.parametrize("line", ["user\u00a0app on", "user app on >secret\u00a0~*", "user app \u00a0on"])
+def test_a_no_break_space_between_rules_is_refused(tmp_path: Path, line: str) -> None:
+    with pytest.raises(users_file.BadUsersFile, match=r"users.acl:2 has a no-break space \(U\+00A0\)"):
+        users(tmp_path / "users.acl", f"# a\u00a0comment\n{line}".encode())

@@ -1,4 +1,4 @@
-"""Search on real members, of which one in each shard runs 0.5.0, the first release with search."""
+"""Search on real members, of which one in each shard runs the last release."""
 
 import contextlib
 import json
@@ -10,7 +10,7 @@ import pytest
 from tests.faults.topology import check_out
 from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.groups import GroupedCluster, named
-from tests.support.releases import use_release
+from tests.support.releases import LAST_RELEASE, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]
 
@@ -80,7 +80,7 @@ def make_leader(group, member):
 @pytest.mark.parametrize("shards", [1, 2])
 def test_old_and_new_members_give_the_replies_of_the_release(tmp_path, shards):
     cluster = GroupedCluster(tmp_path, (2,) * shards)
-    checkout = check_out("0.5.0")
+    checkout = check_out(LAST_RELEASE)
     for member in cluster:
         use_release(member, checkout)
     old, new = zip(*cluster.groups.values(), strict=True)
@@ -101,13 +101,10 @@ def test_old_and_new_members_give_the_replies_of_the_release(tmp_path, shards):
             for member in cluster:
                 assert [line for line, reply in replies(member).items() if reply != expected[line]] == []
                 assert named(ask(member, "FT.INFO j"))["num_docs"] == DOCUMENTS
-                check_paging(member, new[-1] if member in new else member)
+                check_paging(member, new[-1])
             assert sorted(ask(new[0], "FT.TAGVALS j tag")) == [b"t0", b"t1", b"t2"]
             if shards == 1:
                 check_transaction(new[0])
         for owner, other in ((old[0], new[0]), (new[0], old[0])):
-            _, cursor = ask(owner, "FT.AGGREGATE h * WITHCURSOR COUNT 1")
-            with pytest.raises(ReplyError, match="Cursor not found"):
-                ask(other, f"FT.CURSOR READ h {cursor}")
             ask(owner, f"FT.ALTER h SCHEMA ADD n AS n{owner.id} NUMERIC")
             assert ask(other, f"FT.SEARCH h '@n{owner.id}:[1 5]' LIMIT 0 0") == [5]

@@ -11,7 +11,6 @@ from raftkv import Refused
 from raftkv.extensions.search.language.stems import stem_of
 from raftkv.extensions.search.model import (
     LANGUAGES,
-    ORIGINAL_GRAMMAR,
     Field,
     GeoFilter,
     IndexDefinition,
@@ -132,9 +131,8 @@ def short(query):
 
 
 @pytest.mark.parametrize("query", MATCHES, ids=short)
-@pytest.mark.parametrize("grammar", [ORIGINAL_GRAMMAR, 2])
-def test_matches(query, grammar):
-    assert filled().found(query, parameters=PARAMETERS, grammar=grammar) == MATCHES[query]
+def test_matches(query):
+    assert filled().found(query, parameters=PARAMETERS, grammar=2) == MATCHES[query]
 
 
 @pytest.mark.parametrize("query", REFUSALS)

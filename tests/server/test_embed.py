@@ -533,14 +533,6 @@ async def test_after_stop_calls_are_refused_and_the_body_goes_on(opened: Callabl
         await server.stop()  # twice does no harm
 
 
-async def test_an_old_name_of_a_setting_is_logged_with_the_new_one(
-    opened: Callable[..., Any], caplog: pytest.LogCaptureFixture
-) -> None:
-    caplog.set_level(logging.WARNING, "raftkv")
-    async with opened(settings={"client.output_buffer_bytes_max": 100_000}):
-        assert "set client.pubsub_buffer_limit instead" in caplog.text
-
-
 async def test_fewer_clients_than_the_default_are_no_reason_to_warn(
     opened: Callable[..., Any], caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -144,13 +144,17 @@ BUGS = {
     ),
     "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
     "the version never rises": Bug(
-        "upgrade", "upgraded", MachineConfig._wanted_level, "if deciding:", "if deciding and is_new:"
+        "upgrade",
+        "upgraded",
+        MachineConfig._wanted_level,
+        "if deciding else",
+        "if deciding and not self._system.history else",
     ),
     "the hold is ignored": Bug(
         "upgrade", "held", MachineConfig._deciding_members, "if finalizes or", "if reported == members or"
     ),
     "shards do not follow a finalization": Bug(
-        "upgrade", "upgraded", MachineConfig._wanted_level, "is not None:", "is not None and self._system.version == 1:"
+        "upgrade", "upgraded", MachineConfig._wanted_level, "is not None:", "is not None and not self._system.format:"
     ),
     "commands wait for a shard that is down": Bug(
         "outage", "fails at once", RemoteGroup._on_down, "self._leaderless_ms < tick.leaderless_ms", "False"

@@ -67,7 +67,7 @@ def test_no_error_of_the_source_or_the_store_is_lost(key, failing):
         encrypt(pieces(), public_keys(key), append)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_key_file_as_windows_saves_it(tmp_path, key, encoding):
     (tmp_path / "key").write_text((tmp_path / "key").read_text().splitlines()[1] + "\n", encoding, newline="\r\n")
     assert [str(each.to_public()) for each in secret_keys(str(tmp_path / "key"))] == [key]

@@ -4,6 +4,7 @@ import os
 import pickle
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -40,7 +41,6 @@ RELEASES = {
 """By version, oldest first. docs/reference/releases.md shows this table."""
 
 LAST_RELEASE = list(RELEASES)[-1]
-FIRST_WITH_ROLLING_UPGRADE = "0.2.0"
 
 
 def releases_since(first: str, marks=(), unmarked=(LAST_RELEASE,)) -> list:
@@ -50,17 +50,29 @@ def releases_since(first: str, marks=(), unmarked=(LAST_RELEASE,)) -> list:
 
 
 def data_of(release: str) -> Path:
-    """Return the directory with the public names and the data that were recorded with this release."""
+    """Return the directory with the data that was recorded with this release."""
     return Path(__file__).parents[1] / "data" / RELEASES[release].commit
 
 
 def use_release(member: Member, checkout: Path | None) -> None:
-    """Takes effect at the next start. None: this checkout, with a hold. Releases up to 0.5.0 refuse that."""
+    """Takes effect at the next start. None: this checkout, with a hold."""
     member.checkout = checkout
     if checkout is None:
         member.env["RAFTKV_CLUSTER_UPGRADE"] = "manual"
     else:
         member.env.pop("RAFTKV_CLUSTER_UPGRADE", None)
+
+
+def restart_all_with(members: Iterable[Member], checkout: Path | None, *, holds: bool = False) -> None:
+    """The upgrade from a release before the last one: no member starts until all have stopped."""
+    members = list(members)
+    for member in members:
+        member.kill()
+    for member in members:
+        use_release(member, checkout)
+        if not holds:
+            member.env.pop("RAFTKV_CLUSTER_UPGRADE", None)
+        member.start()
 
 
 def played_by(player, checkout, *arguments):

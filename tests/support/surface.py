@@ -2,8 +2,8 @@
 
     python -m tests.support.surface CHECKOUT > tests/data/COMMIT/surface.txt
 
-makes the list for a checkout of any version, whose dependencies must be installed. `tests/test_released_surfaces.py`
-compares the lists of released versions with this version.
+makes the list for a checkout. `tests/test_released_surfaces.py` compares the list of the last release with this
+version.
 
 Names that begin with an underscore are not in the list. Nor are modules that users do not need to import.
 """
@@ -14,7 +14,6 @@ import ast
 import enum
 import importlib
 import inspect
-import re
 import sys
 import tempfile
 import tomllib
@@ -32,19 +31,17 @@ WHOLE_MODULES = (
     *("raftkv.errors", "raftkv.testing.conformance"),
     *(f"raftkv.commands.{name}" for name in ("command", "numbers", "refusals", "replies")),
     *(f"raftkv.machine.{name}" for name in ("changes", "digests", "eviction", "interface", "register", "waiting")),
-    *(f"raftkv.machines.{name}" for name in ("digests", "interface", "numbers", "register", "replies")),
 )
-"""Modules for hand-written state machines and for tests. Not every version has all of them."""
+"""Modules for hand-written state machines and for tests."""
 
 OTHER_MODULES = (
     *("raftkv.client.client", "raftkv.client.sync", "raftkv.server.embed", "raftkv.server.handle"),
     *(f"raftkv.machine.declared.{name}" for name in ("decorators", "machine", "signatures", "state")),
-    *(f"raftkv.machines.{name}" for name in ("declared", "marks", "signatures", "state")),
 )
 """Users may have imported the names of `raftkv` from here."""
 
-REDIS_MACHINE = ("raftkv.machines.redis.machine", "raftkv.redis.machine")
-"""The modules of `RedisMachine`, which a state machine may hold or derive from."""
+REDIS_MACHINE = "raftkv.redis.machine"
+"""The module of `RedisMachine`, which a state machine may hold or derive from."""
 
 MADE_BY_RAFTKV = ("Batch", "Client", "EmbeddedServer", "Map", "SyncClient")
 """Classes that users do not call."""
@@ -66,13 +63,10 @@ def python_names() -> Iterator[str]:
         yield from described(f"raftkv.{name}", getattr(raftkv, name))
     yield from described("raftkv.config.load", importlib.import_module("raftkv.config").load)
     testing = importlib.import_module("raftkv.testing")
-    for name in getattr(testing, "__all__", ()):
+    for name in testing.__all__:
         yield from described(f"raftkv.testing.{name}", getattr(testing, name))
-    for name in (*WHOLE_MODULES, *OTHER_MODULES, *REDIS_MACHINE):
-        try:
-            module = importlib.import_module(name)
-        except ModuleNotFoundError:
-            continue
+    for name in (*WHOLE_MODULES, *OTHER_MODULES, REDIS_MACHINE):
+        module = importlib.import_module(name)
         for each in defined_in(module):
             value = getattr(module, each)
             if id(value) in exported:
@@ -153,18 +147,10 @@ def scripts() -> Iterator[str]:
 def program() -> Iterator[str]:
     import typer.main
 
-    app = importlib.import_module("raftkv.cli.commands")
-    if not hasattr(app, "app"):
-        app = importlib.import_module("raftkv.cli.main")
-    lines = list(command_line("raftkv", typer.main.get_command(app.app)))
-    serve = importlib.import_module("raftkv.cli.serve")
-    if hasattr(serve, "command"):
-        lines += command_line("raftkv serve", serve.command())
-    yield from lines
-    if normalize := (app.app.info.context_settings or {}).get("token_normalize_func"):
-        for old in importlib.import_module("raftkv.old_names").COMMAND_LINE:
-            new = re.compile(rf"(?:(?<= )|(?<= --)){normalize(old)}(?= |$)")
-            yield from (new.sub(old, line) for line in lines if new.search(line))
+    from raftkv.cli import commands, serve
+
+    yield from command_line("raftkv", typer.main.get_command(commands.app))
+    yield from command_line("raftkv serve", serve.command())
 
 
 def command_line(name: str, command: Any) -> Iterator[str]:
@@ -194,17 +180,15 @@ def server() -> Iterator[str]:
     import trio
 
     import raftkv
-    from raftkv.settings import SETTINGS
 
-    http = {"http.port": free_ports(1)[0]} if any(each.section == "http" for each in SETTINGS) else {}
+    [port] = free_ports(1)
 
     async def ask() -> list[str]:
         with tempfile.TemporaryDirectory() as data:
-            async with raftkv.open_server(data=data, settings=http) as member:
+            async with raftkv.open_server(data=data, settings={"http.port": port}) as member:
                 address = f"127.0.0.1:{member.port}"
                 lines = await trio.to_thread.run_sync(partial(list, ask_as_client(address)))
-                for port in http.values():
-                    lines += await trio.to_thread.run_sync(partial(list, ask_as_browser(f"http://127.0.0.1:{port}")))
+                lines += await trio.to_thread.run_sync(partial(list, ask_as_browser(f"http://127.0.0.1:{port}")))
                 return lines
 
     yield from trio.run(ask)

@@ -1,10 +1,13 @@
-"""For tests of the commit protocol of release 0.4.0 (`sharding/transactions/unbatched/`)."""
+"""For tests of locks with the two-phase commit of `sharding/transactions/unbatched/`."""
 
 from __future__ import annotations
 
 from raftkv.sharding.transactions.batches import Batches
+from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 
 
 def without_rounds(monkeypatch):
-    """Members behave as during a rolling upgrade."""
-    monkeypatch.setattr(Batches, "has_rounds", False)
+    """Members coordinate every cross-shard command themselves, as they do for reads while shard 1 is down."""
+    monkeypatch.setattr(Batches, "add", lambda self, request: coordinate(self._routes, request))
+    for name in ("may_all_join", "needs_round"):
+        monkeypatch.setattr(f"raftkv.sharding.routing.{name}", lambda *_: False)

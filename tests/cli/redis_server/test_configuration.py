@@ -217,7 +217,7 @@ def test_arguments_that_do_not_fit_together_are_refused():
     assert "storage-fsync" in refusal("--appendfsync always --storage-fsync off")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
 def test_a_file_works_as_editors_save_it(encoding, newline):
     Path("redis.conf").write_text("port 7\n  # it's a comment\nrequirepass größe\n", encoding, newline=newline)

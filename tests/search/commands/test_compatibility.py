@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from raftkv.errors import CommandError
+from raftkv.extensions.search.commands import catalog
 from raftkv.testing import Harness
 from tests.search.commands.shop import connect, send
 from tests.support.cluster import Cluster
@@ -75,9 +76,9 @@ def test_queries(harness, query, in_dialect_1, in_dialect_2):
 
 def test_a_database_that_was_upgraded_with_indexes_keeps_dialect_2(monkeypatch):
     harness = Harness()
-    with monkeypatch.context() as held:
-        held.setattr(harness._host, "machine_version", lambda: 13)
-        assert found(filled(harness), f"{AMBIGUOUS} SORTBY n DIALECT 1") == "abc"  # as the shards of 0.5.0 answer
+    with monkeypatch.context() as old:
+        old.setattr(catalog, "revised", lambda _, definition: definition)  # the defaults are those of release 0.5.0
+        filled(harness)
     assert found(harness, f"{AMBIGUOUS} DIALECT 1") == "a"
     assert sorted(found(harness, "j ismissing(@o)")) == ["e", "g"]
     for line in ("FT.DROPINDEX i", "FT.DROPINDEX j", CREATE):
@@ -164,14 +165,6 @@ def test_a_key_enters_and_leaves_a_filtered_index():
     for line, keys in [("HSET a n 9", "acd"), ("HSET c n 0", "ad"), ("HDEL d n", "a")]:
         call(harness, line)
         assert found(harness, "x *") == keys
-
-
-@pytest.mark.parametrize("options", ["FILTER @n>1 SCHEMA n", "TEMPORARY 9 SCHEMA n", "ON JSON SCHEMA $[?(@=~@)]"])
-def test_definitions_that_older_members_would_misread_wait_for_the_upgrade(monkeypatch, options):
-    harness = Harness()
-    monkeypatch.setattr(harness._host, "machine_version", lambda: 13)
-    with pytest.raises(CommandError, match=r"finalized upgrade|=~ is not supported"):
-        call(harness, f"FT.CREATE i {options} TAG")
 
 
 def test_null_is_not_missing(harness):

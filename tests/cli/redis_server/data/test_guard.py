@@ -8,6 +8,7 @@ from tests.cli.redis_server.data.volume import NAMES
 from tests.faults.topology import check_out
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
+from tests.support.releases import LAST_RELEASE
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -76,7 +77,7 @@ class TestWithoutTheMember:
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.deep)])
-def test_a_held_upgrade_has_no_guard_and_can_be_rolled_back(make_members, count):
+def test_a_held_upgrade_keeps_the_guard_and_can_be_rolled_back(make_members, count):
     def start(is_old):
         servers = [
             volume.released_server(old, *flags) if is_old else volume.server(*flags, "--cluster-upgrade", "manual")
@@ -84,15 +85,15 @@ def test_a_held_upgrade_has_no_guard_and_can_be_rolled_back(make_members, count)
         ]
         return [server.ready() for server in servers]
 
-    members, old = make_members(count), check_out("0.12.0")
+    members, old = make_members(count), check_out(LAST_RELEASE)
     runs = [(True, "stop"), (False, "stop"), (True, "stop"), (False, "kill"), (True, "stop")]
     for number, (is_old, end) in enumerate(runs, 1):
         servers = start(is_old)
         assert servers[0]("INCR", "runs") == number
         assert [server("SAVE") for server in servers] == [b"OK"] * count
+        wait_until("each member has a guard", lambda: all(volume.has_guard for volume in members))
         for server in servers:
             getattr(server, end)()
-        assert not any(volume.has_guard for volume in members)
     port = start(is_old=False)[0].port
     wait_until(
         "the upgrade is finalized", lambda: run_raftkv("upgrade", "finalize", "--yes", "--at", f":{port}")[0] == 0
