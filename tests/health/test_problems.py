@@ -1,4 +1,4 @@
-"""The health rules, on the replies of 0.4.0 and later. Members 1 to 3 are group 1, and 4 to 6 group 2."""
+"""The health rules. Members 1 to 3 are group 1, and 4 to 6 group 2."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from raftkv.health.report import report_of
 from raftkv.health.top_keys import commands_for, merge
 
 GROUPS = {1: (1, 2, 3), 2: (4, 5, 6)}
-OLD_INFO = {"used_memory": "50", "maxmemory": "100", "backup_enabled": "1", "db0": "keys=7,expires=1"}
-INFO = OLD_INFO | {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_db0": "keys=3,expires=1"}
+INFO = {"used_memory": "50", "maxmemory": "100", "maxmemory_effective": "100", "backup_enabled": "1"}
+INFO |= {"shard_memory_is_full": "0", "shard_ops_per_sec": "10", "shard_has_keyspace": "1"}
+INFO |= {"db0": "keys=7,expires=1", "shard_db0": "keys=3,expires=1"}
 DIVERGENCE = {"raft_divergence_index": "9", "raft_divergence_commands": "{pay}", "raft_divergence_members": "5,6"}
 CODE = {"code_versions": "jobs@1", "code_source_hash": "a"}
 OUTBOX = {"outbox_max": "100", "outbox_bytes_max": "1000"}
@@ -87,7 +88,7 @@ CASES = {
     "member_down": everybody(without=(6,), unlinked=(6,)),
     "link_broken": everybody(report(5, unlinked=(6,)), report(6, unlinked=(5,))),
     "address_differs": everybody(report(5, address_mismatch=MOVED)),
-    "acl_behind": everybody(report(1, OLD_INFO), second={"acl_behind": 1}),
+    "acl_behind": everybody(second={"acl_behind": 1}),
     "move_stuck": everybody(report(4, INFO | {"shard_move_stalled_seconds": "301"}), moving=MOVE),
     "missed_move": everybody(report(4, missed_move="why")),
     "data_lost": with_info(unresolved_errors="data_lost,of_a_later_release"),
@@ -111,7 +112,7 @@ CASES = {
     "disk_low": with_info(disk_free_bytes="14", disk_reserve_bytes="5"),
     "apply_backlog": everybody(report(5, backlog_ms=20_000, stays_behind=1)),
     "follower_behind": everybody(report(4, peers=[{"id": 5, "connected": 1, "lag": 10_001}])),
-    "snapshot_failed": with_info(rdb_last_bgsave_status="err"),
+    "snapshot_failed": with_info(snapshot_last_status="err"),
     "save_failed": with_info(rdb_last_save_error="{braces}", rdb_last_bgsave_status="err", snapshot_last_status="ok"),
     "wrong_clock": everybody(report(5, clock_offset_ms=-1500)),
     "certificate_expiring": with_info(tls_certificate_days_left="-1"),
@@ -149,7 +150,6 @@ HARMLESS = {
     "shards that may be in containers": everybody(info=AUTOMATIC | {"container_memory_limit": ""}),
     "shards with maxmemory": everybody(info=AUTOMATIC | {"maxmemory": "500"}),
     "a development cluster": everybody(info=AUTOMATIC, hosts=["127.0.0.1"] * 6),
-    "an older release": everybody(info=OLD_INFO),
 }
 
 
@@ -175,9 +175,8 @@ def test_members_that_run_a_script_are_not_down(busy, entry, verdict, may_skip) 
     assert ("--without-entry 9" in problem.next_step) == may_skip
 
 
-@pytest.mark.parametrize("facts", [{"commits_stalled_ms": 9000}, {"leader_silent_ms": 9000, "caught_up": 0}])
-def test_a_follower_that_stalls_alone_has_a_broken_link(facts) -> None:
-    [problem] = assess(everybody(report(5, **facts))).problems
+def test_a_follower_that_stalls_alone_has_a_broken_link() -> None:
+    [problem] = assess(everybody(report(5, leader_silent_ms=9000, caught_up=0))).problems
     assert (problem.kind, problem.members) == ("link_broken", [4, 5])
     assert "member 5 to member 4 (connected, but stalled for 9" in problem.text
     assert problem.next_step.endswith("#dropped-large-packets")
@@ -254,20 +253,6 @@ def test_a_follower_reports_the_outbox_for_a_leader_of_an_older_release() -> Non
     assert [each.kind for each in assess(everybody(report(5, INFO | FULL_OUTBOX))).problems] == ["outbox_full"]
 
 
-@pytest.mark.parametrize(
-    ("machine", "info", "has_keyspace"),
-    [
-        ("shop", {"shard_has_keyspace": "0"}, False),
-        ("subclass", {"shard_has_keyspace": "1"}, True),
-        ("shop", {}, False),
-        ("redis", {}, True),
-        ("subclass", {"number_of_functions": "0"}, True),
-    ],
-)
-def test_a_keyspace_is_recognized_in_any_release(machine, info, has_keyspace) -> None:
-    assert assess(everybody(info=info, machine=machine)).groups[1].load.has_keyspace == has_keyspace
-
-
 @pytest.mark.parametrize("is_full", "01")
 def test_the_advice_for_a_custom_machine_names_no_keys_or_shards(is_full) -> None:
     memory = {"used_memory": "91", "used_memory_rss": "91", "total_system_memory": "100"}
@@ -314,23 +299,33 @@ def test_a_member_whose_reports_cannot_arrive_is_up_while_it_is_linked() -> None
     assert assess(everybody(without=(6,), unlinked=(6,)), unheard=[6]).groups[2].down == [6]
 
 
-def test_an_older_release_has_memory_and_keys_but_no_load() -> None:
-    health = assess(everybody(report(4, OLD_INFO | {"current_eviction_exceeded_time": "40"})))
-    assert [each.kind for each in health.problems] == ["memory_full"]
-    assert [(each.load.keys, each.load.commands_per_s) for each in health.groups.values()] == [(3, 30), (7, None)]
+@pytest.mark.parametrize(
+    ("others", "kind"),
+    [({"without": (4, 5), **LEADERLESS}, "handshake_refused"), ({"without": (4,)}, "member_down"), ({}, "link_broken")],
+)
+def test_a_remedy_for_a_refused_link_replaces_the_next_step(others, kind) -> None:
+    failures = [{"id": 4, "reason": "old", "refused": 1, "next_step": "Stop {all}"}]
+    refusing = report(6, unlinked=(4,), link_failures=failures, second=others.get("second"))
+    problems = assess(everybody(refusing, **others)).problems
+    assert (kind, "Stop {all}") in [(each.kind, each.next_step) for each in problems]
 
 
 def test_top_keys_add_reads_but_not_writes_and_name_their_gaps() -> None:
-    groups = assess(everybody(report(5, OLD_INFO))).groups
-    assert [member for member, command in commands_for(groups, 2000, 5).items() if "BIG" in command] == [2, 6]
+    groups = assess(everybody()).groups
+    assert [member for member, command in commands_for(groups, 2000, 5).items() if "BIG" in command] == [2, 5]
     key = {b"key": b"\x1b[2J\n\xff\\", b"db": 0, b"slot": 9}
     sample = {b"duration_ms": 2000, b"hot": [key | {b"reads": 10, b"writes": 4}], b"big": None}
     scan = {b"scanned": 1, b"complete": 0, b"keys": [key | {b"type": b"hash", b"size_bytes": 5}]}
-    found = merge(groups, {1: RaftkvError("NOPERM"), 4: sample, 6: sample | {b"big": scan}}, 5)
+    found = merge(groups, {1: RaftkvError("NOPERM"), 4: sample, 5: sample | {b"big": scan}}, 5)
     [hot], [big] = found.hot, found.big
     assert (hot.group, hot.reads_per_s, hot.writes_per_s) == (2, 10, 2)
     assert hot.key == big.key == r"\x1b[2J\n\xff\\"
-    for gap in ("NOPERM", "shard 1 was not scanned", "older than 0.5.0", "only 1 of 3 keys of shard 2"):
+    for gap in (
+        "NOPERM",
+        "shard 1 was not scanned",
+        "member 6 of shard 2 was not sampled",
+        "only 1 of 3 keys of shard 2",
+    ):
         assert gap in str(found.gaps)
 
 

@@ -41,14 +41,8 @@ def test_the_minimum_level_is_that_of_the_last_release():
     assert RELEASES[LAST_RELEASE][1:3] == (MINIMUM_BASE_VERSION, MINIMUM_FORMAT)
 
 
-@pytest.mark.parametrize(
-    ("release", "new_id"),
-    [
-        ("0.15.0", 1),
-        ("0.4.0", 3),
-        *(pytest.param(*each, marks=pytest.mark.deep) for each in [("0.15.0", 3), ("0.4.0", 1)]),
-    ],
-)
+@pytest.mark.parametrize("release", ["0.15.0", "0.4.0"])
+@pytest.mark.parametrize("new_id", [1, pytest.param(3, marks=pytest.mark.deep)])
 def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_id):
     with with_release(Cluster(tmp_path, 3), release) as cluster:
         call(cluster.wait_leader(), "INCR writes")
@@ -56,6 +50,7 @@ def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_i
         old = [member for member in cluster if member is not new]
         new.kill()
         use_release(new, None)
+        new.log.write_text("")
         new.start()
         for member in old:
             wait_until("the log has the remedy", lambda member=member: f"member {member.id} {REMEDY}" in new.log_text())
@@ -67,11 +62,8 @@ def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_i
             return REMEDY in output and "next step: Take a backup with the old release" in output
 
         wait_until("the status has the remedy", status_has_remedy)
-        leader = wait_until(
-            "an old member leads", lambda: next((m for m in old if m.status()["role"] == "leader"), None)
-        )
-        assert call(leader, "INCR writes") == 2
-        assert new.log_text().rpartition("starting")[2].count("peer_connected") <= len(old), "it does not reconnect"
+        assert call(cluster.wait_leader(old), "INCR writes") == 2
+        assert new.log_text().count("peer_connected") <= len(old), "it does not reconnect"
         assert all(member.process.poll() is None for member in cluster)
 
         restart_all_with(cluster, None)
@@ -93,7 +85,8 @@ def test_old_data_gets_the_minimum_level_despite_a_hold_and_a_missing_member(tmp
             try:
                 return call(first, "RENAME a b")
             except ReplyError as error:
-                assert str(error).startswith(("CLUSTERDOWN", "TRYAGAIN")), "no command runs by the old rules"
+                if not str(error).startswith(("CLUSTERDOWN", "TRYAGAIN")):
+                    raise  # by the old rules, this is CROSSSLOT
 
         wait_until("both shards serve", across_shards)
         assert call(other_shard, "MGET a b") == [None, b"1"]
@@ -116,7 +109,7 @@ def test_a_subclass_with_a_fixed_old_version_starts_after_the_named_edit(tmp_pat
             call(cluster.wait_leader(), line)
         member.kill()
         use_release(member, None)
-        member.spawn()
+        member.start()
         assert member.wait_exit(60) == 2
         assert "Write `version = RedisMachine.version + 1`" in member.log_text()
 

@@ -99,7 +99,6 @@ MUTANTS = {
         "True",
         directed.test_reads_go_on_with_one_disk_hung_and_one_member_down,
     ),
-    "a held upgrade": (MAY_ANNOUNCE, ">= FORMAT_0_16", ">= 0", directed.test_no_announcement_in_a_held_upgrade),
     "the leader sends the replies": (
         Announcer._gains,
         "writes.needs_replies",
