@@ -19,14 +19,9 @@ from raftkv.errors import Fatal, MemberFailed
 from raftkv.group.part import Part, ReplicaContext
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.return_values import call_for_change, warn_of_definition
+from raftkv.machine.return_values import internal_error as internal_error
 from raftkv.machine.user_code import call_transition
 from raftkv.raft.state import Role
-
-
-def internal_error(argv: list[bytes], error: BaseException) -> Error:
-    """The reply when the machine has raised an exception. The member's log has the details."""
-    name = argv[0].decode(errors="replace").lower()
-    return Error(f"ERR internal error of the machine in {name!r}: {type(error).__name__}; it was not carried out")
 
 
 def initialise(machine: StateMachine) -> None:

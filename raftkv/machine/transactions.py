@@ -11,6 +11,7 @@ See docs/decisions/0088-transactions-on-any-machine.md.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import takewhile
 
 from raftkv.commands.failures import ENTRY_FULL
@@ -20,7 +21,9 @@ from raftkv.machine.envelope import transaction_in, transaction_positions
 from raftkv.machine.interface import DEFERRED, Context, StateMachine
 from raftkv.machine.internal_commands import WatchedTransaction
 from raftkv.machine.meter import Meter
-from raftkv.machine.return_values import execute_writes
+
+Execute = Callable[[StateMachine, Meter, Context, list[list[bytes]]], list[Reply]]
+"""`execute_writes`, or a function like it."""
 
 
 def commands_inside(machine: StateMachine, argv: list[bytes]) -> list[list[bytes]]:
@@ -30,11 +33,13 @@ def commands_inside(machine: StateMachine, argv: list[bytes]) -> list[list[bytes
     return [inner for queued in transaction.commands for inner in machine.commands_in(queued)]
 
 
-def write_unwrapped(machine: StateMachine, meter: Meter, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+def write_unwrapped(
+    execute: Execute, machine: StateMachine, meter: Meter, context: Context, commands: list[list[bytes]]
+) -> list[Reply]:
     """Like `StateMachine.handle_write`, for commands that may be transactions."""
     positions = transaction_positions(commands)
     if not positions:
-        return execute_writes(machine, meter, context, commands)
+        return execute(machine, meter, context, commands)
     # Only the replies tell which commands are deferred, so every member needs them. A `Machine` defers none.
     wants_replies = context.wants_replies or declared_machine(machine) is None
     replies: list[Reply] = []
@@ -42,16 +47,18 @@ def write_unwrapped(machine: StateMachine, meter: Meter, context: Context, comma
         first = len(replies)
         if first < stop or context.waiters:
             part = context.part(first, stop, wants_replies=wants_replies)
-            replies += execute_writes(machine, meter, part, commands[first:stop])
+            replies += execute(machine, meter, part, commands[first:stop])
         if stop < len(commands) and not _ends_deferred(replies):
             part = context.part(stop, stop + 1, wants_replies=wants_replies)
-            replies.append(_write_transaction(machine, meter, part, commands[stop]))
+            replies.append(_write_transaction(execute, machine, meter, part, commands[stop]))
         if _ends_deferred(replies):
             return replies + [DEFERRED] * (len(commands) - len(replies))
     return replies
 
 
-def _write_transaction(machine: StateMachine, meter: Meter, context: Context, argv: list[bytes]) -> Reply:
+def _write_transaction(
+    execute: Execute, machine: StateMachine, meter: Meter, context: Context, argv: list[bytes]
+) -> Reply:
     """`context`: that of the EXEC alone."""
     transaction = transaction_in(argv)
     assert transaction is not None
@@ -59,7 +66,7 @@ def _write_transaction(machine: StateMachine, meter: Meter, context: Context, ar
     effects_before, entered = len(context.effects), meter.enter(argv)
     mark = meter.begin_transaction()
     try:
-        replies = _write_until_done(machine, meter, context, transaction)
+        replies = _write_until_done(execute, machine, meter, context, transaction)
         meter.end_transaction(mark, transaction.commands[: len(replies)], replies)
     finally:
         meter.leave(entered)
@@ -72,7 +79,7 @@ def _write_transaction(machine: StateMachine, meter: Meter, context: Context, ar
 
 
 def _write_until_done(
-    machine: StateMachine, meter: Meter, context: Context, transaction: WatchedTransaction
+    execute: Execute, machine: StateMachine, meter: Meter, context: Context, transaction: WatchedTransaction
 ) -> list[Reply]:
     """A transaction cannot continue in a later entry. So the machine gets the commands that it defers again at once,
     until it executes none of them. Return the replies to the executed ones."""
@@ -80,7 +87,7 @@ def _write_until_done(
     while True:
         first = len(replies)
         context.databases = {at - first: number for at, number in transaction.databases.items() if at >= first}
-        more = execute_writes(machine, meter, context, transaction.commands[first:])
+        more = execute(machine, meter, context, transaction.commands[first:])
         replies += takewhile(lambda reply: reply is not DEFERRED, more)
         if len(replies) == first or not _ends_deferred(more):
             return replies

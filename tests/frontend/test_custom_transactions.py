@@ -11,6 +11,7 @@ from raftkv.group.system.formats import FORMAT_0_7
 from raftkv.machine.interface import DEFERRED, Context, Waiter
 from raftkv.machine.internal_commands import exec_command
 from raftkv.machine.meter import Meter
+from raftkv.machine.return_values import execute_writes
 from raftkv.machine.summary import summary
 from raftkv.machine.transactions import write_unwrapped
 from tests.support.journals import JOURNALS, Journal, LowLevelJournal
@@ -167,7 +168,7 @@ def test_deferred_and_malformed_commands(kind, commands, replies):
     for wants_replies, machine in machines.items():
         machine.init()
         context = Context(index=1, term=1, time_ms=1, seed=1, wants_replies=wants_replies)
-        assert write_unwrapped(machine, Meter(), context, commands) == replies
+        assert write_unwrapped(execute_writes, machine, Meter(), context, commands) == replies
     assert machines[True].state_hash() == machines[False].state_hash()
 
 
@@ -176,5 +177,5 @@ def test_a_machine_is_not_told_of_blocked_clients_inside_a_transaction():
     machine.init()
     context = Context(index=1, term=1, time_ms=1, seed=1, waiters=[Waiter(7, 0, [b"TAKE", b"late"])])
     command = exec_command([[b"GIVE", b"a"], [b"ADD", b"b"]], {}, [])
-    assert write_unwrapped(machine, Meter(), context, [command]) == [[1, 2]]
+    assert write_unwrapped(execute_writes, machine, Meter(), context, [command]) == [[1, 2]]
     assert context.served == [(7, 3)]

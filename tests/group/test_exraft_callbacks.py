@@ -177,7 +177,7 @@ def test_other_commands_of_the_pipeline_are_executed() -> None:
     member = Alone(machine)
     sent = member.send(Kind.WRITE, [b"PUT", b"a"], [b"PUT", b"no"], [b"LAST"], [b"PUT", b"b"])
     assert sent.replies is not None
-    assert [type(reply) for reply in sent.replies] == [type(OK), Error, type(OK), type(OK)]
+    assert [type(reply) for reply in sent.replies] == [type(OK), Error, bytes, type(OK)]
     assert machine.words == [b"a", b"b"]
 
 

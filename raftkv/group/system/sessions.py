@@ -139,6 +139,23 @@ class Session(msgspec.Struct, array_like=True):
         self.reply_bytes -= len(self.replies.pop(seq, b""))
 
 
+class _Numbers(msgspec.Struct, array_like=True):
+    """The fields of a `Session` before its replies."""
+
+    ttl_ms: int
+    expires_ms: int
+    settled: int
+    applied: list[int]
+
+
+_decode_numbers: Final = msgspec.msgpack.Decoder(_Numbers).decode
+
+
+def without_replies(sessions: list[tuple[int, Session | msgspec.Raw]]) -> list[tuple[int, _Numbers]]:
+    """Take a slice of a `SessionWalk`."""
+    return [(session_id, _decode_numbers(_encode(session))) for session_id, session in sessions]
+
+
 class SessionsPart(msgspec.Struct, array_like=True):
     """All sessions of a group with ids from `first` to `last`, for another group.
 
