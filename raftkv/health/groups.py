@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -82,12 +82,10 @@ class Group(msgspec.Struct, frozen=True):
         )
 
 
-def groups_of(reports: Iterable[MemberReport], unheard: Collection[int]) -> dict[int, Group]:
-    """unheard: members whose reports cannot reach the caller. They count as up if a reporter is connected to them. Any
-    other member without a report is down: a frozen process keeps its connections."""
+def groups_of(reports: Iterable[MemberReport]) -> dict[int, Group]:
+    """A member without a report is down, even if it is linked: a frozen process keeps its connections."""
     by_id = {each.id: each for each in reports}
     ordered = sorted(by_id.values(), key=lambda each: (each.group, -each.term, not each.is_leader, each.id))
-    up = {member for member in unheard if any(each.links.get(member) for each in ordered)} | by_id.keys()
     known = _best_known(ordered)
     groups = {}
     for number, view in sorted(known.items()):
@@ -97,7 +95,7 @@ def groups_of(reports: Iterable[MemberReport], unheard: Collection[int]) -> dict
             number=number,
             name="the cluster" if known.keys() == {FIRST_GROUP} else f"shard {number}",
             members=sorted(view.members),
-            down=sorted({*view.members} - up),
+            down=sorted({*view.members} - by_id.keys()),
             leader=next(filter(None, leaders), None),
             has_data=view.has_data,
             reports=own,
