@@ -6,7 +6,7 @@ from raftkv import config
 from raftkv.health.agreement import compared_values
 from raftkv.health.problems import assess
 from raftkv.settings import SETTINGS
-from tests.health.test_problems import INFO, report
+from tests.support.problem_cases import INFO, report
 
 COMMON = {"backup-directory": "/archive", "backup-encrypt-to": "age1a,age1b"}
 
