@@ -56,7 +56,7 @@ def public_keys(text: str) -> list[Key]:
 
 def secret_keys(path: str) -> list[Key]:
     """Return the keys in a file as age-keygen writes it. Raises InvalidRequest and OSError."""
-    text = text_files.plain(Files().read_stream(path))
+    text = text_files.plain(Files().read_stream(path), path)
     library, words = _library(), re.findall(rb"(?m)^[ \t]*(AGE-SECRET-KEY-1\w+)", text)
     try:
         if words:

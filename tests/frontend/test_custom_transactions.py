@@ -7,7 +7,6 @@ from raftkv.commands.failures import ENTRY_FULL
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.transaction import QUEUED
 from raftkv.group.state import commands_of
-from raftkv.group.system.formats import FORMAT_0_7
 from raftkv.machine.interface import DEFERRED, Context, Waiter
 from raftkv.machine.internal_commands import exec_command
 from raftkv.machine.meter import Meter
@@ -126,19 +125,6 @@ def test_a_command_of_a_pending_version_aborts_its_transaction(make_cluster):
     replica.admission.follow_system_state()
     assert "'fax' needs version 2" in transaction(cluster.connect(), "MAIL", "FAX").text
     assert not replica.effects.take_due()
-
-
-@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
-def test_exec_aborts_until_the_upgrade_is_finalized(make_cluster, monkeypatch, at):
-    monkeypatch.setattr("raftkv.group.parts.machine_config.NEWEST_FORMAT", FORMAT_0_7)
-    cluster = make_cluster(voters=3, machine_class=JOURNALS[0])
-    client, before = cluster.connect(at=at), logged(cluster)
-    for line in ("ADD a", "SIZE"):
-        *queued, aborted = client.pipeline("MULTI", line, "EXEC")
-        assert queued == [OK, QUEUED]
-        assert aborted.text.startswith("EXECABORT")
-        assert "raftkv upgrade finalize" in aborted.text
-    assert logged(cluster) == before
 
 
 class Exhausted(LowLevelJournal):

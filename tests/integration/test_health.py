@@ -40,6 +40,7 @@ def test_a_full_shard_without_an_archive_is_named(tmp_path) -> None:
     with cluster:
         cluster.move_slots(2, 8192, 16383)
         wait_for(first, "call MSET a 1 b 1", "OK")
+        wait_for(first, "call CONFIG SET redis-memory-percent-max 25", "OK")
         wait_for(first, "status", "healthy: 2 members")
         wait_for(first, "call CONFIG SET maxmemory 1mb", "OK")
 
@@ -66,6 +67,7 @@ def test_the_remedy_for_shards_that_overcommit_their_machine_works(tmp_path) -> 
             wait_for(first, "status", "the automatic limits of shards 1-2 add up to 100%", f"`{remedy}`")
             wait_until("the members see it, too", lambda: "memory_overcommitted" in first.log_text(), PATIENCE_S)
             wait_for(first, f"call {remedy}", "OK")
+        wait_for(first, "call CONFIG SET redis-memory-percent-max 25", "OK")
         wait_for(first, "status", "healthy: 2 members")
 
 

@@ -88,6 +88,7 @@ def test_old_data_gets_the_minimum_level_despite_a_hold_and_a_missing_member(tmp
                 if not str(error).startswith(("CLUSTERDOWN", "TRYAGAIN")):
                     raise  # by the old rules, this is CROSSSLOT
 
+        wait_until("they listen", lambda: all(member.status() for member in running))
         wait_until("both shards serve", across_shards)
         assert call(other_shard, "MGET a b") == [None, b"1"]
         wait_until("all have the minimum level", lambda: all(is_active(member, *MINIMUM) for member in running))

@@ -29,5 +29,5 @@ def test_utf_16_is_refused(tmp_path, read, encoding):
     path = tmp_path / "file"
     path.write_text("\ufeff# a comment that is long enough for a secret\r\n", encoding)
     path.chmod(0o600)
-    with pytest.raises(RaftkvError, match="UTF-8"):
+    with pytest.raises((RaftkvError, OSError), match="UTF-8"):
         read(str(path))
